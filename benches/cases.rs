@@ -260,6 +260,7 @@ fn coordinator() -> (Runtime, Coordinator) {
         },
         accept_timeout: Duration::from_secs(60),
         strong_reads_max: 4,
+        floor_sent_epochs_max: CoordinatorOptions::FLOOR_SENT_EPOCHS_MAX,
     };
     let started = async {
         let coordinator = Coordinator::new(

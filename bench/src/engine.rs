@@ -52,7 +52,10 @@ pub struct Options {
     /// Items per batch, which is committed as one
     #[arg(long, default_value_t = 1000)]
     batch: u64,
-    /// Directory of the store; emptied first
+    /// Epochs that the store has before the first item, as after that many starts of coordinators
+#[arg(long, default_value_t = 0)]
+epochs: u64,
+/// Directory of the store; emptied first
     #[arg(long)]
     dir: PathBuf,
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
@@ -87,7 +90,10 @@ pub fn run(options: &Options) -> Result<()> {
         fs::remove_dir_all(&options.dir).context("can't empty the directory")?;
     }
     let memory_bytes = options.memory_mb << 20;
-    let started = Instant::now();
+    if !options.reopen && options.epochs > 0 {
+Headcount::open(&options.dir, memory_bytes)?.add_epochs(options.epochs)?;
+}
+let started = Instant::now();
     let mut store: Box<dyn Contender> = match options.store {
         StoreKind::Headcount => Box::new(Headcount::open(&options.dir, memory_bytes)?),
         StoreKind::Fjall => Box::new(Fjall::open(&options.dir, options.tenants, memory_bytes)?),

@@ -17,6 +17,7 @@ const OPTIONS: DiskOptions = DiskOptions {
     segment_bytes_max: 4_096,
     journal_ahead_bytes: 1_024,
     space_check_interval: Duration::from_millis(1),
+    live_epochs_max: 2,
 };
 const SHAPE: StoreShape = StoreShape {
     partitioning: Partitioning::SINGLE,

@@ -37,6 +37,7 @@ fn options(waiting_posts_max: usize) -> CoordinatorOptions {
         },
         accept_timeout: Duration::from_secs(10),
         strong_reads_max: 16,
+        floor_sent_epochs_max: 2,
     }
 }
 /// What clients may send.

@@ -270,10 +270,12 @@ fn has_batches_of(cluster: &SimCluster, name: &str, other: &str) -> bool {
     let Some(other) = cluster.running(other) else {
         return true;
     };
-    let batches = other.store.committed().position().requirement();
+    let Ok(theirs) = other.store.committed().position().whole() else {
+        return false;
+    };
     cluster.running(name).is_some_and(|running| {
-        let committed = running.store.committed();
-        committed.position().covers(&batches, Partition(0))
+        let ours = running.store.committed().position().whole();
+        ours.is_ok_and(|ours| ours.covers(&theirs.requirement(), Partition(0)))
     })
 }
 

@@ -84,7 +84,10 @@ impl SimCluster {
                     return Ok(());
                 };
                 let id = batch.id();
-                let applied = committed.position().get(id.partition, id.epoch);
+                // A disk that fails shows nothing.
+                let Ok(applied) = committed.position().get((id.partition, id.epoch)) else {
+                    return Ok(());
+                };
                 match applied.is_some_and(|applied| applied.sequences.contains(id.sequence)) {
                     true => Ok(()),
                     false => Err(format!("{id:?} is acknowledged and not committed")),
@@ -123,7 +126,10 @@ impl SimCluster {
         };
         // The answer names the epochs that changed in this incarnation. The others are as before.
         let mut covered = answer.coverage.covered.clone();
-        for (partition, epoch, part) in target.store.committed().position().iter() {
+        let Ok(position) = target.store.committed().position().whole() else {
+            return;
+        };
+        for (partition, epoch, part) in position.iter() {
             if covered.get(partition, epoch).is_none() {
                 covered.add_all(partition, epoch, &part.sequences);
             }

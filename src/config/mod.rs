@@ -363,6 +363,7 @@ impl ApiArgs {
             },
             accept_timeout: self.accept_timeout_ms,
             strong_reads_max: STRONG_READS_MAX,
+            floor_sent_epochs_max: CoordinatorOptions::FLOOR_SENT_EPOCHS_MAX,
         }
     }
 

@@ -96,7 +96,7 @@ impl LocalPartition {
             options_of_each(config.api.coordinator(), partitioning),
             supervisor,
         );
-        coordinator.set_member(&name, Arc::new(counter), true);
+        coordinator.set_member(&name, Arc::new(counter.alone()), true);
         Ok(Self {
             coordinator,
             counter: running,

@@ -20,6 +20,7 @@ mod amqp;
 mod broker_tests;
 mod conflicts;
 mod copies;
+mod epochs;
 mod faults;
 mod forgery;
 mod founded_alone;

@@ -4,7 +4,7 @@
 //! stores without one.
 
 use headcount_model::{EpochPosition, Partition, Position, Sequences, Verdict};
-use headcount_store::{Extent, Store, StoreError, StoreReader};
+use headcount_store::{Store, StoreError, StoreReader};
 
 use super::harness::{
     Harness, batch, commit, count, for_every_store, hashes, ingest, insert, items, list, position,
@@ -246,14 +246,8 @@ fn positions_are_merged<H: Harness>() {
         };
         let epoch = batch(0, 1).epoch;
         let reader = store.reader();
-        assert_eq!(
-            reader
-                .committed()
-                .position()
-                .get(Partition(0), epoch)
-                .as_deref(),
-            Some(&expected)
-        );
+        let part = reader.committed().position().get((Partition(0), epoch));
+        assert_eq!(part.expect("read").as_ref(), Some(&expected));
         assert_eq!(reader.committed().position().len(), 2);
         assert_eq!(store.judge(batch(0, 4), 0), Verdict::Applied);
         assert_eq!(store.judge(batch(0, 7), 71), Verdict::Fork);
@@ -304,7 +298,7 @@ fn an_empty_ingest_brings_its_position<H: Harness>() {
     assert_eq!(store.reader().committed().tenants(), 0);
     assert_eq!(store.judge(batch(0, 1), 9), Verdict::Applied);
     assert!(store.reader().committed().complete());
-    let covered = store.reader().committed().covered(Extent::Whole);
+    let covered = store.reader().committed().position().live().requirement();
     assert_eq!(covered.iter().count(), 1);
     verify(&store);
 }
@@ -350,6 +344,7 @@ fn readers_look_on_at_whole_cuts<H: Harness>() {
                 let ingested = snapshot
                     .committed
                     .position()
+                    .live()
                     .get(Partition(0), batch(0, 1).epoch);
                 let rounds = ingested.map_or(0, |part| part.sequences.prefix());
                 let known = snapshot.committed.items();
@@ -384,7 +379,7 @@ fn an_ingest_changes_the_epochs_that_it_brings<H: Harness>() {
     store.begin_ingest().expect("begun");
     let position = position(&[1, 2], 9);
     store.finish_ingest(&position, false).expect("done");
-    let covered = store.reader().committed().covered(Extent::Since(0));
+    let covered = store.reader().committed().changed_since(0).unwrap();
     assert_eq!(covered, position.requirement());
 }
 

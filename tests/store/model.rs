@@ -103,7 +103,10 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
     }
     for partition in 0..3 {
         for sequence in 1..6 {
-            let verdict = committed.position().judge(batch(partition, sequence), 0);
+            let verdict = committed
+                .position()
+                .live()
+                .judge(batch(partition, sequence), 0);
             let is_known = state.batches.contains_key(&(partition, sequence));
             assert_eq!(
                 verdict != Verdict::New,

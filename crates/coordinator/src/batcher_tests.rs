@@ -73,6 +73,7 @@ fn options(batch_bytes_max: usize) -> CoordinatorOptions {
         },
         accept_timeout: Duration::MAX,
         strong_reads_max: 0,
+        floor_sent_epochs_max: CoordinatorOptions::FLOOR_SENT_EPOCHS_MAX,
     }
 }
 

@@ -15,6 +15,7 @@ mod batcher;
 mod growth;
 mod lag;
 mod losses;
+mod member;
 mod members;
 mod meters;
 mod neighbours;
@@ -72,9 +73,15 @@ pub struct CoordinatorOptions {
     /// Maximum number of concurrent strong reads. Each one waits for a barrier and queries every
     /// counter.
     pub strong_reads_max: usize,
+    /// Maximum number of epochs of the read floor that a query carries. A longer floor is compared
+    /// with the position of a counter by the coordinator.
+    pub floor_sent_epochs_max: usize,
 }
 
 impl CoordinatorOptions {
+    /// A value of `floor_sent_epochs_max` with which such a query has 300 kilobytes.
+    pub const FLOOR_SENT_EPOCHS_MAX: usize = 4_096;
+
     /// Maximum of `accept_timeout`. A coordinator that was silent may acknowledge a post late, and
     /// that post must not have been accepted as lost in the meantime. A loss acceptance presumes a
     /// coordinator gone after [`SILENCE_MAX`] of silence, which is twice this time.

@@ -2,14 +2,10 @@
 //! discovery found.
 //!
 //! Invariant: a name counts towards the majority as soon as it is known, whether or not its counter
-//! was ever seen, and a majority of all names is also a majority of the configured ones. A counter
-//! is presumed to hold the floor only in the incarnation in which one of its own answers covered
-//! it.
+//! was ever seen, and a majority of all names is also a majority of the configured ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -17,18 +13,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::lag::{LagChange, LagClock};
-use super::read::Floor;
+use super::member::Member;
 use super::{Coordinator, QueuePlacement};
-use headcount_model::{Partition, Requirement};
-use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
-
-/// Timeout for the status of a counter.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request waits for the status of a counter, which may just have hung. Health checks
-/// time out after a second or less.
-const STATUS_WAIT: Duration = Duration::from_millis(250);
-/// The same for a counter that did not answer maintenance.
-const STATUS_AGAIN_WAIT: Duration = Duration::from_millis(40);
+use headcount_model::Partition;
+use headcount_rpc::{QueryError, Replica, Status};
 
 /// A counter, as seen by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,110 +55,6 @@ pub struct ReportedState {
     pub url: Option<String>,
     /// The broker nodes that hold its queue.
     pub placement: Option<QueuePlacement>,
-}
-
-/// What an answer of a counter showed about its current incarnation: it covered the floor.
-#[derive(Clone)]
-pub(super) struct KnownLife {
-    /// Which floor.
-    pub floor: u64,
-    /// The state that the answer described. Later answers name only the epochs that changed since.
-    pub revision: Revision,
-    /// What the counter held beyond the floor then.
-    pub beyond_floor: Arc<Requirement>,
-}
-
-/// A counter that can be queried.
-pub(super) struct Member {
-    pub name: String,
-    pub replica: Arc<dyn Replica>,
-    known: Mutex<Option<KnownLife>>,
-    /// Whether it reported that it has stopped consuming its queue.
-    halted: AtomicBool,
-    /// Why it did not answer maintenance the last time; `None` if it did.
-    silence: Mutex<Option<QueryError>>,
-}
-
-impl Member {
-    fn new(name: String, replica: Arc<dyn Replica>) -> Self {
-        Self {
-            name,
-            replica,
-            known: Mutex::new(None),
-            halted: AtomicBool::new(false),
-            silence: Mutex::default(),
-        }
-    }
-
-    /// The incarnation in which it covered the floor. Within an incarnation its position only
-    /// grows, so it continues to cover the floor.
-    pub(crate) fn known(&self) -> Option<KnownLife> {
-        self.known.lock().clone()
-    }
-
-    /// Records an answer, if it covers `floor`. The answer names what the counter holds beyond
-    /// that.
-    pub(crate) fn note(&self, coverage: &Coverage, floor: &Floor) {
-        if coverage.has_batches() {
-            *self.known.lock() = Some(KnownLife {
-                floor: floor.number,
-                revision: coverage.revision(),
-                beyond_floor: Arc::new(coverage.covered.clone()),
-            });
-        }
-    }
-
-    /// Its present status. An old failure may be returned, but never an old status: the counter may
-    /// have lost its disk since.
-    async fn status(&self) -> Result<Status, QueryError> {
-        let silence = self.silence.lock().clone();
-        match silence {
-            Some(error) => self.status_within(STATUS_AGAIN_WAIT, error).await,
-            None => self.status_within(STATUS_WAIT, too_slow()).await,
-        }
-    }
-
-    /// Queries its status for maintenance. Logs when it does not answer any more, and when it does
-    /// again.
-    async fn status_for_maintenance(&self) -> Result<Status, QueryError> {
-        let status = self.status_within(STATUS_TIMEOUT, too_slow()).await;
-        let silence = status.as_ref().err().cloned();
-        let was_silent = std::mem::replace(&mut *self.silence.lock(), silence.clone()).is_some();
-        let counter = &self.name;
-        match silence {
-            Some(error) if !was_silent => {
-                tracing::warn!(counter, %error, "counter does not answer");
-            }
-            None if was_silent => tracing::info!(counter, "counter answers again"),
-            _ => {}
-        }
-        status
-    }
-
-    /// Queries its status; returns `error` if it does not answer in time.
-    async fn status_within(
-        &self,
-        timeout: Duration,
-        error: QueryError,
-    ) -> Result<Status, QueryError> {
-        let status = tokio::time::timeout(timeout, self.replica.status());
-        let status = status.await.unwrap_or(Err(error))?;
-        let is_halted = status.problem.is_some();
-        self.halted.store(is_halted, Ordering::Relaxed);
-        Ok(status)
-    }
-
-    /// Whether it has halted: it falls behind for the rest of its incarnation.
-    pub(crate) fn is_halted(&self) -> bool {
-        self.halted.load(Ordering::Relaxed)
-    }
-
-    /// Forgets the incarnation `life`, which has ended. In the next one the counter may hold less.
-    pub(crate) fn forget(&self, life: u64) {
-        self.known
-            .lock()
-            .take_if(|known| known.revision.life == life);
-    }
 }
 
 /// The counters at one moment.
@@ -370,7 +254,7 @@ impl Coordinator {
     async fn info(&self, members: &MemberSet, name: &str) -> CounterInfo {
         let status = match members.present.get(name) {
             Some(member) => member.status().await,
-            None => Err(unreachable("it has not been seen yet")),
+            None => Err(QueryError::Unreachable("it has not been seen yet".into())),
         };
         let state = self.reported_state(name);
         CounterInfo {
@@ -386,12 +270,4 @@ impl Coordinator {
             placement: state.placement,
         }
     }
-}
-
-fn too_slow() -> QueryError {
-    unreachable("it does not answer in time")
-}
-
-fn unreachable(why: &str) -> QueryError {
-    QueryError::Unreachable(why.to_owned())
 }

@@ -17,8 +17,8 @@ use super::catch_up::{CatchUpAction, Holding, PeerInfo, next, notice};
 use super::control::{ControlError, CounterControl};
 use super::fetch::PeerForks;
 use headcount_log::Log;
-use headcount_model::{BatchId, Position, Requirement};
-use headcount_rpc::{Coverage, Peer, ReadRequirement, Replica, Revision};
+use headcount_model::{BatchId, Requirement};
+use headcount_rpc::{Coverage, Peer, QueryError, ReadRequirement, Replica, Revision};
 use headcount_runtime::supervisor::Ended;
 use headcount_store::StoreReader;
 use headcount_telemetry::{self as telemetry, GaugeShare};
@@ -107,6 +107,8 @@ pub(super) enum RoundError {
     Peer { peer: String, detail: String },
     #[error(transparent)]
     Control(#[from] ControlError),
+    #[error(transparent)]
+    Own(#[from] QueryError),
 }
 
 impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
@@ -185,7 +187,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         // Read this first: a loss that is reported later requires a round of its own.
         let losses = self.own.losses();
         let views = self.ask_peers(None).await;
-        let own = self.own_part(&views);
+        let own = self.own.holding(named_by(&views)).await?;
         let Some(noticed) = notice(&own, &views) else {
             let compared = views.into_iter().map(|view| (view.name, view.revision));
             self.compared.extend(compared);
@@ -203,7 +205,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         let barriers = self.barriers.pass().await?;
         let mut tried = Vec::new();
         loop {
-            let own = self.own_holding(Position::requirement);
+            let own = self.own.holding(noticed.clone()).await?;
             let missing = noticed.minus(&own.position);
             if own.complete && missing.is_empty() {
                 self.report(true, &Requirement::default());
@@ -268,27 +270,6 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         self.own.set_catch_up(Some(what.into()));
     }
 
-    /// What this counter holds of the epochs that peers name, and of those with holes.
-    fn own_part(&self, views: &[PeerInfo]) -> Holding {
-        let mut named = Requirement::default();
-        for view in views {
-            named.union_with(&view.holding.position);
-        }
-        self.own_holding(|position| position.part_of(&named))
-    }
-
-    /// What this counter holds, as far as `part` of its position shows.
-    fn own_holding(&self, part: impl Fn(&Position) -> Requirement) -> Holding {
-        let (complete, position) = {
-            let committed = self.own.reader.committed();
-            (committed.complete(), committed.position().clone())
-        };
-        Holding {
-            complete,
-            position: part(&position),
-        }
-    }
-
     /// What each reachable peer holds, once `barriers` have passed through its queue or the wait is
     /// over. With `None`, peers leave out what did not change since they were compared.
     async fn ask_peers(&self, barriers: Option<&[BatchId]>) -> Vec<PeerInfo> {
@@ -327,12 +308,13 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                 since: since.filter(|_| barriers.is_none()),
                 barriers: barriers.unwrap_or_default().to_vec(),
                 wait,
-                whole_position: true,
+
                 ..ReadRequirement::default()
             };
-            let answer = peer.coverage(&requirement);
-            let limit = wait + self.options.ask_timeout;
-            let coverage = tokio::time::timeout(limit, answer).await.ok()?.ok()?;
+            let answer = self
+                .own
+                .compare_with(&**peer, requirement, self.options.ask_timeout);
+            let coverage = answer.await.ok()?;
             Some(PeerInfo {
                 name: peer.name().to_owned(),
                 barrier: coverage.barriers,
@@ -378,6 +360,15 @@ fn tell_missed(missing: &Requirement) {
         "batches did not come through this counter's queue, which may have been purged; fetching \
          them from a peer"
     );
+}
+
+/// The epochs that any peer names.
+fn named_by(peers: &[PeerInfo]) -> Requirement {
+    let mut named = Requirement::default();
+    for peer in peers {
+        named.union_with(&peer.holding.position);
+    }
+    named
 }
 
 fn has_complete(peers: &[PeerInfo]) -> bool {

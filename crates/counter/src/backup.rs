@@ -16,7 +16,7 @@ use super::peer::stream;
 use super::{LocalCounter, Peers};
 use headcount_model::{BatchId, Requirement};
 use headcount_rpc::{
-    BackupRefused, BackupSource, QueryError, ReadRequirement, Replica, SnapshotStream,
+    BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica, SnapshotStream,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_store::{StoreError, StoreReader};
@@ -108,21 +108,22 @@ impl<R: StoreReader> Backups<R> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),
             wait: PEER_TIMEOUT,
-            whole_position: true,
+
             ..ReadRequirement::default()
         };
         let peers = (self.peers)();
         let asked = peers.iter().map(|peer| {
-            let coverage = peer.coverage(&after);
-            tokio::time::timeout(2 * PEER_TIMEOUT, coverage)
+            self.counter
+                .compare_with(&**peer, after.clone(), PEER_TIMEOUT)
         });
         let mut batches = Requirement::default();
-        for coverage in join_all(asked).await.into_iter().flatten().flatten() {
+        for coverage in join_all(asked).await.into_iter().flatten() {
             batches.union_with(&coverage.covered);
         }
         let all = ReadRequirement {
             batches,
             wait: COVER_TIMEOUT,
+            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
         match self.counter.coverage(&all).await?.has_batches() {

@@ -12,8 +12,8 @@ use thiserror::Error;
 use super::barriers::NoBarrier;
 use super::{LocalCounter, PassBarriers, Peers};
 use headcount_model::CounterName;
-use headcount_rpc::{QueryError, ReadRequirement};
-use headcount_store::StoreReader;
+use headcount_rpc::{ColdEpochs, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica, Revision};
+use headcount_store::{StoreReader, StoredPosition};
 
 /// Timeout for a counter to get what it lacks. It compares itself with others every few seconds.
 const COVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -79,12 +79,7 @@ impl<R: StoreReader> Handover<R> {
         if !(self.own.is_halted() && others_had_its_queue) {
             (self.pass_barriers)().await?;
         }
-        let position = self.own.reader.committed().position().clone();
-        let everything = ReadRequirement {
-            batches: position.requirement(),
-            wait: self.timeout,
-            ..ReadRequirement::default()
-        };
+        let position = self.own.position();
         let peers = (self.peers)();
         let asked = successors.iter().map(async |name| {
             let silent = |error| NotHandedOver::Silent {
@@ -93,12 +88,42 @@ impl<R: StoreReader> Handover<R> {
             };
             let peer = peers.iter().find(|peer| peer.name() == name.as_str());
             let unknown = || silent(QueryError::Unreachable("it was not discovered".into()));
-            let coverage = peer.ok_or_else(unknown)?.coverage(&everything).await;
-            match coverage.map_err(silent)?.has_batches() {
+            let has_all = self.has_all(&**peer.ok_or_else(unknown)?, &position).await;
+            match has_all.map_err(silent)? {
                 true => Ok(()),
                 false => Err(NotHandedOver::Lacks(name.clone())),
             }
         });
         join_all(asked).await.into_iter().collect()
+    }
+
+    /// Whether one incarnation of `peer` has all of `position`: its live epochs, and each page of
+    /// its cold ones.
+    async fn has_all(
+        &self,
+        peer: &dyn Replica,
+        position: &StoredPosition,
+    ) -> Result<bool, QueryError> {
+        let mut part = ReadRequirement {
+            batches: position.live().requirement(),
+            wait: self.timeout,
+            cold: ColdEpochs::Digest,
+            ..ReadRequirement::default()
+        };
+        let mut after = None;
+        loop {
+            let coverage = peer.coverage(&part).await?;
+            let continues = |before: Revision| before.leads_to(coverage.revision());
+            if !coverage.has_batches() || !part.since.is_none_or(continues) {
+                return Ok(false);
+            }
+            part.since = Some(coverage.revision());
+            let page = move |own: &StoredPosition| own.cold_page(after, PAGE_EPOCHS_MAX);
+            part.batches = self.own.read_position(position.clone(), page).await?;
+            after = part.batches.last_epoch();
+            if after.is_none() {
+                return Ok(true);
+            }
+        }
     }
 }

@@ -7,11 +7,13 @@
     allow(clippy::disallowed_methods, reason = "tests spawn tasks directly")
 )]
 
+mod answer;
 mod anti_entropy;
 mod apply;
 mod backup;
 mod barriers;
 pub mod catch_up;
+mod cold_epochs;
 #[cfg(test)]
 mod commit_delay_tests;
 mod control;

@@ -9,29 +9,27 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use parking_lot::RwLockReadGuard;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::answer::CommittedGuard;
 use super::progress::Watching;
-use super::waiting::{Lack, TaskEnded};
-use headcount_model::{BatchId, Growth, LossId, TenantRange};
+use super::waiting::Lack;
+use headcount_model::{BatchId, Growth, TenantRange};
 use headcount_rpc::{
-    Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, Coverage, GROWTH_TENANTS,
-    ListQuery, Listing, QueryError, ReadRequirement, Replica, Revision, Status,
+    Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, GROWTH_TENANTS, ListQuery,
+    Listing, QueryError, ReadRequirement, Replica, Status,
 };
-use headcount_store::{CommittedState, Extent, Reading, StoreReader};
-
-/// A read guard on the committed state. No commit finishes while it is held.
-type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
+use headcount_store::{Reading, StoreReader};
 
 /// The query handle of a [`CounterTask`](super::CounterTask); cheap to clone.
 #[derive(Clone)]
 pub struct LocalCounter<R> {
     name: Arc<str>,
-    life: u64,
+    pub(super) life: u64,
     pub(super) reader: R,
-    progress: Watching,
+    pub(super) progress: Watching,
+    pub(super) is_alone: bool,
     disk_reads: Arc<Semaphore>,
     disconnected: Disconnected,
 }
@@ -52,6 +50,7 @@ impl<R: StoreReader> LocalCounter<R> {
             life,
             reader,
             progress,
+            is_alone: false,
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
             disconnected: Arc::new(|| None),
         }
@@ -62,6 +61,17 @@ impl<R: StoreReader> LocalCounter<R> {
     pub fn with_connection(self, disconnected: Disconnected) -> Self {
         Self {
             disconnected,
+            ..self
+        }
+    }
+
+    /// Declares it the only counter of a coordinator that ends with it. No answer can then have
+    /// less than an earlier one, so the coordinator need not keep what they cover: a whole position
+    /// names only the epochs with holes, and other answers name none.
+    #[must_use]
+    pub fn alone(self) -> Self {
+        Self {
+            is_alone: true,
             ..self
         }
     }
@@ -113,103 +123,14 @@ impl<R: StoreReader> LocalCounter<R> {
         self.progress.stats().losses
     }
 
-    /// Answers from the first commit that covers `requirement`, or from the last commit once the
-    /// wait is over.
-    async fn answer<T>(
+    /// Finishes a read, on disk where necessary.
+    pub(super) async fn finish<T: Send + 'static>(
         &self,
-        requirement: &ReadRequirement,
-        value: impl Fn(&CommittedGuard<'_>) -> T,
-    ) -> Result<Answer<T>, QueryError> {
-        let deadline = Instant::now() + requirement.wait;
-        // The last commit usually covers the requirement, so look there first: all readers share
-        // the memory in which waiters register.
-        let mut lack = match self.look(requirement, deadline, &value) {
-            Ok(answer) => return Ok(answer),
-            Err(lack) => lack,
-        };
-        let waiters = self.progress.waiters();
-        let is_proving = !requirement.barriers.is_empty();
-        let _permit = waiters.enter(is_proving).ok_or(QueryError::Busy)?;
-        loop {
-            let mut registered = waiters.register(lack);
-            // A commit before the registration did not wake this query, so look again.
-            match self.look(requirement, deadline, &value) {
-                Ok(answer) => return Ok(answer),
-                Err(still) if still == lack => {}
-                Err(another) => {
-                    lack = another;
-                    continue;
-                }
-            }
-            if matches!(lack, Lack::Batch(_)) {
-                self.progress.want();
-            }
-            let woken = tokio::time::timeout_at(deadline, registered.woken()).await;
-            if woken.is_ok_and(|told| told == Err(TaskEnded)) {
-                let committed = self.reader.committed();
-                return Ok(Answer {
-                    coverage: self.coverage(&committed, requirement),
-                    value: value(&committed),
-                });
-            }
-            match self.look(requirement, deadline, &value) {
-                Ok(answer) => return Ok(answer),
-                Err(another) => lack = another,
-            }
-        }
-    }
-
-    /// Answers from the last commit if it covers `requirement` or the wait is over; otherwise
-    /// returns one thing that is missing.
-    fn look<T>(
-        &self,
-        requirement: &ReadRequirement,
-        deadline: Instant,
-        value: impl Fn(&CommittedGuard<'_>) -> T,
-    ) -> Result<Answer<T>, Lack> {
-        let committed = self.reader.committed();
-        let coverage = self.coverage(&committed, requirement);
-        let covers = match requirement.barriers.is_empty() {
-            true => coverage.is_full(),
-            false => coverage.barriers,
-        };
-        match covers || Instant::now() >= deadline {
-            true => Ok(Answer {
-                coverage,
-                value: value(&committed),
-            }),
-            false => Err(self.lack(&committed, requirement)),
-        }
-    }
-
-    /// One thing that is required and that the committed state, or this incarnation, lacks.
-    fn lack(&self, committed: &CommittedState, requirement: &ReadRequirement) -> Lack {
-        if let Some(unseen) = self.progress.unseen(&requirement.barriers) {
-            return Lack::Barrier(unseen);
-        }
-        let missing = |partition| {
-            committed
-                .position()
-                .missing(&requirement.batches, partition)
-        };
-        match committed.complete() {
-            true => committed.partitioning().all().find_map(missing),
-            false => None,
-        }
-        .map_or(Lack::Completeness, Lack::Batch)
-    }
-
-    /// Finishes a read, on disk where necessary. It was begun under the lock of the state that
-    /// `coverage` describes, so both belong to the same commit, however long the read takes. An
-    /// item of a later commit would be shown although no later read has to cover it, and could
-    /// disappear again.
-    async fn finish<T: Send + 'static>(
-        &self,
-        Answer { coverage, value }: Answer<Reading<T>>,
-    ) -> Result<Answer<T>, QueryError> {
+        reading: Reading<T>,
+    ) -> Result<T, QueryError> {
         let unreadable = |error: &dyn Display| QueryError::Store(error.to_string());
-        let on_disk = match value {
-            Reading::Known(value) => return Ok(Answer { coverage, value }),
+        let on_disk = match reading {
+            Reading::Known(value) => return Ok(value),
             Reading::Failed(error) => return Err(unreadable(&error)),
             on_disk => on_disk,
         };
@@ -226,41 +147,7 @@ impl<R: StoreReader> LocalCounter<R> {
             on_disk.finish()
         });
         let read = read.await.map_err(|error| unreadable(&error))?;
-        let value = read.map_err(|error| unreadable(&error))?;
-        Ok(Answer { coverage, value })
-    }
-
-    fn coverage(&self, committed: &CommittedState, requirement: &ReadRequirement) -> Coverage {
-        // After a loss, nobody relies on earlier answers. A machine that was restored with its
-        // memory repeats its commits, and then its log reports a loss.
-        let life = self.life.wrapping_add(self.progress.loss_mark());
-        let commits = committed.commits();
-        let is_known = |since: &Revision| since.leads_to(Revision { life, commits });
-        let extent = match requirement.since.filter(is_known) {
-            Some(since) => Extent::Since(since.commits),
-            None if requirement.whole_position => Extent::Whole,
-            None => Extent::Since(0),
-        };
-        let covers = |partition| {
-            committed.complete() && committed.position().covers(&requirement.batches, partition)
-        };
-        Coverage {
-            life,
-            // No commit finishes while the guard is held, so everything that a noted barrier proves
-            // is in it.
-            barriers: self.progress.has_seen(&requirement.barriers),
-            partitions: committed
-                .partitioning()
-                .all()
-                .map(|partition| (partition, covers(partition)))
-                .collect(),
-            covered: committed.covered(extent),
-            commits,
-            // The number of losses increases only after the commit that makes the store not
-            // complete. In between, this ID names the previous loss, and accepting that loss has no
-            // effect any more.
-            loss: (!committed.complete()).then(|| LossId::new(self.life, self.losses())),
-        }
+        read.map_err(|error| unreadable(&error))
     }
 }
 
@@ -270,11 +157,8 @@ impl<R: StoreReader> Answers<CountsQuery> for LocalCounter<R> {
         query: &'a CountsQuery,
         requirement: &'a ReadRequirement,
     ) -> Answering<'a, CountsQuery> {
-        async move {
-            let counts = |committed: &CommittedGuard<'_>| self.reader.counts(committed, &query.0);
-            self.finish(self.answer(requirement, counts).await?).await
-        }
-        .boxed()
+        let counts = |committed: &CommittedGuard<'_>| self.reader.counts(committed, &query.0);
+        self.answer(requirement, counts).boxed()
     }
 }
 
@@ -288,8 +172,7 @@ impl<R: StoreReader> Answers<ContainsQuery> for LocalCounter<R> {
             let look_up = |committed: &CommittedGuard<'_>| {
                 self.reader.look_up(committed, &query.tenant, &query.hash)
             };
-            let looked_up = self.finish(self.answer(requirement, look_up).await?);
-            let Answer { coverage, value } = looked_up.await?;
+            let Answer { coverage, value } = self.answer(requirement, look_up).await?;
             let value = Contains { counted: value };
             Ok(Answer { coverage, value })
         }
@@ -310,7 +193,7 @@ impl<R: StoreReader> Answers<ListQuery> for LocalCounter<R> {
                 ..query.range.clone()
             };
             let list = |committed: &CommittedGuard<'_>| self.reader.list(committed, &one_more);
-            let listed = self.finish(self.answer(requirement, list).await?).await?;
+            let listed = self.answer(requirement, list).await?;
             let mut tenants = listed.value;
             let more = tenants.len() > limit;
             tenants.truncate(limit);
@@ -345,9 +228,9 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             complete: committed.complete(),
             tenants: committed.tenants(),
             items: committed.items(),
-            epochs: committed.position().len() as u64,
+            epochs: committed.position().len(),
             last_applied,
-            holes: committed.position().holes() as u64,
+            holes: committed.position().live().holes() as u64,
             lag_ms: self.progress.lag_ms(),
             applied: task.applied,
             duplicates: task.duplicates,

@@ -42,6 +42,7 @@ async fn watched_app(supervisor: &Supervisor) -> Arc<App> {
         },
         accept_timeout: LONG,
         strong_reads_max: 1,
+        floor_sent_epochs_max: CoordinatorOptions::FLOOR_SENT_EPOCHS_MAX,
     };
     let coordinator = Coordinator::new(
         Epoch(1),

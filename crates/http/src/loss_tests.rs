@@ -63,6 +63,7 @@ fn coordinator() -> Coordinator {
         },
         accept_timeout: Duration::from_secs(30),
         strong_reads_max: 1,
+        floor_sent_epochs_max: CoordinatorOptions::FLOOR_SENT_EPOCHS_MAX,
     };
     let coordinator = Coordinator::new(
         Epoch(1),

@@ -1,5 +1,4 @@
-//! Position and requirement: the batches that a store has applied, and those that an answer must
-//! include.
+//! A position: the batches that a store has applied.
 //!
 //! Invariant: a position only grows. It determines coverage, never counts: the seen-set makes
 //! counts exact, so a wrong position could delay or repeat work but not change a count.
@@ -8,10 +7,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
-
 use super::settled_epochs::SettledEpochs;
-use super::{BatchId, Epoch, Partition, Sequence, Sequences};
+use super::{BatchId, Epoch, Partition, Requirement, Sequence, Sequences};
 
 /// The result of checking a delivered batch against a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,8 +32,22 @@ pub struct EpochPosition {
     pub last_checksum: u32,
 }
 
+impl EpochPosition {
+    /// Checks a delivered batch of this epoch by its sequence and checksum.
+    #[must_use]
+    pub fn judge(&self, sequence: Sequence, checksum: u32) -> Verdict {
+        if !self.sequences.contains(sequence) {
+            Verdict::New
+        } else if sequence == self.sequences.last() && checksum != self.last_checksum {
+            Verdict::Fork
+        } else {
+            Verdict::Applied
+        }
+    }
+}
+
 /// An epoch in a partition.
-pub(super) type EpochKey = (Partition, Epoch);
+pub type EpochKey = (Partition, Epoch);
 
 /// The number of changed epochs of a position, at least, before they are settled.
 const CHANGED_MIN: usize = 256;
@@ -56,16 +67,8 @@ impl Position {
     /// Checks a delivered batch by its id and checksum.
     #[must_use]
     pub fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
-        let Some(epoch) = self.get(id.partition, id.epoch) else {
-            return Verdict::New;
-        };
-        if !epoch.sequences.contains(id.sequence) {
-            Verdict::New
-        } else if id.sequence == epoch.sequences.last() && checksum != epoch.last_checksum {
-            Verdict::Fork
-        } else {
-            Verdict::Applied
-        }
+        let part = self.get(id.partition, id.epoch);
+        part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
     }
 
     /// Records a batch as applied.
@@ -91,6 +94,18 @@ impl Position {
         let settled = &self.settled;
         let part = self.changed.entry(key);
         part.or_insert_with(|| settled.get(key).unwrap_or_default())
+    }
+
+    /// The epochs for which `keep` holds.
+    #[must_use]
+    pub fn filtered(&self, mut keep: impl FnMut(EpochKey, &EpochPosition) -> bool) -> Self {
+        let mut kept = Self::default();
+        for (partition, epoch, part) in self.iter() {
+            if keep((partition, epoch), &part) {
+                kept.set(partition, epoch, part.into_owned());
+            }
+        }
+        kept
     }
 
     /// Adds everything that `other` contains. Of two last checksums, the one of the greater
@@ -170,20 +185,16 @@ impl Position {
         requirement
     }
 
-    /// The parts of the epochs that `named` has, and of those with holes.
+    /// The parts of the epochs with holes.
     #[must_use]
-    pub fn part_of(&self, named: &Requirement) -> Requirement {
+    pub fn with_holes(&self) -> Requirement {
         let mut held = Requirement::default();
         for (&(partition, epoch), part) in &self.changed {
             if !part.sequences.beyond().is_empty() {
                 held.add_all(partition, epoch, &part.sequences);
             }
         }
-        for (partition, epoch, _) in named.iter() {
-            if let Some(part) = self.get(partition, epoch) {
-                held.add_all(partition, epoch, &part.sequences);
-            }
-        }
+
         held
     }
 
@@ -224,155 +235,6 @@ impl PartialEq for Position {
 }
 
 impl Eq for Position {}
-
-/// A requirement: the batches that an answer must include, as a set of sequences per partition and
-/// epoch.
-///
-/// Every read makes several requirements, nearly always with one epoch. One epoch is stored inline,
-/// without an allocation.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Requirement {
-    /// In ascending order, without duplicates.
-    epochs: SmallVec<[((Partition, Epoch), Sequences); 1]>,
-}
-
-impl Requirement {
-    /// Adds every sequence up to `sequence`.
-    pub fn add(&mut self, partition: Partition, epoch: Epoch, sequence: Sequence) {
-        self.add_all(partition, epoch, &Sequences::up_to(sequence));
-    }
-
-    /// Adds every sequence of `sequences`.
-    pub fn add_all(&mut self, partition: Partition, epoch: Epoch, sequences: &Sequences) {
-        match self.find(partition, epoch) {
-            Ok(at) => self.epochs[at].1.union_with(sequences),
-            Err(at) => self
-                .epochs
-                .insert(at, ((partition, epoch), sequences.clone())),
-        }
-    }
-
-    fn find(&self, partition: Partition, epoch: Epoch) -> Result<usize, usize> {
-        self.epochs
-            .binary_search_by_key(&(partition, epoch), |(of, _)| *of)
-    }
-
-    /// Adds everything that `other` contains.
-    pub fn union_with(&mut self, other: &Self) {
-        // A merge copies all epochs.
-        if other.len() < self.len() / 8 + 2 {
-            for (partition, epoch, sequences) in other.iter() {
-                self.add_all(partition, epoch, sequences);
-            }
-            return;
-        }
-        let mut ours = std::mem::take(&mut self.epochs).into_iter().peekable();
-        for (of, sequences) in &other.epochs {
-            while let Some(before) = ours.next_if(|(ours, _)| ours < of) {
-                self.epochs.push(before);
-            }
-            let mut merged = ours.next_if(|(ours, _)| ours == of);
-            match &mut merged {
-                Some((_, merged)) => merged.union_with(sequences),
-                None => merged = Some((*of, sequences.clone())),
-            }
-            self.epochs.extend(merged);
-        }
-        self.epochs.extend(ours);
-    }
-
-    /// The required sequences, in order of partition and epoch.
-    pub fn iter(&self) -> impl Iterator<Item = (Partition, Epoch, &Sequences)> {
-        self.epochs
-            .iter()
-            .map(|((partition, epoch), sequences)| (*partition, *epoch, sequences))
-    }
-
-    /// The required sequences of one epoch.
-    #[must_use]
-    pub fn get(&self, partition: Partition, epoch: Epoch) -> Option<&Sequences> {
-        let at = self.find(partition, epoch).ok()?;
-        self.epochs.get(at).map(|(_, sequences)| sequences)
-    }
-
-    /// The number of (partition, epoch) pairs.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.epochs.len()
-    }
-
-    /// Returns the epochs of which `other` does not contain everything, each with all its
-    /// sequences.
-    #[must_use]
-    pub fn beyond(&self, other: &Self) -> Self {
-        let has_more = |((partition, epoch), sequences): &&((Partition, Epoch), Sequences)| {
-            let known = other.get(*partition, *epoch);
-            !known.is_some_and(|known| known.includes(sequences))
-        };
-        let epochs = self.epochs.iter().filter(has_more).cloned().collect();
-        Self { epochs }
-    }
-
-    /// Returns the part of this requirement that `other` does not contain.
-    #[must_use]
-    pub fn minus(&self, other: &Self) -> Self {
-        let mut left = Self::default();
-        for (partition, epoch, sequences) in self.iter() {
-            let rest = match other.get(partition, epoch) {
-                Some(held) => sequences.minus(held),
-                None => sequences.clone(),
-            };
-            if rest.last() > 0 {
-                left.epochs.push(((partition, epoch), rest));
-            }
-        }
-        left
-    }
-
-    /// Returns the holes: sequences that are missing below later ones.
-    #[must_use]
-    pub fn holes(&self) -> Self {
-        let mut holes = Self::default();
-        for (partition, epoch, sequences) in self.iter() {
-            let missing = Sequences::up_to(sequences.last()).minus(sequences);
-            if missing.last() > 0 {
-                holes.epochs.push(((partition, epoch), missing));
-            }
-        }
-        holes
-    }
-
-    /// Adds all sequences before the required ones. A coordinator sends a batch only after the
-    /// previous one was acknowledged, so a known sequence proves that all earlier sequences of its
-    /// epoch exist.
-    #[must_use]
-    pub fn closed(mut self) -> Self {
-        for (_, sequences) in &mut self.epochs {
-            *sequences = Sequences::up_to(sequences.last());
-        }
-        self
-    }
-
-    /// Whether there are holes: sequences that are missing below later ones.
-    #[must_use]
-    pub fn has_holes(&self) -> bool {
-        self.iter()
-            .any(|(_, _, sequences)| !sequences.beyond().is_empty())
-    }
-
-    /// The number of required sequences, saturating at `u64::MAX`.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        let counts = self.iter().map(|(_, _, sequences)| sequences.count());
-        counts.fold(0, u64::saturating_add)
-    }
-
-    /// Whether nothing is required.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.iter().all(|(_, _, sequences)| sequences.last() == 0)
-    }
-}
 
 #[cfg(test)]
 #[path = "position_tests.rs"]

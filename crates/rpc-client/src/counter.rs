@@ -36,8 +36,8 @@ use headcount_rpc::messages::{
     Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ContainsQuery, CountsQuery, ListQuery, Peer, Query, QueryError,
-    ReadRequirement, Replica, SnapshotStream, Status,
+    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ListQuery, Peer, Query,
+    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
 };
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
@@ -236,7 +236,9 @@ impl<Q: RemoteQuery> Answers<Q> for RemoteCounter {
             }
             let early = || query.request_early(self, requirement, deadline);
             let is_full = |answer: &Answer<Q::Value>| {
-                self.known.lock().note(&answer.coverage);
+                if !matches!(requirement.cold, ColdEpochs::Page(_)) {
+                    self.known.lock().note(&answer.coverage);
+                }
                 answer.coverage.is_full()
             };
             self.permits

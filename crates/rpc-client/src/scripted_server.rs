@@ -72,6 +72,7 @@ fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<Vec<u64>>>, Query
     let covers = request.requirement.batches.is_empty() || may_wait(request);
     Ok(Answer {
         coverage: Coverage {
+            cold: None,
             life: 1,
             barriers: true,
             partitions: vec![(Partition(0), covers)],

@@ -10,9 +10,11 @@
 //! would have to wait while the limit of waiting queries is reached is rejected as
 //! [`QueryError::Busy`]. Dropping the future of a query ends its wait.
 
+mod cold_epochs;
 pub mod messages;
 mod query;
 
+pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
 pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
     ReadRequirement, Revision,

@@ -8,8 +8,10 @@ use std::time::Duration;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::is_zero;
-use headcount_model::{BatchId, ItemHash, LossId, Partition, Requirement, TenantName, TenantRange};
+use crate::{ColdEpochs, is_zero};
+use headcount_model::{
+    BatchId, EpochsDigest, ItemHash, LossId, Partition, Requirement, TenantName, TenantRange,
+};
 
 /// A question about the items that a counter holds.
 pub trait Query: Clone + Send + Sync + 'static {
@@ -106,6 +108,10 @@ pub struct ReadRequirement {
     /// is. Release 0.1.0 does not know this field and ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Revision>,
+    /// How the answer reports cold epochs, if it reports the whole position. A release that does
+    /// not know this field has none.
+    #[serde(default, skip_serializing_if = "ColdEpochs::is_named")]
+    pub cold: ColdEpochs,
 }
 
 /// A state of a counter's store.
@@ -168,6 +174,10 @@ pub struct Coverage {
     pub partitions: Vec<(Partition, bool)>,
     /// What the answer covers, as far as it was requested.
     pub covered: Requirement,
+    /// The digest of the epochs that the answer covers too, and leaves out of a whole position
+    /// because they are cold. [`ColdPages`](crate::ColdPages) reads them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold: Option<Box<EpochsDigest>>,
     /// The number of the counter's commits in this incarnation; 0 from a release that does not
     /// report it. After commit 0, everything of this incarnation has changed.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -194,6 +204,13 @@ impl Coverage {
             life: self.life,
             commits: self.commits,
         }
+    }
+
+    /// Whether the counter still has everything of an `earlier` state, and this answer to a query
+    /// with that [`since`](ReadRequirement::since) names every epoch that changed.
+    #[must_use]
+    pub fn continues(&self, earlier: Revision) -> bool {
+        earlier.leads_to(self.revision()) && self.cold.is_none()
     }
 
     /// Whether the answer covers the required batches, in every partition that the counter holds.

@@ -3,15 +3,18 @@
 //!
 //! Invariant: a committed state changes only by [`CommittedState::apply`] and
 //! [`CommittedState::end_ingest`], one whole commit at a time, so totals and position that are read
-//! together belong to the same commit.
+//! together belong to the same commit. Epochs may become live or cold between commits.
 
-use std::borrow::Cow;
+use std::collections::BTreeSet;
 
-use headcount_model::{Epoch, EpochPosition, Partitioning, Position, Requirement, TenantName};
+use headcount_model::{
+    Epoch, EpochKey, EpochPosition, Partitioning, Position, Requirement, TenantName,
+};
 
-use super::WriteBatch;
 use super::distinct::DistinctNames;
 use super::recent_epochs::RecentEpochs;
+use super::stored_position::Cooling;
+use super::{StoreError, StoredPosition, WriteBatch};
 
 /// Totals and position of one commit. Copies share most of it.
 #[derive(Debug, Clone)]
@@ -19,21 +22,11 @@ pub struct CommittedState {
     partitioning: Partitioning,
     tenants: DistinctNames,
     items: u64,
-    position: Position,
+    pub(crate) position: StoredPosition,
     /// The number of commits since the store was opened, and of those that were recovered then.
     commits: u64,
     recent: RecentEpochs,
     complete: bool,
-}
-
-/// Which epochs of a position to name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extent {
-    /// All.
-    Whole,
-    /// At least those that changed after this commit of the incarnation. After commit 0, these are
-    /// all that changed in it.
-    Since(u64),
 }
 
 impl CommittedState {
@@ -55,7 +48,7 @@ impl CommittedState {
             partitioning,
             tenants,
             items,
-            position,
+            position: position.into(),
             commits: 0,
             recent: RecentEpochs::default(),
             complete,
@@ -94,42 +87,37 @@ impl CommittedState {
 
     /// The applied batches.
     #[must_use]
-    pub fn position(&self) -> &Position {
+    pub fn position(&self) -> &StoredPosition {
         &self.position
     }
 
-    /// The number of commits so far, for [`Extent::Since`]. It begins anew when the store is
+    /// The number of commits so far, for [`Self::changed_since`]. It begins anew when the store is
     /// opened.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.commits
     }
 
-    /// Returns what this state covers in the epochs of `extent`, as a requirement for another
-    /// replica.
+    /// Returns what this state covers in the epochs that changed after this commit of the
+    /// incarnation; after commit 0, these are all that changed in it. `None` if too many have
+    /// changed to know which.
     #[must_use]
-    pub fn covered(&self, extent: Extent) -> Requirement {
-        let changed = match extent {
-            Extent::Whole => None,
-            Extent::Since(commit) => self.recent.since(commit),
-        };
-        let Some(changed) = changed else {
-            return self.position.requirement();
-        };
+    pub fn changed_since(&self, commit: u64) -> Option<Requirement> {
+        let changed = self.recent.since(commit)?;
         let mut covered = Requirement::default();
         for (partition, epoch) in changed {
-            if let Some(part) = self.position.get(partition, epoch) {
+            if let Some(part) = self.position.live.get(partition, epoch) {
                 covered.add_all(partition, epoch, &part.sequences);
             }
         }
-        covered
+        Some(covered)
     }
 
     /// The epoch that changed last in this incarnation, with its part of the position.
     #[must_use]
     pub fn last_changed(&self) -> Option<(Epoch, EpochPosition)> {
         let (partition, epoch) = self.recent.last()?;
-        let part = self.position.get(partition, epoch)?;
+        let part = self.position.live.get(partition, epoch)?;
         Some((epoch, part.into_owned()))
     }
 
@@ -139,7 +127,7 @@ impl CommittedState {
         self.complete
     }
 
-    /// Applies one commit.
+    /// Applies one commit. None of its epochs may be cold.
     pub(crate) fn apply(&mut self, staged: &WriteBatch) {
         self.commits += 1;
         for name in staged.tenants() {
@@ -147,7 +135,7 @@ impl CommittedState {
         }
         self.items += staged.added().map(|(.., added)| added).sum::<u64>();
         for &(id, checksum) in staged.records() {
-            self.position.record(id, checksum);
+            self.position.live.record(id, checksum);
             self.recent.note(self.commits, (id.partition, id.epoch));
         }
         if let Some(complete) = staged.complete() {
@@ -163,18 +151,32 @@ impl CommittedState {
 
     /// Ends an ingest: the position becomes the union of both, and the state complete if `complete`
     /// is true.
-    pub(crate) fn end_ingest(&mut self, position: &Position, complete: bool) {
-        let is_new = |&(partition, epoch, ref part): &(_, _, Cow<'_, EpochPosition>)| {
-            let known = self.position.get(partition, epoch);
-            known.is_none_or(|known| !known.sequences.includes(&part.sequences))
-        };
-        let changed = position.iter().filter(is_new);
+    pub(crate) fn end_ingest(
+        &mut self,
+        position: &Position,
+        complete: bool,
+    ) -> Result<(), StoreError> {
+        let changed = self.position.union_with(position)?;
         let changed: Vec<_> = changed
+            .iter()
             .map(|(partition, epoch, _)| (partition, epoch))
             .collect();
         self.commits += 1;
         self.recent.note_all(self.commits, &changed);
-        self.position.union_with(position);
         self.complete |= complete;
+        Ok(())
+    }
+
+    /// The epochs with holes, and the `recent` ones that changed last.
+    pub(crate) fn active_epochs(&self, recent: usize) -> Position {
+        let recent: BTreeSet<EpochKey> = self.recent.last_first().take(recent).collect();
+        let live = self.position.live();
+        live.filtered(|key, part| recent.contains(&key) || !part.sequences.beyond().is_empty())
+    }
+
+    /// Frees the epochs that a new file has.
+    pub(crate) fn cool(&mut self, cooling: &Cooling) {
+        self.position.cool(cooling);
+        self.recent.forget(|key| !self.position.is_live(key));
     }
 }

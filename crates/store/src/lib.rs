@@ -21,21 +21,23 @@ mod error;
 mod growth_sample;
 mod hash;
 mod hold;
+mod key;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 mod open_dir;
 mod recent_epochs;
+mod stored_position;
 mod tenants;
 pub mod verify;
 mod vfs;
 mod write_batch;
 
-pub use committed_state::{CommittedState, Extent};
+pub use committed_state::CommittedState;
 pub use error::StoreError;
+pub use key::{KEY_BYTES, Key};
+pub use stored_position::{ReadEpoch, StoredPosition};
 pub use tenants::TenantNumber;
 use write_batch::WriteBatch;
-
-use std::cmp::Ordering;
 
 use parking_lot::RwLockReadGuard;
 
@@ -43,64 +45,6 @@ use headcount_model::{
     BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, Partitioning, Position,
     TenantItems, TenantName, TenantRange, Verdict,
 };
-
-/// Bytes in a [`Key`].
-pub const KEY_BYTES: usize = 16;
-
-/// A key of the seen-set in memory, one per item: the tenant's number (4 bytes, big-endian, so that
-/// a tenant's keys are adjacent when sorted) followed by the item's hash (12 bytes).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Key(pub [u8; KEY_BYTES]);
-
-impl Ord for Key {
-    /// Compares the bytes as one big-endian number, which takes two instructions instead of a call.
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
-    }
-}
-
-impl PartialOrd for Key {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Key {
-    /// Makes the key of one item of a tenant.
-    #[inline]
-    #[must_use]
-    pub fn new(tenant: TenantNumber, hash: &ItemHash) -> Self {
-        let mut bytes = [0; KEY_BYTES];
-        let (head, tail) = bytes.split_at_mut(4);
-        head.copy_from_slice(&tenant.0.to_be_bytes());
-        tail.copy_from_slice(&hash.0);
-        Self(bytes)
-    }
-
-    /// The key of the same item under another number.
-    #[inline]
-    pub(crate) fn with(&self, tenant: TenantNumber) -> Self {
-        let hash = u128::from_be_bytes(self.0) & (u128::MAX >> 32);
-        Self((u128::from(tenant.0) << 96 | hash).to_be_bytes())
-    }
-
-    /// The tenant's number.
-    #[inline]
-    #[must_use]
-    pub fn tenant(&self) -> TenantNumber {
-        let [a, b, c, d, ..] = self.0;
-        TenantNumber(u32::from_be_bytes([a, b, c, d]))
-    }
-
-    /// The item's hash.
-    #[inline]
-    #[must_use]
-    pub fn hash(&self) -> ItemHash {
-        let [_, _, _, _, hash @ ..] = self.0;
-        ItemHash(hash)
-    }
-}
 
 /// Disk space and memory that a store uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -169,7 +113,8 @@ pub trait Store: Send + 'static {
         self.insert_all(partition, &[items], None)
     }
 
-    /// Checks a batch against the position, including staged records.
+    /// Checks a batch against the position, including staged records. If the position cannot be
+    /// read, here or in [`record`](Self::record), the next commit fails.
     fn judge(&self, id: BatchId, checksum: u32) -> Verdict;
 
     /// Records a batch as applied.
@@ -288,6 +233,12 @@ pub enum Reading<T> {
     OnDisk(Box<dyn FnOnce() -> Result<T, StoreError> + Send>),
 }
 
+impl<T> From<Result<T, StoreError>> for Reading<T> {
+    fn from(read: Result<T, StoreError>) -> Self {
+        read.map_or_else(Self::Failed, Self::Known)
+    }
+}
+
 impl<T> Reading<T> {
     /// Returns the value in the commit in which the read was begun, independent of later commits.
     /// May read from disk.
@@ -336,6 +287,16 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
     ) -> Reading<Vec<TenantCounts>>;
+
+    /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
+    /// called while a [`committed`](Self::committed) is held.
+    fn read_position<T: Send + 'static>(
+        &self,
+        position: StoredPosition,
+        read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
+        read(&position).into()
+    }
 
     /// Returns the count of a tenant in the last commit, over all partitions. May read from disk.
     ///

@@ -108,7 +108,7 @@ impl MemoryStore {
     pub fn after_kill(reader: &MemoryReader) -> Self {
         let mut committed = reader.committed().clone();
         committed.begin_incarnation();
-        let position = committed.position().clone();
+        let position = committed.position().live().clone();
         let store = Self::new(StoreShape {
             partitioning: committed.partitioning(),
         });
@@ -195,7 +195,7 @@ impl Store for MemoryStore {
         {
             self.staged.clear();
             self.staged_keys.clear();
-            self.position = self.shared.committed.read().position().clone();
+            self.position = self.shared.committed.read().position().live().clone();
             return Err(error);
         }
         let mut committed = self.shared.committed.write();
@@ -242,7 +242,7 @@ impl Store for MemoryStore {
             }
             committed.add_ingested(tenant, new.len() as u64);
         }
-        committed.end_ingest(position, complete);
+        committed.end_ingest(position, complete)?;
         self.position.union_with(position);
         Ok(())
     }

@@ -11,12 +11,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
+use super::cold_epochs::LeftOut;
 use super::{Floor, ReadError};
-use crate::members::{Member, MemberSet};
+use crate::member::Member;
+use crate::members::MemberSet;
 use crate::{Coordinator, Fatal};
 use headcount_model::{LossId, Partition, Requirement};
 use headcount_rpc::{
-    Answer, Answers, CountsQuery, Coverage, Query, QueryError, ReadRequirement, Replica,
+    Answer, Answers, ColdEpochs, CountsQuery, Coverage, Query, QueryError, ReadRequirement, Replica,
 };
 
 /// How much longer than the counters a coordinator waits, so that their answers can arrive.
@@ -104,8 +106,10 @@ impl Coordinator {
     where
         dyn Replica: Answers<Q>,
     {
+        let sent_max = self.inner.options.floor_sent_epochs_max;
         if let Some(known) = member.known()
-            && known.floor + 1 >= floor.number
+            && (known.floor >= floor.number
+                || known.floor + 1 == floor.number && floor.raised.len() <= sent_max)
         {
             let mut requirement = requirement.clone();
             requirement.since = Some(known.revision);
@@ -114,7 +118,7 @@ impl Coordinator {
                 requirement.batches.union_with(&floor.raised);
             }
             let mut answer = self.ask_once(member, query, &requirement).await?;
-            if known.revision.leads_to(answer.coverage.revision()) {
+            if answer.coverage.continues(known.revision) {
                 let covered = &mut answer.coverage.covered;
                 let is_long = covered.len() > NAMED_MAX;
                 covered.union_with(&known.beyond_floor);
@@ -124,23 +128,46 @@ impl Coordinator {
                 }
                 return Ok(answer);
             }
-            member.forget(known.revision.life);
+            member.forget(known.revision);
+        }
+        // Boxed because it is rare: unboxed, it would enlarge the future of every read.
+        Box::pin(self.ask_unknown(member, query, requirement, floor, deadline)).await
+    }
+
+    /// Does what [`Self::ask_above`] does, for a counter that is not known to cover the floor.
+    async fn ask_unknown<Q: Query>(
+        &self,
+        member: &Member,
+        query: &Q,
+        asked: &ReadRequirement,
+        floor: &Floor,
+        deadline: Instant,
+    ) -> Result<Answer<Q::Value>, QueryError>
+    where
+        dyn Replica: Answers<Q>,
+    {
+        let without_floor = || self.ask_above_long(member, query, asked, floor, deadline);
+        if floor.batches.len() > self.inner.options.floor_sent_epochs_max {
+            return without_floor().await;
         }
         let mut requirement = ReadRequirement {
             wait: deadline.saturating_duration_since(Instant::now()),
             // Later answers name only the epochs that changed since this one.
             whole_position: true,
-            ..requirement.clone()
+            ..asked.clone()
         };
         requirement.batches.union_with(&floor.batches);
         let mut answer = self.ask_once(member, query, &requirement).await?;
+        if answer.coverage.cold.is_some() {
+            return without_floor().await;
+        }
         let covered = &mut answer.coverage.covered;
         *covered = covered.beyond(&floor.batches);
         member.note(&answer.coverage, floor);
         Ok(answer)
     }
 
-    async fn ask_once<Q: Query>(
+    pub(super) async fn ask_once<Q: Query>(
         &self,
         member: &Member,
         query: &Q,
@@ -178,43 +205,57 @@ impl Coordinator {
             barriers,
             wait: deadline.saturating_duration_since(Instant::now()),
             whole_position: true,
+            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
-        let ask = async |member: &Member| {
-            let known = member.known().filter(|_| above_floor);
-            let requirement = ReadRequirement {
-                since: known.as_ref().map(|known| known.revision),
-                ..requirement.clone()
-            };
-            let mut coverage = member.replica.coverage(&requirement).await?;
-            self.look_for_clone(&coverage);
-            // Otherwise the answer has the whole position.
-            if let Some(known) = known.filter(|it| it.revision.leads_to(coverage.revision())) {
-                coverage.covered.union_with(&known.beyond_floor);
-            }
-            Ok::<_, QueryError>(CounterReport {
-                name: member.name.clone(),
-                barriers: coverage.barriers,
-                // No batch was required, so a partition is not covered only if the counter is
-                // incomplete.
-                complete: coverage.has_batches(),
-                holds: coverage.covered,
-                loss: coverage.loss,
-            })
-        };
+        let ask = |member| self.report_of(member, &requirement, above_floor);
         let mut asked: FuturesUnordered<_> = members.iter().map(ask).collect();
-        let mut reports = Vec::with_capacity(asked.len());
+        let (mut reports, mut left_out) = (Vec::new(), Vec::new());
         let mut until = deadline + ANSWER_GRACE;
         while let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await {
             match answer {
-                Ok(one) => reports.push(one),
+                Ok((report, cold)) => {
+                    reports.push(report);
+                    left_out.push(cold);
+                }
                 Err(error) => tracing::debug!(%error, "counter query failed"),
             }
             if enough(&reports) {
                 until = until.min(Instant::now() + BEYOND_ENOUGH);
             }
         }
-        Ok(reports)
+        drop(asked);
+        let deadline = above_floor.then_some(deadline + ANSWER_GRACE);
+        Ok(self.whole_reports(reports, left_out, deadline).await)
+    }
+
+    async fn report_of<'m>(
+        &self,
+        member: &'m Member,
+        requirement: &ReadRequirement,
+        above_floor: bool,
+    ) -> Result<(CounterReport, LeftOut<'m>), QueryError> {
+        let known = member.known().filter(|_| above_floor);
+        let requirement = ReadRequirement {
+            since: known.as_ref().map(|known| known.revision),
+            ..requirement.clone()
+        };
+        let mut coverage = member.replica.coverage(&requirement).await?;
+        self.look_for_clone(&coverage);
+        // Otherwise the answer has the whole position.
+        if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
+            coverage.covered.union_with(&known.beyond_floor);
+        }
+        let report = CounterReport {
+            name: member.name.clone(),
+            barriers: coverage.barriers,
+            // No batch was required, so a partition is not covered only if the counter is
+            // incomplete.
+            complete: coverage.has_batches(),
+            holds: coverage.covered,
+            loss: coverage.loss,
+        };
+        Ok((report, coverage.cold.map(|digest| (member, *digest))))
     }
 
     /// Queries every counter independently of reads. This detects clones even if there are no
@@ -224,7 +265,14 @@ impl Coordinator {
     pub(crate) async fn look_around(&self, timeout: Duration) {
         let members = self.inner.members.member_set();
         let floor = self.inner.session.floor();
-        let (nobody, requirement) = (CountsQuery(Arc::new([])), ReadRequirement::default());
+        let nobody = CountsQuery(Arc::new([]));
+        let requirement = ReadRequirement {
+            // Such a query is sent alone. A group fails if its answers name too many epochs, which
+            // they do until one of them is noted.
+            whole_position: floor.is_some(),
+            cold: ColdEpochs::Digest,
+            ..ReadRequirement::default()
+        };
         let looks = members.iter().map(async |member| {
             let asked = self.ask(member, &nobody, &requirement, floor.as_deref());
             let answer = tokio::time::timeout(timeout, asked);
@@ -238,7 +286,7 @@ impl Coordinator {
 
     /// Stops the coordinator if a counter holds more batches of its epoch than it submitted to the
     /// log.
-    fn look_for_clone(&self, coverage: &Coverage) {
+    pub(super) fn look_for_clone(&self, coverage: &Coverage) {
         for (partition, batcher) in (0..).zip(&self.inner.batchers) {
             let own = coverage.covered.get(Partition(partition), self.inner.epoch);
             // Read after the answer arrived: what a counter holds was submitted before that.

@@ -22,7 +22,8 @@ use tokio::time::{Instant, timeout_at};
 use super::fanout::ANSWER_GRACE;
 use super::{ReadError, Selection};
 use crate::Coordinator;
-use crate::members::{Member, MemberSet};
+use crate::member::Member;
+use crate::members::MemberSet;
 use headcount_rpc::{Answer, QueryError};
 use headcount_runtime::clock::within;
 

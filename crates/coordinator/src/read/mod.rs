@@ -5,6 +5,7 @@
 //! Invariant: an answer is exact only if it covers everything that its consistency requires. Exact
 //! answers of one coordinator never go backwards.
 
+mod cold_epochs;
 mod combine;
 mod fanout;
 mod hedging;

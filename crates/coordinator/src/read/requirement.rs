@@ -14,7 +14,7 @@ use super::{Consistency, CounterReport, ReadError, ReadOptions};
 use crate::Coordinator;
 use crate::batcher::Batcher;
 use headcount_model::{Epoch, Partition, Requirement};
-use headcount_rpc::ReadRequirement;
+use headcount_rpc::{ColdEpochs, ReadRequirement};
 
 impl Coordinator {
     /// What a read that begins now must cover in addition to the floor.
@@ -45,6 +45,7 @@ impl Coordinator {
         Ok(ReadRequirement {
             batches,
             wait,
+            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         })
     }

@@ -3,6 +3,7 @@
 //! Invariant: the log delivers to exactly the counters that a test chooses.
 
 mod accepting;
+mod cold_epochs;
 mod floor;
 mod holes;
 mod partitions;
@@ -108,6 +109,7 @@ impl World {
             },
             accept_timeout: Duration::from_secs(10),
             strong_reads_max: STRONG_READS_MAX,
+            floor_sent_epochs_max: 64,
         };
         let coordinator = Coordinator::new(
             OWN,

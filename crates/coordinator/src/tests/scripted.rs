@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use headcount_model::{
-    AcceptanceEffect, Batch, BatchId, Epoch, LossId, Partition, Position, Requirement, Sequence,
-    TenantName,
+    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Partition, Position,
+    Requirement, Sequence, TenantName,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, QueryError,
-    ReadRequirement, Replica, Revision, Status,
+    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
+    QueryError, ReadRequirement, Replica, Revision, Status,
 };
 
 /// How a scripted counter answers.
@@ -50,26 +50,45 @@ pub(super) struct Inside {
     pub asked: u64,
     /// How many epochs the last query required, and how many its answer named.
     pub carried: (usize, usize),
+    /// Whether the epochs that did not change in this incarnation are cold.
+    pub cools: bool,
+    /// How many pages of them it has sent.
+    pub pages: u64,
 }
 
 impl Inside {
-    /// What an answer to `requirement` names.
-    fn covered(&self, requirement: &ReadRequirement) -> Requirement {
+    /// What an answer to `requirement` names, and the digest of what it leaves out.
+    fn covered(
+        &mut self,
+        requirement: &ReadRequirement,
+    ) -> (Requirement, Option<Box<EpochsDigest>>) {
         let revision = Revision {
             life: self.life,
             commits: self.commits,
         };
         let known = requirement.since.filter(|since| since.leads_to(revision));
         let since = known.map_or(0, |known| known.commits);
-        let mut covered = Requirement::default();
+        let (mut covered, mut cold) = (Requirement::default(), Requirement::default());
         for (partition, epoch, part) in self.position.iter() {
             let changed = self.changed.get(&(partition, epoch));
             let is_whole = known.is_none() && requirement.whole_position;
-            if is_whole || changed.is_some_and(|&commit| commit > since) {
+            if is_whole && self.cools && changed.is_none() {
+                cold.add_all(partition, epoch, &part.sequences);
+            } else if is_whole || changed.is_some_and(|&commit| commit > since) {
                 covered.add_all(partition, epoch, &part.sequences);
             }
         }
-        covered
+        if let ColdEpochs::Page(after) = &requirement.cold {
+            self.pages += 1;
+            let later = cold
+                .iter()
+                .filter(|&(partition, epoch, _)| Some(&(partition, epoch)) > after.as_deref());
+            covered = later.take(20).collect();
+        }
+        (
+            covered,
+            (!cold.is_empty()).then(|| Box::new(EpochsDigest::of(&cold))),
+        )
     }
 }
 
@@ -92,6 +111,8 @@ impl Scripted {
             problem: None,
             asked: 0,
             carried: (0, 0),
+            cools: false,
+            pages: 0,
         };
         Self(Arc::new(Mutex::new(inside)), name.to_owned())
     }
@@ -191,7 +212,7 @@ impl Answers<CountsQuery> for Scripted {
                     }
                     let answers = matches!(inside.mode, Mode::Answers | Mode::Busy);
                     if answers && !must_wait {
-                        let covered = inside.covered(requirement);
+                        let (covered, cold) = inside.covered(requirement);
                         inside.carried = (requirement.batches.len(), covered.len());
                         let count = |tenant: &TenantName| {
                             vec![inside.counts.get(tenant.as_str()).copied().unwrap_or(0)]
@@ -201,6 +222,7 @@ impl Answers<CountsQuery> for Scripted {
                                 life: inside.life,
                                 barriers,
                                 partitions: vec![(Partition(0), covers)],
+                                cold,
                                 covered,
                                 commits: inside.commits,
                                 loss: (!inside.complete)

@@ -3,17 +3,16 @@
 //! Invariant: a frame never has more content than [`FRAME_BYTES_MAX`]; nothing follows an error, so
 //! a snapshot that could not be read is never mistaken for a whole one.
 
-use std::collections::VecDeque;
+use std::iter::Peekable;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     RANGES_MAX, VERSION,
 };
 use headcount_model::{
-    Epoch, EpochPosition, ITEM_HASH_BYTES, ItemHash, Partition, Position, Sequence, TenantItems,
-    TenantName,
+    EpochKey, EpochPosition, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems, TenantName,
 };
-use headcount_store::{AllItems, CommittedState, Snapshot, StoreError};
+use headcount_store::{AllItems, CommittedState, ReadEpoch, Snapshot, StoreError, StoredPosition};
 
 /// Bytes of an entry of the position before its ranges.
 const ENTRY_BYTES: usize = 34;
@@ -26,8 +25,10 @@ pub struct SnapshotEncoder {
     groups: AllItems,
     /// Items that were read and are not encoded yet.
     held: Option<TenantItems>,
-    /// Entries of the position that are not encoded yet.
-    entries: VecDeque<Entry>,
+    /// The epochs that are not wholly encoded yet.
+    epochs: Peekable<Box<dyn Iterator<Item = ReadEpoch> + Send>>,
+    /// The number of encoded ranges of the first of them.
+    ranges_done: usize,
     frames: Frames,
     /// The tenant of the last key.
     tenant: Option<TenantName>,
@@ -46,14 +47,6 @@ enum Stage {
     Nothing,
 }
 
-/// Ranges of one epoch that make one entry, by their place in the position.
-#[derive(Debug, Clone, Copy)]
-struct Entry {
-    partition: Partition,
-    epoch: Epoch,
-    first_range: usize,
-}
-
 impl SnapshotEncoder {
     /// An encoder of `snapshot`.
     #[must_use]
@@ -61,8 +54,10 @@ impl SnapshotEncoder {
         let Snapshot {
             committed, items, ..
         } = snapshot;
+        let epochs: Box<dyn Iterator<Item = _> + Send> = Box::new(committed.position().epochs());
         Self {
-            entries: entries(committed.position()),
+            epochs: epochs.peekable(),
+            ranges_done: 0,
             committed,
             groups: items,
             held: None,
@@ -77,7 +72,7 @@ impl SnapshotEncoder {
     fn head(&mut self) -> Vec<u8> {
         let mut content = vec![KIND_HEAD];
         content.extend_from_slice(&self.committed.partitioning().count().to_le_bytes());
-        content.extend_from_slice(&(self.entries.len() as u32).to_le_bytes());
+        content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
         out.extend_from_slice(&VERSION.to_le_bytes());
         self.frames.put_raw(&out);
@@ -86,20 +81,22 @@ impl SnapshotEncoder {
     }
 
     /// The next frame of the position; `None` if there are no more entries.
-    fn position(&mut self) -> Option<Vec<u8>> {
+    fn position(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         let mut content = vec![KIND_POSITION];
-        while let Some(entry) = self.entries.front() {
-            let Some(part) = self.committed.position().get(entry.partition, entry.epoch) else {
-                break;
-            };
-            let ranges = ranges_of(&part, entry.first_range);
+        while let Some(epoch) = self.epochs.peek() {
+            let (key, part) = epoch.as_ref().map_err(Clone::clone)?;
+            let ranges = ranges_of(part, self.ranges_done);
             if content.len() + ENTRY_BYTES + ranges.len() * RANGE_BYTES > FRAME_BYTES_MAX {
                 break;
             }
-            put_entry(&mut content, entry, &part, ranges);
-            self.entries.pop_front();
+            put_entry(&mut content, *key, part, ranges);
+            self.ranges_done += ranges.len();
+            if self.ranges_done == part.sequences.beyond().len() {
+                self.ranges_done = 0;
+                self.epochs.next();
+            }
         }
-        (content.len() > 1).then(|| self.frames.frame(&content))
+        Ok((content.len() > 1).then(|| self.frames.frame(&content)))
     }
 
     /// The next frame of keys; `None` if there are no more.
@@ -168,8 +165,8 @@ impl Iterator for SnapshotEncoder {
             return Some(Ok(self.head()));
         }
         if self.stage == Stage::Position {
-            if let Some(frame) = self.position() {
-                return Some(Ok(frame));
+            if let Some(frame) = self.position().transpose() {
+                return Some(frame.inspect_err(|_| self.stage = Stage::Nothing));
             }
             self.stage = Stage::Keys;
         }
@@ -218,18 +215,14 @@ pub(super) fn checksum(number: u64, content: &[u8]) -> u32 {
     crc.finalize()
 }
 
-fn entries(position: &Position) -> VecDeque<Entry> {
-    let mut entries = VecDeque::with_capacity(position.len());
-    for (partition, epoch, part) in position.iter() {
-        let ranges = part.sequences.beyond().len();
-        let firsts = (0..ranges.max(1)).step_by(RANGES_MAX);
-        entries.extend(firsts.map(|first_range| Entry {
-            partition,
-            epoch,
-            first_range,
-        }));
-    }
-    entries
+/// The number of entries: one for each epoch, and more for one with very many holes.
+fn entries(position: &StoredPosition) -> u64 {
+    let ranges = position
+        .live()
+        .iter()
+        .map(|(.., part)| part.sequences.beyond().len());
+    let more = ranges.map(|ranges| ranges.saturating_sub(1) / RANGES_MAX);
+    position.len() + more.sum::<usize>() as u64
 }
 
 /// At most [`RANGES_MAX`] ranges, starting at the range `first`.
@@ -240,12 +233,12 @@ fn ranges_of(part: &EpochPosition, first: usize) -> &[(Sequence, Sequence)] {
 
 fn put_entry(
     out: &mut Vec<u8>,
-    entry: &Entry,
+    (partition, epoch): EpochKey,
     part: &EpochPosition,
     ranges: &[(Sequence, Sequence)],
 ) {
-    out.extend_from_slice(&entry.partition.0.to_le_bytes());
-    out.extend_from_slice(&entry.epoch.0.to_le_bytes());
+    out.extend_from_slice(&partition.0.to_le_bytes());
+    out.extend_from_slice(&epoch.0.to_le_bytes());
     out.extend_from_slice(&part.sequences.prefix().to_le_bytes());
     out.extend_from_slice(&part.last_checksum.to_le_bytes());
     out.extend_from_slice(&(ranges.len() as u32).to_le_bytes());

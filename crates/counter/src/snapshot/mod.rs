@@ -2,7 +2,8 @@
 //!
 //! Invariant: a stream that decodes to its [`Part::End`] is the whole snapshot that was encoded,
 //! each key once; missing, changed, repeated or reordered bytes are an error before that. Both
-//! sides hold about one frame and the position in memory, however long the snapshot is.
+//! sides hold about one frame in memory, and the receiver the position, however long the snapshot
+//! is.
 //!
 //! All numbers are little-endian. The stream:
 //!
@@ -58,8 +59,8 @@ const FRAME_HEAD_BYTES: usize = 8;
 pub const FRAME_BYTES_MAX: usize = 128 * 1024;
 /// Maximum ranges of one entry, so that every entry fits into a frame.
 const RANGES_MAX: usize = 1024;
-/// Maximum bytes of position frames that a decoder accepts: room for two million epochs.
-pub const POSITION_BYTES_MAX: usize = 64 << 20;
+/// Maximum bytes of position frames that a decoder accepts: room for 31 million epochs.
+pub const POSITION_BYTES_MAX: usize = 1 << 30;
 
 const KIND_HEAD: u8 = 1;
 const KIND_POSITION: u8 = 2;

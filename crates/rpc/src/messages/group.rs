@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX, Request};
 use crate::query::wait_ms;
-use crate::{Answer, CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
+use crate::{Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
 use headcount_model::{BatchId, Requirement, TenantName};
 
 /// How many of the previous coverages are compared to find an equal one: queries that are answered
@@ -51,6 +51,8 @@ struct QueryJson<'a> {
     whole_position: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since: Option<Revision>,
+    #[serde(default, skip_serializing_if = "ColdEpochs::is_named")]
+    cold: ColdEpochs,
 }
 
 impl Serialize for CountsGroup {
@@ -66,6 +68,7 @@ impl Serialize for CountsGroup {
                 wait: requirement.wait,
                 whole_position: requirement.whole_position,
                 since: requirement.since,
+                cold: requirement.cold.clone(),
             });
         let queries = queries.collect();
         GroupJson {
@@ -119,6 +122,7 @@ impl TryFrom<GroupJson<'_>> for CountsGroup {
                     wait: json.wait,
                     whole_position: json.whole_position,
                     since: json.since,
+                    cold: json.cold,
                 },
             })
         };

@@ -9,11 +9,12 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query, QueryError,
-    ReadRequirement, Revision, Status, TenantRange,
+    Answer, ColdEpochs, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
+    QueryError, ReadRequirement, Revision, Status, TenantRange,
 };
 use headcount_model::{
-    BatchId, Epoch, ItemHash, LossId, Partition, Requirement, SEQUENCE_MAX, Sequences, TenantName,
+    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Partition, Requirement, SEQUENCE_MAX,
+    Sequences, TenantName,
 };
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -49,8 +50,14 @@ fn requirement() -> impl Strategy<Value = ReadRequirement> {
         });
     let barriers = prop::collection::vec(barrier, 0..3);
     let since = any::<Option<(u64, u64)>>();
-    (batches(), barriers, any::<u64>(), any::<bool>(), since).prop_map(
-        |(batches, barriers, wait_ms, whole_position, since)| ReadRequirement {
+    let after = |epoch: Option<u128>| epoch.map(|epoch| Box::new((Partition(0), Epoch(epoch))));
+    let page = any::<Option<u128>>()
+        .prop_map(after)
+        .prop_map(ColdEpochs::Page);
+    let cold = prop_oneof![Just(ColdEpochs::Named), Just(ColdEpochs::Digest), page];
+    (batches(), barriers, any::<(u64, bool)>(), since, cold).prop_map(
+        |(batches, barriers, (wait_ms, whole_position), since, cold)| ReadRequirement {
+            cold,
             batches,
             barriers,
             wait: Duration::from_millis(wait_ms),
@@ -72,6 +79,7 @@ fn coverage() -> impl Strategy<Value = Coverage> {
                 partitions: partitions
                     .map(|(p, covers)| (Partition(p), covers))
                     .collect(),
+                cold: barriers.then(|| Box::new(EpochsDigest::of(&covered))),
                 covered,
                 commits,
                 loss: loss.map(LossId),

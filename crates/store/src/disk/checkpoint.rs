@@ -1,4 +1,4 @@
-//! The checkpoint: totals, position and completeness as of one commit.
+//! The checkpoint: totals, live epochs and completeness as of one commit.
 //!
 //! Invariant: a checkpoint and the runs of the same manifest contain the same commits.
 //!
@@ -13,7 +13,7 @@ use crate::bytes::{Cursor, layout};
 use crate::distinct::DistinctNames;
 use crate::vfs::Files;
 use headcount_model::{
-    Epoch, EpochPosition, Partition, Partitioning, Position, SEQUENCE_MAX, Sequences,
+    Epoch, EpochKey, EpochPosition, Partition, Partitioning, Position, SEQUENCE_MAX, Sequences,
 };
 
 layout! {
@@ -47,7 +47,7 @@ pub(super) fn name(number: u64) -> String {
 /// The committed state at one commit.
 pub(super) struct Image {
     pub(super) commit: u64,
-    committed: CommittedState,
+    pub(super) committed: CommittedState,
 }
 
 impl Image {
@@ -61,7 +61,7 @@ impl Image {
 
     /// Writes and syncs the checkpoint `number`. Returns the length of the file.
     pub(super) fn write(&self, files: &dyn Files, number: u64) -> Result<u64, StoreError> {
-        let mut out = FrameWriter::create(files, &name(number), number)?;
+        let mut out = FrameWriter::create(files, &name(number), number, &FORMAT)?;
         let committed = &self.committed;
         let tenants = committed.distinct_tenants().hashes();
         let head = CheckpointHead {
@@ -70,7 +70,7 @@ impl Image {
             complete: u8::from(committed.complete()),
             items: committed.items(),
             tenants: tenants.len() as u32,
-            epochs: committed.position().len() as u32,
+            epochs: committed.position().live().len() as u32,
         };
         out.frame.extend_from_slice(&head.encode());
         out.end_frame()?;
@@ -79,7 +79,7 @@ impl Image {
             out.end_full_frame()?;
         }
         out.end_frame()?;
-        for (partition, epoch, part) in committed.position().iter() {
+        for (partition, epoch, part) in committed.position().live().iter() {
             encode_epoch(&mut out.frame, partition, epoch, &part);
             out.end_full_frame()?;
         }
@@ -87,7 +87,13 @@ impl Image {
     }
 }
 
-fn encode_epoch(out: &mut Vec<u8>, partition: Partition, epoch: Epoch, part: &EpochPosition) {
+/// Appends an epoch.
+pub(super) fn encode_epoch(
+    out: &mut Vec<u8>,
+    partition: Partition,
+    epoch: Epoch,
+    part: &EpochPosition,
+) {
     let head = EpochHead {
         partition: partition.0,
         epoch: epoch.0,
@@ -153,6 +159,13 @@ pub(super) fn read_head(
 
 /// Decodes the next epoch into `position`. Returns `None` if it is invalid.
 pub(super) fn decode_epoch(cursor: &mut Cursor<'_>, position: &mut Position) -> Option<()> {
+    let ((partition, epoch), part) = next_epoch(cursor)?;
+    position.set(partition, epoch, part);
+    Some(())
+}
+
+/// Decodes the next epoch. Returns `None` if it is invalid.
+pub(super) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(EpochKey, EpochPosition)> {
     let head = EpochHead::decode(cursor)?;
     let count = cursor.count(16)?;
     let mut beyond = Vec::with_capacity(count);
@@ -169,8 +182,7 @@ pub(super) fn decode_epoch(cursor: &mut Cursor<'_>, position: &mut Position) -> 
         sequences,
         last_checksum: head.last_checksum,
     };
-    position.set(Partition(head.partition), Epoch(head.epoch), part);
-    Some(())
+    Some(((Partition(head.partition), Epoch(head.epoch)), part))
 }
 
 #[cfg(test)]

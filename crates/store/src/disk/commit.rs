@@ -49,6 +49,9 @@ impl DiskStore {
                 memtable.keys.insert_absent(*key);
             }
             memtable.tenants.apply(&self.staged);
+            for (key, part) in self.continued.drain(..) {
+                committed.position.revive(key, part);
+            }
             committed.apply(&self.staged);
         }
         self.sample_growth();
@@ -80,6 +83,7 @@ impl DiskStore {
             let keys = memtable.keys.len();
             keys > 0 && keys + self.staged_list.len() > options.memtable_keys_max()
                 || memtable.tenants.bytes() > options.tenants_bytes_max()
+                || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
         };
         if is_full || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
@@ -95,6 +99,7 @@ impl DiskStore {
     fn forget_staged(&mut self) {
         self.staged.clear();
         self.staged_position = Position::default();
+        self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
         self.staged_list.clear();
         self.staged_list.shrink_to(STAGED_KEYS_KEPT);
@@ -114,6 +119,7 @@ impl DiskStore {
         let next = next.inspect_err(|_| of_spare.store(spare.unwrap_or(0), Ordering::Release))?;
         let old = std::mem::replace(&mut self.journal, next);
         let image = Image::of(&self.shared.committed.read(), self.commit);
+        self.epochs_added = self.staged_position.len();
         let keys_max = self.shared.options.memtable_keys_max();
         let memtable = Arc::clone(&self.shared.version().memtable);
         // The next one will probably have as many tenants.

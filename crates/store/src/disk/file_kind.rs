@@ -12,6 +12,7 @@ pub(super) enum FileKind {
     Journal(u64),
     Run(u64),
     Checkpoint(u64),
+    Epochs(u64),
     Generation,
     /// A file that was being made.
     Unfinished,
@@ -33,6 +34,7 @@ pub(super) fn kind(name: &str) -> Option<FileKind> {
         "journal-",
         "run-",
         "checkpoint-",
+        "epochs-",
         disk_space::FAMILY,
         manifest::NAME,
         generation::NAME,
@@ -48,6 +50,7 @@ pub(super) fn kind(name: &str) -> Option<FileKind> {
         "journal" => FileKind::Journal(number(rest)?),
         "run" => FileKind::Run(number(rest)?),
         "checkpoint" => FileKind::Checkpoint(number(rest)?),
+        "epochs" => FileKind::Epochs(number(rest)?),
         _ => return None,
     };
     Some(kind)
@@ -61,6 +64,7 @@ pub(super) fn remove_leftovers(files: &dyn Files, manifest: &Manifest) -> Result
             Some(FileKind::Journal(segment)) => segment >= manifest.first_segment,
             Some(FileKind::Run(number)) => manifest.runs.iter().any(|run| run.number == number),
             Some(FileKind::Checkpoint(number)) => number == manifest.checkpoint,
+            Some(FileKind::Epochs(number)) => number == manifest.epochs,
             Some(FileKind::Unfinished) => false,
         };
         if !is_used {

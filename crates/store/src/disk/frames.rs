@@ -1,11 +1,13 @@
-//! A file of checksummed frames: the container format of a checkpoint.
+//! A file of checksummed frames: the container format of checkpoints and of cold epochs.
 //!
 //! Invariant: a frame that a reader returns was written at that place. The reader keeps one frame
 //! in memory at a time, and never more bytes than the file has.
 //!
-//! Layout, little-endian: magic `HCCP`, version (u32), number (u64), CRC-32 of these; then frames,
-//! each with the length of its content in bytes (u32), CRC-32 (u32) of its offset in the file (u64)
-//! and its content, content.
+//! Layout, little-endian: magic (of a checkpoint `HCCP`), version (u32), number (u64), CRC-32 of
+//! these; then frames, each with the length of its content in bytes (u32), CRC-32 (u32) of its
+//! offset in the file (u64) and its content, content.
+
+use std::sync::Arc;
 
 use super::super::StoreError;
 use crate::bytes::{Cursor, Format, layout};
@@ -38,9 +40,14 @@ pub(super) struct FrameWriter {
 }
 
 impl FrameWriter {
-    pub(super) fn create(files: &dyn Files, name: &str, number: u64) -> Result<Self, StoreError> {
+    pub(super) fn create(
+        files: &dyn Files,
+        name: &str,
+        number: u64,
+        format: &Format,
+    ) -> Result<Self, StoreError> {
         let file = files.create_file(name)?;
-        file.write_at(&FORMAT.numbered_head(number), 0)?;
+        file.write_at(&format.numbered_head(number), 0)?;
         Ok(Self {
             file,
             at: HEAD_BYTES as u64,
@@ -95,10 +102,10 @@ fn checksum(at: u64, content: &[u8]) -> u32 {
 /// Reads the frames of a file one by one, so that little memory is needed beyond the committed
 /// state.
 pub(super) struct FrameReader {
-    file: DiskFile,
-    len: u64,
+    file: Arc<DiskFile>,
+    pub(super) len: u64,
     /// The offsets of the frame in `frame` and of the next frame.
-    at: u64,
+    pub(super) at: u64,
     next: u64,
     pub(super) frame: Vec<u8>,
 }
@@ -118,12 +125,23 @@ impl FrameReader {
         }
         file.check_numbered_head(format, number)?;
         Ok(Self {
-            file,
+            file: Arc::new(file),
             len,
             at: 0,
             next: HEAD_BYTES as u64,
             frame: Vec::new(),
         })
+    }
+
+    /// Another reader of the file, whose next frame is at `offset`.
+    pub(super) fn starting_at(&self, offset: u64) -> Self {
+        Self {
+            file: Arc::clone(&self.file),
+            len: self.len,
+            at: offset,
+            next: offset,
+            frame: Vec::new(),
+        }
     }
 
     /// Loads the next frame. Returns `false` at the end of the file.

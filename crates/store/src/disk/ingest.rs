@@ -114,7 +114,7 @@ impl DiskStore {
         shared.replace_checkpoint(|of_run, of_checkpoint| {
             let mut committed = shared.committed.read().clone();
             let run = self.write_ingested(ingest, of_run, &mut committed)?;
-            committed.end_ingest(position, complete);
+            committed.end_ingest(position, complete)?;
             self.install_ingested(run, of_checkpoint, committed)
         })?;
         // Runs may be due for compaction now.
@@ -167,10 +167,14 @@ impl DiskStore {
         &self,
         run: Option<Run>,
         number: u64,
-        committed: CommittedState,
+        mut committed: CommittedState,
     ) -> Result<(), StoreError> {
         let shared = &self.shared;
-        let bytes = Image::of(&committed, self.commit).write(&*shared.files, number)?;
+        let (bytes, cooling) =
+            shared.write_checkpoint(&Image::of(&committed, self.commit), number)?;
+        if let Some(cooling) = &cooling {
+            committed.cool(cooling);
+        }
         let settled = {
             let manifest = shared.manifest.lock();
             (manifest.commit, manifest.first_segment)
@@ -180,7 +184,7 @@ impl DiskStore {
             return Err(StoreError::Poisoned);
         }
         let manifest = shared.change_manifest(|next| {
-            next.checkpoint = number;
+            next.set_checkpoint(number, cooling.is_some());
             next.runs.extend(run.as_ref().map(RunEntry::from));
         })?;
         self.look()?;

@@ -5,8 +5,8 @@
 //!
 //! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
-//! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), CRC-32 (u32) of
-//! all preceding bytes.
+//! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
+//! on the file of epochs (u64, not 0), CRC-32 (u32) of all preceding bytes.
 
 use super::super::StoreError;
 use super::run::Run;
@@ -21,6 +21,12 @@ const FORMAT: Format = Format {
     magic: b"HCMF",
     version: 2,
     what: "a manifest",
+};
+/// Version 3: there is a file of cold epochs. Stores without one keep version 2, which earlier
+/// releases read.
+const WITH_EPOCHS: Format = Format {
+    version: 3,
+    ..FORMAT
 };
 /// The format of stores and backups that wait for their [upgrade](super::former).
 const FORMER: Format = Format {
@@ -58,6 +64,8 @@ pub(super) struct Manifest {
     pub(super) commit: u64,
     /// The number of the checkpoint; 0 if there is none yet.
     pub(super) checkpoint: u64,
+    /// The number of the file of cold epochs; 0 if there is none.
+    pub(super) epochs: u64,
     /// The segment that starts with the next commit.
     pub(super) first_segment: u64,
     /// Greater than the number of every run and checkpoint that a manifest ever contained.
@@ -73,9 +81,18 @@ impl Manifest {
             partitioning,
             commit: 0,
             checkpoint: 0,
+            epochs: 0,
             first_segment: 1,
             next_number: 1,
             runs: Vec::new(),
+        }
+    }
+
+    /// Names a new checkpoint, and the file of epochs with its number if one was written.
+    pub(super) fn set_checkpoint(&mut self, number: u64, has_new_epochs: bool) {
+        self.checkpoint = number;
+        if has_new_epochs {
+            self.epochs = number;
         }
     }
 
@@ -93,6 +110,9 @@ impl Manifest {
         match file.read_small(&FORMAT, BYTES_MAX, Self::decode) {
             Err(StoreError::Version { found, .. }) if found == FORMER.version => {
                 file.read_small(&FORMER, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_EPOCHS.version => {
+                file.read_small(&WITH_EPOCHS, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -112,7 +132,11 @@ impl Manifest {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let format = if self.is_former { FORMER } else { FORMAT };
+        let format = match (self.is_former, self.epochs) {
+            (true, _) => FORMER,
+            (false, 0) => FORMAT,
+            (false, _) => WITH_EPOCHS,
+        };
         let mut out = format.start();
         out.extend_from_slice(&self.partitioning.count().to_le_bytes());
         out.extend_from_slice(&self.commit.to_le_bytes());
@@ -123,25 +147,31 @@ impl Manifest {
         for run in &self.runs {
             out.extend_from_slice(&run.encode());
         }
+        if self.epochs != 0 {
+            out.extend_from_slice(&self.epochs.to_le_bytes());
+        }
         append_checksum(&mut out);
         out
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let former = FORMER.fields(bytes);
-        let is_former = former.is_some();
-        let mut cursor = former.or_else(|| FORMAT.fields(bytes))?;
+        let mut formats = [FORMAT, WITH_EPOCHS, FORMER].into_iter();
+        let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
         let mut manifest = Self {
-            is_former,
+            is_former: version == FORMER.version,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
+            epochs: 0,
             first_segment: cursor.u64()?,
             next_number: cursor.u64()?,
             runs: Vec::new(),
         };
         for _ in 0..cursor.count(RunEntry::BYTES)? {
             manifest.runs.push(RunEntry::decode(&mut cursor)?);
+        }
+        if version == WITH_EPOCHS.version {
+            manifest.epochs = cursor.u64().filter(|number| *number != 0)?;
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -158,6 +188,7 @@ mod tests {
         fn manifests_survive_the_round_trip_and_damage_is_noticed(
             numbers: [u64; 4],
             is_former: bool,
+            epochs in 0_u64..3,
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
             flip in 1_u8..=255,
@@ -165,10 +196,11 @@ mod tests {
             let [commit, checkpoint, first_segment, next_number] = numbers;
             let runs = runs.into_iter().map(|(number, keys)| RunEntry { number, keys }).collect();
             let partitioning = Partitioning::SINGLE;
-            let manifest =
-                Manifest {
-                    is_former, partitioning, commit, checkpoint, first_segment, next_number, runs,
-                };
+            let epochs = if is_former { 0 } else { epochs };
+            let manifest = Manifest {
+                is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
+                runs,
+            };
             let mut bytes = manifest.encode();
             prop_assert_eq!(Manifest::decode(&bytes), Some(manifest));
             let at = at.index(bytes.len());

@@ -30,11 +30,12 @@
 //! |---|---|---|
 //! | `journal-N` | the commits since the checkpoint, one record each | `journal`, `record` |
 //! | `run-N` | ascending keys, with index and filter | `run`, `block`, `index`, `filter` |
-//! | `checkpoint-N` | totals, position, completeness | `checkpoint` |
+//! | `checkpoint-N` | totals, live epochs, completeness | `checkpoint` |
+//! | `epochs-N` | cold epochs, ascending | `epoch_file` |
 //! | `GENERATION` | the generation that the queue on the broker holds too | `generation` |
 //! | `journal-spare.tmp` | a flushed segment that becomes the next segment | `journal` |
 //! | `room-reserve.tmp` | reserved space for a flush on a full disk | `disk_space` |
-//! | `MANIFEST` | the runs, the checkpoint, and the first segment after them | `manifest` |
+//! | `MANIFEST` | runs, checkpoint, epochs, and the first segment after them | `manifest` |
 //!
 //! Every file is little-endian, has a version at its start, and is covered by checksums: CRC-32
 //! (IEEE), which detects every burst error of up to 32 bits. A file number is never used again once
@@ -89,6 +90,13 @@
 //! input, and for the index and filter of its output in addition to those of the inputs. Smaller
 //! compactions preempt larger ones. Readers hold references to the runs that they read; the last
 //! one removes the file of an obsolete run.
+//!
+//! # Cold epochs
+//!
+//! The position has an epoch for each incarnation of any coordinator, for ever. When a checkpoint
+//! would have more than [`DiskOptions::live_epochs_max`], those without holes that did not change
+//! last are merged into a new file (`cooling`), which later checkpoints share. A look-up reads one
+//! frame of it. A batch of a cold epoch makes the epoch live again.
 //!
 //! # Ingest
 //!
@@ -152,8 +160,10 @@ mod budget;
 mod checkpoint;
 mod commit;
 mod compaction;
+mod cooling;
 mod counts;
 mod disk_space;
+mod epoch_file;
 mod examine;
 mod file_kind;
 mod filter;
@@ -191,6 +201,8 @@ mod tests;
 mod writer;
 
 pub use backup::{BackupCheck, BackupDir, BackupEncoder, BackupError, BackupSummary, RestoredDir};
+pub use epoch_file::COLD_EPOCH_BYTES;
+pub(crate) use epoch_file::{EpochFile, LoadedFrame};
 pub use examine::{Examination, examine};
 pub use reader::DiskReader;
 pub use salvage::{Salvaged, salvage};
@@ -211,6 +223,9 @@ pub struct DiskOptions {
     pub journal_ahead_bytes: u64,
     /// Interval at which a full store checks whether the disk has space again.
     pub space_check_interval: Duration,
+    /// Number of epochs without holes above which a flush moves most of them to the disk. As many
+    /// new ones cause a flush.
+    pub live_epochs_max: usize,
 }
 
 /// Two memtables of 917504 keys: about a second of heavy traffic between flushes, with little
@@ -224,6 +239,9 @@ pub const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
 /// cost almost nothing.
 pub const SPACE_CHECK_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
 
+/// Far more than there are coordinators at one time, and few enough to be named in one answer.
+pub const LIVE_EPOCHS_MAX_DEFAULT: usize = 8_192;
+
 impl Default for DiskOptions {
     fn default() -> Self {
         Self {
@@ -231,6 +249,7 @@ impl Default for DiskOptions {
             segment_bytes_max: SEGMENT_BYTES_MAX_DEFAULT,
             journal_ahead_bytes: JOURNAL_AHEAD_BYTES_DEFAULT,
             space_check_interval: SPACE_CHECK_INTERVAL_DEFAULT,
+            live_epochs_max: LIVE_EPOCHS_MAX_DEFAULT,
         }
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::RwLockReadGuard;
 use super::super::data_dir::ReadOnlyDir;
 use super::super::{
     AllCounts, CommittedState, Key, Reading, Snapshot, StoreError, StoreReader, StoreShape,
-    StoreStats, TenantCounts, TenantNumber,
+    StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use super::DiskOptions;
 use super::counts::{LoadedBlock, TenantsIter};
@@ -154,6 +154,14 @@ impl StoreReader for DiskReader {
         })
     }
 
+    fn read_position<T: Send + 'static>(
+        &self,
+        position: StoredPosition,
+        read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
+        self.read(position.file.is_some(), move |_| read(&position))
+    }
+
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
         let (committed, version, keys, tenants) = {
             let committed = self.shared.committed.read();
@@ -215,6 +223,7 @@ impl StoreReader for DiskReader {
             of_journal,
             &self.shared.frozen_journal_bytes,
             &self.shared.checkpoint_bytes,
+            &self.shared.epochs_bytes,
             &self.shared.spare_bytes,
             &self.shared.ingest_bytes,
             &self.shared.disk_space.reserve_bytes,
@@ -243,16 +252,24 @@ impl DiskReader {
         version: Arc<Version>,
         read: impl FnOnce(&Shared, &Version) -> Result<T, StoreError> + Send + 'static,
     ) -> Reading<T> {
+        self.read(!version.runs.is_empty(), move |shared| {
+            read(shared, &version)
+        })
+    }
+
+    /// Reads now, or later if that needs the disk. An error poisons the store.
+    fn read<T: Send + 'static>(
+        &self,
+        needs_disk: bool,
+        read: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
         // Another thread would make a simulation depend on its timing.
-        let is_later = !version.runs.is_empty() && self.shared.background == Background::Threads;
+        let is_later = needs_disk && self.shared.background == Background::Threads;
         let shared = Arc::clone(&self.shared);
-        let read = move || read(&shared, &version).inspect_err(|error| shared.fail(error.clone()));
-        if is_later {
-            return Reading::OnDisk(Box::new(read));
-        }
-        match read() {
-            Ok(value) => Reading::Known(value),
-            Err(error) => Reading::Failed(error),
+        let read = move || read(&shared).inspect_err(|error| shared.fail(error.clone()));
+        match is_later {
+            true => Reading::OnDisk(Box::new(read)),
+            false => read().into(),
         }
     }
 }

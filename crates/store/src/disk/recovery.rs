@@ -207,12 +207,15 @@ fn read_committed_state(
     manifest: &Manifest,
 ) -> Result<CommittedState, StoreError> {
     let partitioning = manifest.partitioning;
-    let committed = if manifest.checkpoint == 0 {
+    let mut committed = if manifest.checkpoint == 0 {
         StoreShape { partitioning }.empty_state()
     } else {
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         checkpoint::read(files, number, commit, partitioning)?
     };
+    if manifest.epochs != 0 {
+        committed.position.open_cold(files, manifest.epochs)?;
+    }
     let keys = manifest
         .runs
         .iter()
@@ -292,6 +295,12 @@ impl Replay {
             self.memtable.tenants.apply(&staged);
             if !self.insert(&keys) {
                 return Err(reader.bad_record("a commit adds a key that exists already"));
+            }
+            let position = &mut self.committed.position;
+            for (id, _) in staged.records() {
+                if let Some(part) = position.get((id.partition, id.epoch))? {
+                    position.revive((id.partition, id.epoch), part);
+                }
             }
             self.committed.apply(&staged);
         }

@@ -94,14 +94,26 @@ pub(super) fn salvage_files(
     if manifest.checkpoint > 0 {
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         match checkpoint::read(&**from, number, commit, manifest.partitioning) {
-            Ok(before) => committed.end_ingest(before.position(), before.complete()),
+            Ok(mut before) => {
+                if manifest.epochs != 0 {
+                    let opened = before.position.open_cold(&**from, manifest.epochs);
+                    salvaged.damaged.extend(opened.err());
+                }
+                committed.end_ingest(&before.position().whole()?, before.complete())?;
+            }
             Err(error) => salvaged.damaged.push(error),
         }
         Image::of(&committed, commit).write(&**to, number)?;
     }
     let of_journal = copy_journal(&**from, &**to, &manifest, options)?;
     salvaged.damaged.extend(of_journal);
-    Manifest { runs, ..manifest }.write(&**to)?;
+    // All epochs are in the checkpoint, until the first flush.
+    Manifest {
+        runs,
+        epochs: 0,
+        ..manifest
+    }
+    .write(&**to)?;
     Ok(salvaged)
 }
 

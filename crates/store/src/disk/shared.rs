@@ -17,6 +17,7 @@ use super::super::{CommittedState, StoreError};
 use super::DiskOptions;
 use super::checkpoint::{self, Image};
 use super::disk_space::DiskSpace;
+use super::epoch_file;
 use super::filters::Filters;
 use super::generation;
 use super::manifest::Manifest;
@@ -132,6 +133,8 @@ pub(super) struct Shared {
     pub(super) journal_bytes: AtomicU64,
     pub(super) frozen_journal_bytes: AtomicU64,
     pub(super) checkpoint_bytes: AtomicU64,
+    /// Size in bytes of the file of cold epochs.
+    pub(super) epochs_bytes: AtomicU64,
     /// Size in bytes of the spare segment; 0 if there is none.
     pub(super) spare_bytes: AtomicU64,
     /// Size in bytes of the runs of an open ingest.
@@ -154,7 +157,9 @@ impl Shared {
             0 => 0,
             number => files.open_file(&checkpoint::name(number))?.len()?,
         };
+        let epochs = recovered.committed.position.file.as_ref();
         Ok(Self {
+            epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
             options,
             partitioning: manifest.partitioning,
@@ -227,18 +232,28 @@ impl Shared {
 
     /// Replaces the checkpoint and adds a run. `write` writes both, under the given numbers of run
     /// and checkpoint, and changes the manifest last. Before that the files are not part of the
-    /// store: if there is no space they are removed.
+    /// store: if there is no space they are removed. So is a file of epochs, which has the number
+    /// of its first checkpoint.
     pub(super) fn replace_checkpoint(
         &self,
         write: impl FnOnce(u64, u64) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let old = self.manifest.lock().checkpoint;
+        let old = self.manifest.lock().clone();
         let (of_run, of_checkpoint) = (self.take_number()?, self.take_number()?);
         self.or_discard(&run::name(of_run), || {
             let name = checkpoint::name(of_checkpoint);
-            self.or_discard(&name, || write(of_run, of_checkpoint))
+            let write = || self.or_discard(&name, || write(of_run, of_checkpoint));
+            self.or_discard(&epoch_file::name(of_checkpoint), write)
         })?;
-        match old {
+        let epochs = self.committed.read().position.file.clone();
+        if let Some(epochs) = epochs.filter(|file| file.number != old.epochs) {
+            self.epochs_bytes
+                .store(epochs.disk_bytes(), Ordering::Relaxed);
+            if old.epochs != 0 {
+                self.files.remove_file(&epoch_file::name(old.epochs))?;
+            }
+        }
+        match old.checkpoint {
             0 => Ok(()),
             old => self.files.remove_file(&checkpoint::name(old)),
         }

@@ -3,7 +3,6 @@
 //! Invariant: a staged key is in no memtable and no run. It becomes visible after its record is
 //! synced.
 
-use std::borrow::Cow;
 use std::sync::{Arc, atomic::Ordering};
 use std::thread::{self, JoinHandle};
 
@@ -16,11 +15,11 @@ use super::lookup::Lookups;
 use super::memtable::KeySet;
 use super::recovery::recover;
 use super::shared::{Background, Shared, Stop};
-use super::{DiskOptions, DiskReader, compaction, flush};
+use super::{DiskOptions, DiskReader, LoadedFrame, compaction, flush};
 use crate::vfs::Files;
 use headcount_model::{
-    BatchId, ItemHash, KeptGeneration, Marks, Partition, Position, TenantItems, TenantName,
-    Verdict, item_count,
+    BatchId, EpochKey, EpochPosition, ItemHash, KeptGeneration, Marks, Partition, Position,
+    TenantItems, TenantName, Verdict, item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -45,6 +44,10 @@ pub struct DiskStore {
     pub(super) staged_list: Vec<Key>,
     /// The epochs of the staged batches, with everything that was applied of them.
     pub(super) staged_position: Position,
+    /// Those of them that the last commit has, as it has them. Any may be cold at the next commit.
+    pub(super) continued: Vec<(EpochKey, EpochPosition)>,
+    /// The number of epochs that became live since the last freeze, or before the opening.
+    pub(super) epochs_added: usize,
     /// The open ingest, if there is one.
     pub(super) ingest: Option<IngestKeys>,
     /// The keys of the last insert that were absent.
@@ -104,6 +107,7 @@ impl DiskStore {
                 false => return Err(error),
             }
         }
+        let epochs_added = shared.committed.read().position().live().len();
         Ok(Self {
             shared: Arc::new(shared),
             journal,
@@ -112,6 +116,8 @@ impl DiskStore {
             staged_keys: KeySet::with_capacity(0),
             staged_list: Vec::new(),
             staged_position: Position::default(),
+            continued: Vec::new(),
+            epochs_added,
             ingest: None,
             fresh: Vec::new(),
             numbers: Vec::new(),
@@ -150,6 +156,23 @@ impl DiskStore {
             self.shared.poison();
         }
         done
+    }
+
+    /// What the last commit has of an epoch, and whether that is live. An error poisons the store.
+    fn committed_part(&self, key: EpochKey) -> (Option<EpochPosition>, bool) {
+        let file = {
+            let committed = self.shared.committed.read();
+            match committed.position().live().get(key.0, key.1) {
+                Some(part) => return (Some(part.into_owned()), true),
+                None => committed.position.file.clone(),
+            }
+        };
+        let read = file.map_or(Ok(None), |file| file.get(key, &mut LoadedFrame::default()));
+        (
+            read.map_err(|error| self.shared.fail(error))
+                .unwrap_or_default(),
+            false,
+        )
     }
 
     pub(super) fn join(&mut self, stop: Stop) {
@@ -191,17 +214,22 @@ impl Store for DiskStore {
     fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
         match self.staged_position.get(id.partition, id.epoch) {
             Some(_) => self.staged_position.judge(id, checksum),
-            None => self.shared.committed.read().position().judge(id, checksum),
+            None => {
+                let (part, _) = self.committed_part((id.partition, id.epoch));
+                part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
+            }
         }
     }
 
     fn record(&mut self, id: BatchId, checksum: u32) {
         let (partition, epoch) = (id.partition, id.epoch);
         if self.staged_position.get(partition, epoch).is_none() {
-            let committed = self.shared.committed.read();
-            let part = committed.position().get(partition, epoch);
-            let part = part.map(Cow::into_owned).unwrap_or_default();
-            self.staged_position.set(partition, epoch, part);
+            let (part, is_live) = self.committed_part((partition, epoch));
+            self.epochs_added += usize::from(!is_live);
+            if let Some(part) = part {
+                self.staged_position.set(partition, epoch, part.clone());
+                self.continued.push(((partition, epoch), part));
+            }
         }
         self.staged_position.record(id, checksum);
         self.staged.record(id, checksum);

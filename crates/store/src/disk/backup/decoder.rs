@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use super::index::{self, Index};
 use super::{
-    BackupError, BackupFile, CHECKPOINT, END, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, RUN, VERSION,
+    BackupError, BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, RUN,
+    VERSION,
 };
 use crate::bytes::Cursor;
 
@@ -168,6 +169,7 @@ impl BackupDecoder {
         let file = match kind {
             RUN => BackupFile::Run(number),
             CHECKPOINT => BackupFile::Checkpoint(number),
+            EPOCHS => BackupFile::Epochs(number),
             END if number == self.entries && content_bytes == 0 => return Ok(()),
             _ => return Err(BackupError::Malformed("an entry of an unknown kind")),
         };

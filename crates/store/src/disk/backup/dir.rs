@@ -13,7 +13,7 @@ use super::{BackupError, BackupFile, BackupSummary};
 use crate::disk::recovery::recover_backup;
 use crate::disk::run::Run;
 use crate::disk::shared::{Background, Shared};
-use crate::disk::{DiskOptions, DiskReader};
+use crate::disk::{DiskOptions, DiskReader, EpochFile};
 use crate::hold::{Hold, LOCK};
 use crate::open_dir::{Access, OpenDir};
 use crate::verify::recount;
@@ -70,6 +70,16 @@ impl BackupDir {
             .filter(|known| !known.manifest.is_former)
             .flat_map(|known| &known.manifest.runs);
         let (files, mut has) = (&self.sink.files, Vec::new());
+        // It is sent each time, and a damaged one would look like that of another history.
+        let epochs = self
+            .sink
+            .known
+            .as_ref()
+            .map_or(0, |known| known.manifest.epochs);
+        let name = BackupFile::Epochs(epochs).name();
+        if is_usable(&**files, &name)? && EpochFile::open(&**files, epochs, |_, _| {}).is_err() {
+            mark_damaged(&**files, &name)?;
+        }
         for entry in runs {
             let name = BackupFile::Run(entry.number).name();
             if !is_usable(&**files, &name)? {
@@ -202,7 +212,11 @@ fn is_of_backup(name: &str) -> bool {
         .split_once('-')
         .map(|(_, text)| u64::from_str_radix(text, 16));
     let is_file = |number| {
-        let files = [BackupFile::Run(number), BackupFile::Checkpoint(number)];
+        let files = [
+            BackupFile::Run(number),
+            BackupFile::Checkpoint(number),
+            BackupFile::Epochs(number),
+        ];
         files.iter().any(|file| file.name() == name)
     };
     name == index::NAME || matches!(number, Some(Ok(number)) if is_file(number))

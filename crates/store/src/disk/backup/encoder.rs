@@ -7,10 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::index::Index;
-use super::{BackupFile, CHECKPOINT, END, EntryHead, INDEX, MAGIC, RUN, VERSION};
+use super::{BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, RUN, VERSION};
 use crate::StoreError;
 use crate::data_dir::Identity;
-use crate::disk::checkpoint;
 use crate::disk::reader::DiskReader;
 use crate::disk::run::Run;
 use crate::disk::shared::Shared;
@@ -70,6 +69,7 @@ impl BackupEncoder {
             let (kind, number) = match file {
                 BackupFile::Run(number) => (RUN, number),
                 BackupFile::Checkpoint(number) => (CHECKPOINT, number),
+                BackupFile::Epochs(number) => (EPOCHS, number),
             };
             entries.push_back((head(kind, number, bytes), content));
         }
@@ -84,14 +84,7 @@ impl BackupEncoder {
 
     /// A whole backup from its directory.
     pub(super) fn of_dir(files: &dyn Files, index: &Index) -> Result<Self, StoreError> {
-        Self::new(
-            index,
-            index.files().map(|file| {
-                let open = files.open_file(&file.name())?;
-                let bytes = open.len()?;
-                Ok((file, Content::File(open), bytes))
-            }),
-        )
+        Self::new(index, index.files().map(|file| open(files, file)))
     }
 
     fn chunk(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
@@ -157,19 +150,23 @@ impl DiskReader {
             let content = Content::Run(Arc::clone(run));
             Ok((BackupFile::Run(run.number), content, run.disk_bytes()))
         });
-        let number = Some(manifest.checkpoint).filter(|number| *number != 0);
-        let checkpoint = number.map(|number| {
-            let file = files.open_file(&checkpoint::name(number))?;
-            let bytes = file.len()?;
-            Ok((BackupFile::Checkpoint(number), Content::File(file), bytes))
-        });
         let index = Index {
             taken_at_ms,
             identity,
             manifest: manifest.clone(),
         };
-        BackupEncoder::new(&index, runs.chain(checkpoint))
+        let others = index
+            .files()
+            .filter(|file| !matches!(file, BackupFile::Run(_)));
+        BackupEncoder::new(&index, runs.chain(others.map(|file| open(files, file))))
     }
+}
+
+/// Opens a file of a backup, and returns it with its length.
+fn open(files: &dyn Files, file: BackupFile) -> Result<(BackupFile, Content, u64), StoreError> {
+    let open = files.open_file(&file.name())?;
+    let bytes = open.len()?;
+    Ok((file, Content::File(open), bytes))
 }
 
 /// Waits until the flush that runs now has ended.

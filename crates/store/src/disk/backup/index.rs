@@ -66,7 +66,9 @@ impl Index {
     fn is_plausible(&self) -> bool {
         let manifest = &self.manifest;
         let numbers = self.files().map(|file| match file {
-            BackupFile::Run(number) | BackupFile::Checkpoint(number) => number,
+            BackupFile::Run(number)
+            | BackupFile::Checkpoint(number)
+            | BackupFile::Epochs(number) => number,
         });
         let counters = [
             manifest.commit,
@@ -91,8 +93,10 @@ impl Index {
     pub(super) fn files(&self) -> impl Iterator<Item = BackupFile> {
         let runs = self.manifest.runs.iter();
         let checkpoint = Some(self.manifest.checkpoint).filter(|number| *number != 0);
+        let epochs = Some(self.manifest.epochs).filter(|number| *number != 0);
         runs.map(|run| BackupFile::Run(run.number))
             .chain(checkpoint.map(BackupFile::Checkpoint))
+            .chain(epochs.map(BackupFile::Epochs))
     }
 
     /// Checks that both are backups of one store.

@@ -18,7 +18,7 @@
 //!
 //! | field | bytes |
 //! |---|---|
-//! | kind: 1 index, 2 run, 3 checkpoint, 4 end | 1 |
+//! | kind: 1 index, 2 run, 3 checkpoint, 4 end, 5 cold epochs | 1 |
 //! | number of the file; of an index 0; of an end the number of entries before it | 8 |
 //! | length of the content; of an end 0 | 8 |
 //! | content: that of the file | |
@@ -72,12 +72,14 @@ const INDEX: u8 = 1;
 const RUN: u8 = 2;
 const CHECKPOINT: u8 = 3;
 const END: u8 = 4;
+const EPOCHS: u8 = 5;
 
 /// A file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BackupFile {
     Run(u64),
     Checkpoint(u64),
+    Epochs(u64),
 }
 
 impl BackupFile {
@@ -85,6 +87,7 @@ impl BackupFile {
         match self {
             Self::Run(number) => super::run::name(number),
             Self::Checkpoint(number) => super::checkpoint::name(number),
+            Self::Epochs(number) => super::epoch_file::name(number),
         }
     }
 }

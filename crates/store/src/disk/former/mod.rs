@@ -181,7 +181,7 @@ fn convert(
             "the runs and the checkpoint have different numbers of keys",
         ));
     }
-    committed.end_ingest(&store.position, store.complete);
+    committed.end_ingest(&store.position, store.complete)?;
     let checkpoint = shared.take_number()?;
     Image::of(&committed, store.commit).write(files, checkpoint)?;
     let segment = shared.manifest.lock().first_segment;

@@ -9,6 +9,7 @@ use super::{Fault, Random, SimFiles};
 use crate::disk::shared::{Background, Shared};
 use crate::disk::writer::BACKGROUND;
 use crate::disk::{DiskOptions, DiskReader, DiskStore, compaction, flush};
+use crate::vfs::Files;
 use crate::{StoreError, StoreShape};
 
 /// The disk of a simulated machine. Clones are the same disk.
@@ -55,6 +56,16 @@ impl SimDisk {
     #[must_use]
     pub fn copy(&self) -> Self {
         Self(self.0.copy())
+    }
+
+    /// Kills the process that uses the disk, and returns the names and contents of the files.
+    ///
+    /// # Errors
+    /// An injected fault.
+    pub fn files(&self) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
+        let files: &dyn Files = &self.0.of_new_process();
+        let read = |name: String| Ok((name.clone(), files.open_file(&name)?.read_all(u64::MAX)?));
+        files.names()?.into_iter().map(read).collect()
     }
 
     /// Kills the process that uses the disk. What it has written can still be read.

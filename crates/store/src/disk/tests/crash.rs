@@ -25,6 +25,7 @@ const OPTIONS: DiskOptions = DiskOptions {
     segment_bytes_max: 4096,
     journal_ahead_bytes: 1024,
     space_check_interval: Duration::from_millis(1),
+    live_epochs_max: 2,
 };
 /// The directory of the store: a nested directory. A process that does not find one of the two
 /// makes it.
@@ -110,7 +111,7 @@ impl World {
         );
         let prefix = |epoch| {
             let committed = reader.committed();
-            let part = committed.position().get(Partition(0), epoch);
+            let part = committed.position().live().get(Partition(0), epoch);
             part.map_or(0, |part| part.sequences.prefix())
         };
         let (commits, ingests) = (prefix(Epoch(1)), prefix(INGESTS));

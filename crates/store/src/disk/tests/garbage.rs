@@ -29,6 +29,7 @@ fn items(files: &SimFiles) -> Result<u64, StoreError> {
     let commits = reader
         .committed()
         .position()
+        .live()
         .get(Partition(0), Epoch(4))
         .map(|part| part.sequences.last());
     assert_eq!(

@@ -5,6 +5,7 @@
 //! crashes.
 
 mod checkpoint;
+mod cold_epochs;
 mod crash;
 mod examine;
 mod former;

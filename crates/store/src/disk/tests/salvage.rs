@@ -56,7 +56,10 @@ fn an_intact_store_loses_nothing() {
     assert_eq!(recounted(&store.reader()), ITEMS);
     let before = open(&files).expect("opened");
     let (before, after) = (before.reader(), store.reader());
-    assert_eq!(after.committed().position(), before.committed().position());
+    assert_eq!(
+        after.committed().position().whole().expect("read"),
+        before.committed().position().whole().expect("read")
+    );
 }
 
 #[test]
@@ -96,4 +99,14 @@ fn a_damaged_journal_is_kept_up_to_the_damage() {
         assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
         assert_eq!(recounted(&store.reader()), in_runs);
     }
+}
+
+#[test]
+fn damaged_cold_epochs_cost_no_item() {
+    let files = sampled();
+    damage(&files, "epochs-", 100);
+    assert!(open(&files).is_err());
+    let (salvaged, store) = salvage(&files);
+    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
+    assert_eq!(recounted(&store.reader()), ITEMS);
 }

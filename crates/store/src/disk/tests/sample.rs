@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::disk::sim_disk::SimFiles;
 use crate::disk::{DiskOptions, DiskStore};
 use crate::{Store, StoreError, StoreShape};
-use headcount_model::{BatchId, Epoch, ItemHash, Partition, Partitioning, TenantName};
+use headcount_model::{BatchId, Epoch, ItemHash, Partition, Partitioning, Position, TenantName};
 
 /// Number of items in the sample.
 pub(super) const ITEMS: u64 = 100;
@@ -18,6 +18,7 @@ pub(super) fn options() -> DiskOptions {
         memory_bytes_max: 2 * 64 * 48,
         segment_bytes_max: 1 << 20,
         journal_ahead_bytes: 512,
+        live_epochs_max: 2,
         ..DiskOptions::default()
     }
 }
@@ -51,9 +52,23 @@ pub(super) fn count(store: &mut DiskStore, item: u64) -> Result<(), StoreError> 
     store.commit()
 }
 
-/// Makes a store with [`ITEMS`] items: a run, a checkpoint, some commits in the journal.
+/// Makes a store with [`ITEMS`] items: a run, a checkpoint, cold epochs, commits in the journal.
 pub(super) fn sample(files: &SimFiles) -> Result<DiskStore, StoreError> {
     let mut store = open(files)?;
+    let mut cold = Position::default();
+    for epoch in (10..20).map(Epoch) {
+        let (partition, sequence) = (Partition(0), 1);
+        cold.record(
+            BatchId {
+                partition,
+                epoch,
+                sequence,
+            },
+            0,
+        );
+    }
+    store.begin_ingest()?;
+    store.finish_ingest(&cold, false)?;
     for item in 0..ITEMS {
         count(&mut store, item)?;
         // Makes the files deterministic, except for the salt of the journal.

@@ -1,0 +1,134 @@
+//! One counter that a coordinator can query, and what its answers have shown.
+//!
+//! Invariant: a counter is presumed to hold the floor only in the incarnation in which one of its
+//! own answers covered it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::read::Floor;
+use headcount_model::Requirement;
+use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
+
+/// Timeout for the status of a counter.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for the status of a counter, which may just have hung. Health checks
+/// time out after a second or less.
+const STATUS_WAIT: Duration = Duration::from_millis(250);
+/// The same for a counter that did not answer maintenance.
+const STATUS_AGAIN_WAIT: Duration = Duration::from_millis(40);
+
+/// What an answer of a counter showed about its current incarnation: it covered the floor.
+#[derive(Clone)]
+pub(super) struct KnownLife {
+    /// Which floor.
+    pub floor: u64,
+    /// The state that the answer described. Later answers name only the epochs that changed since.
+    pub revision: Revision,
+    /// What the counter held beyond the floor then.
+    pub beyond_floor: Arc<Requirement>,
+}
+
+/// A counter that can be queried.
+pub(super) struct Member {
+    pub name: String,
+    pub replica: Arc<dyn Replica>,
+    known: Mutex<Option<KnownLife>>,
+    /// Held while its whole position is in memory.
+    pub comparing: tokio::sync::Mutex<()>,
+    /// Whether it reported that it has stopped consuming its queue.
+    halted: AtomicBool,
+    /// Why it did not answer maintenance the last time; `None` if it did.
+    silence: Mutex<Option<QueryError>>,
+}
+
+impl Member {
+    pub(crate) fn new(name: String, replica: Arc<dyn Replica>) -> Self {
+        Self {
+            name,
+            replica,
+            known: Mutex::new(None),
+            comparing: tokio::sync::Mutex::new(()),
+            halted: AtomicBool::new(false),
+            silence: Mutex::default(),
+        }
+    }
+
+    /// The incarnation in which it covered the floor. Within an incarnation its position only
+    /// grows, so it continues to cover the floor.
+    pub(crate) fn known(&self) -> Option<KnownLife> {
+        self.known.lock().clone()
+    }
+
+    /// Records an answer, if it covers `floor`. The answer names what the counter holds beyond
+    /// that.
+    pub(crate) fn note(&self, coverage: &Coverage, floor: &Floor) {
+        if coverage.has_batches() {
+            *self.known.lock() = Some(KnownLife {
+                floor: floor.number,
+                revision: coverage.revision(),
+                beyond_floor: Arc::new(coverage.covered.clone()),
+            });
+        }
+    }
+
+    /// Its present status. An old failure may be returned, but never an old status: the counter may
+    /// have lost its disk since.
+    pub(crate) async fn status(&self) -> Result<Status, QueryError> {
+        let silence = self.silence.lock().clone();
+        match silence {
+            Some(error) => self.status_within(STATUS_AGAIN_WAIT, error).await,
+            None => self.status_within(STATUS_WAIT, too_slow()).await,
+        }
+    }
+
+    /// Queries its status for maintenance. Logs when it does not answer any more, and when it does
+    /// again.
+    pub(crate) async fn status_for_maintenance(&self) -> Result<Status, QueryError> {
+        let status = self.status_within(STATUS_TIMEOUT, too_slow()).await;
+        let silence = status.as_ref().err().cloned();
+        let was_silent = std::mem::replace(&mut *self.silence.lock(), silence.clone()).is_some();
+        let counter = &self.name;
+        match silence {
+            Some(error) if !was_silent => {
+                tracing::warn!(counter, %error, "counter does not answer");
+            }
+            None if was_silent => tracing::info!(counter, "counter answers again"),
+            _ => {}
+        }
+        status
+    }
+
+    /// Queries its status; returns `error` if it does not answer in time.
+    async fn status_within(
+        &self,
+        timeout: Duration,
+        error: QueryError,
+    ) -> Result<Status, QueryError> {
+        let status = tokio::time::timeout(timeout, self.replica.status());
+        let status = status.await.unwrap_or(Err(error))?;
+        let is_halted = status.problem.is_some();
+        self.halted.store(is_halted, Ordering::Relaxed);
+        Ok(status)
+    }
+
+    /// Whether it has halted: it falls behind for the rest of its incarnation.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.halted.load(Ordering::Relaxed)
+    }
+
+    /// Forgets a state that an answer did not continue. In its next incarnation the counter may
+    /// hold less.
+    pub(crate) fn forget(&self, revision: Revision) {
+        self.known
+            .lock()
+            .take_if(|known| known.revision == revision);
+    }
+}
+
+fn too_slow() -> QueryError {
+    QueryError::Unreachable("it does not answer in time".into())
+}

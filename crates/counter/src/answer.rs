@@ -1,0 +1,226 @@
+//! How a counter answers a query: when it waits, and what the answer says that it covers.
+//!
+//! Invariant: the value and the coverage of an answer come from one commit. The disk is never read
+//! while the committed state is locked.
+
+use std::borrow::Cow;
+
+use parking_lot::RwLockReadGuard;
+use tokio::time::Instant;
+
+use super::LocalCounter;
+use super::waiting::{Lack, TaskEnded};
+use headcount_model::{EpochsDigest, LossId, Requirement};
+use headcount_rpc::{Answer, Coverage, QueryError, ReadRequirement, Revision};
+use headcount_store::{CommittedState, Reading, StoreReader};
+
+/// A read guard on the committed state. No commit finishes while it is held.
+pub(super) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
+
+/// What a query that was not answered at once waits for.
+struct Wanted<'r> {
+    /// Without what cold epochs cover.
+    requirement: Cow<'r, ReadRequirement>,
+    /// The cold epochs among which it was looked up.
+    looked_up: Option<EpochsDigest>,
+    deadline: Instant,
+}
+
+impl Wanted<'_> {
+    /// Whether cold epochs may have some of it.
+    fn may_be_cold(&self, committed: &CommittedState) -> bool {
+        let (position, mut epochs) = (committed.position(), self.requirement.batches.iter());
+        position.cold() != self.looked_up
+            && epochs.any(|(partition, epoch, _)| !position.is_live((partition, epoch)))
+    }
+}
+
+impl<R: StoreReader> LocalCounter<R> {
+    /// Answers from the first commit that covers `requirement`, or from the last commit once the
+    /// wait is over.
+    ///
+    /// The read is begun under the lock of the state that the coverage describes, so both belong to
+    /// the same commit, however long the read takes. An item of a later commit would be shown
+    /// although no later read has to cover it, and could disappear again.
+    pub(super) async fn answer<T: Send + 'static>(
+        &self,
+        requirement: &ReadRequirement,
+        value: impl Fn(&CommittedGuard<'_>) -> Reading<T>,
+    ) -> Result<Answer<T>, QueryError> {
+        // The last commit usually covers the requirement, so look there first: all readers share
+        // the memory in which waiters register.
+        let at_once = {
+            let committed = self.reader.committed();
+            let coverage = self.coverage_of(&committed, requirement);
+            coverage.is_full().then(|| Answer {
+                coverage,
+                value: value(&committed),
+            })
+        };
+        // What is rare is boxed: it would enlarge the future of every query.
+        let Answer {
+            mut coverage,
+            value,
+        } = match at_once {
+            Some(answer) => answer,
+            None => Box::pin(self.wait(requirement, value)).await?,
+        };
+        if coverage.cold.is_some() {
+            Box::pin(self.report_cold(&mut coverage, &requirement.cold)).await?;
+        }
+        let value = match value {
+            Reading::Known(value) => value,
+            other => Box::pin(self.finish(other)).await?,
+        };
+        Ok(Answer { coverage, value })
+    }
+
+    async fn wait<T>(
+        &self,
+        requirement: &ReadRequirement,
+        value: impl Fn(&CommittedGuard<'_>) -> T,
+    ) -> Result<Answer<T>, QueryError> {
+        let mut wanted = Wanted {
+            requirement: Cow::Borrowed(requirement),
+            looked_up: None,
+            deadline: Instant::now() + requirement.wait,
+        };
+        let mut lack = match self.look(&mut wanted, &value).await? {
+            Ok(answer) => return Ok(answer),
+            Err(lack) => lack,
+        };
+        let waiters = self.progress.waiters();
+        let is_proving = !requirement.barriers.is_empty();
+        let _permit = waiters.enter(is_proving).ok_or(QueryError::Busy)?;
+        loop {
+            let mut registered = waiters.register(lack);
+            // A commit before the registration did not wake this query, so look again.
+            match self.look(&mut wanted, &value).await? {
+                Ok(answer) => return Ok(answer),
+                Err(still) if still == lack => {}
+                Err(another) => {
+                    lack = another;
+                    continue;
+                }
+            }
+            if matches!(lack, Lack::Batch(_)) {
+                self.progress.want();
+            }
+            let woken = tokio::time::timeout_at(wanted.deadline, registered.woken()).await;
+            if woken.is_ok_and(|told| told == Err(TaskEnded)) {
+                wanted.deadline = Instant::now();
+            }
+            match self.look(&mut wanted, &value).await? {
+                Ok(answer) => return Ok(answer),
+                Err(another) => lack = another,
+            }
+        }
+    }
+
+    /// Answers from the last commit if it covers what is wanted or the wait is over; otherwise
+    /// returns one thing that is missing.
+    async fn look<T>(
+        &self,
+        wanted: &mut Wanted<'_>,
+        value: impl Fn(&CommittedGuard<'_>) -> T,
+    ) -> Result<Result<Answer<T>, Lack>, QueryError> {
+        loop {
+            {
+                let (committed, requirement) = (self.reader.committed(), &*wanted.requirement);
+                if !wanted.may_be_cold(&committed) {
+                    let coverage = self.coverage_of(&committed, requirement);
+                    let covers = match requirement.barriers.is_empty() {
+                        true => coverage.is_full(),
+                        false => coverage.barriers,
+                    };
+                    return Ok(match covers || Instant::now() >= wanted.deadline {
+                        true => Ok(Answer {
+                            coverage,
+                            value: value(&committed),
+                        }),
+                        false => Err(self.lack(&committed, requirement)),
+                    });
+                }
+            }
+            // A position only grows, so every later commit has what this one has.
+            let (position, batches) = (self.position(), &mut wanted.requirement.to_mut().batches);
+            wanted.looked_up = position.cold();
+            *batches = self.lacking(position, std::mem::take(batches)).await?;
+        }
+    }
+
+    /// One thing that is required and that the committed state, or this incarnation, lacks.
+    fn lack(&self, committed: &CommittedState, requirement: &ReadRequirement) -> Lack {
+        if let Some(unseen) = self.progress.unseen(&requirement.barriers) {
+            return Lack::Barrier(unseen);
+        }
+        let missing = |partition| {
+            committed
+                .position()
+                .live()
+                .missing(&requirement.batches, partition)
+        };
+        match committed.complete() {
+            true => committed.partitioning().all().find_map(missing),
+            false => None,
+        }
+        .map_or(Lack::Completeness, Lack::Batch)
+    }
+
+    /// The epochs that an answer names: at least those that changed after the commit `since`, or
+    /// all. Cold ones are left to their digest.
+    fn named(
+        &self,
+        committed: &CommittedState,
+        since: Option<u64>,
+    ) -> (Requirement, Option<Box<EpochsDigest>>) {
+        let position = committed.position();
+        if self.is_alone {
+            let with_holes = since.is_none().then(|| position.live().with_holes());
+            return (with_holes.unwrap_or_default(), None);
+        }
+        match since.and_then(|commit| committed.changed_since(commit)) {
+            Some(changed) => (changed, None),
+            None => (position.live().requirement(), position.cold().map(Box::new)),
+        }
+    }
+
+    fn coverage_of(&self, committed: &CommittedState, requirement: &ReadRequirement) -> Coverage {
+        // After a loss, nobody relies on earlier answers. A machine that was restored with its
+        // memory repeats its commits, and then its log reports a loss.
+        let life = self.life.wrapping_add(self.progress.loss_mark());
+        let commits = committed.commits();
+        let is_known = |since: &Revision| since.leads_to(Revision { life, commits });
+        let since = match requirement.since.filter(is_known) {
+            Some(since) => Some(since.commits),
+            None if requirement.whole_position => None,
+            None => Some(0),
+        };
+        let (covered, cold) = self.named(committed, since);
+        let covers = |partition| {
+            committed.complete()
+                && committed
+                    .position()
+                    .live()
+                    .covers(&requirement.batches, partition)
+        };
+        Coverage {
+            life,
+            // No commit finishes while the guard is held, so everything that a noted barrier proves
+            // is in it.
+            barriers: self.progress.has_seen(&requirement.barriers),
+            partitions: committed
+                .partitioning()
+                .all()
+                .map(|partition| (partition, covers(partition)))
+                .collect(),
+            covered,
+            cold,
+            commits,
+            // The number of losses increases only after the commit that makes the store not
+            // complete. In between, this ID names the previous loss, and accepting that loss has no
+            // effect any more.
+            loss: (!committed.complete()).then(|| LossId::new(self.life, self.losses())),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Tests of counters with cold epochs: what they answer, and what they find in each other.
+//!
+//! Invariant: see the [module above](super).
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use super::*;
+use crate::{CounterTask, Handover, NotHandedOver};
+use headcount_log::{LocalLog, Log, local};
+use headcount_model::{
+    Batch, BatchId, CounterName, Epoch, ItemHash, Partition, Partitioning, Position, TenantItems,
+    TenantName,
+};
+use headcount_rpc::Peer;
+use headcount_store::disk::sim_disk::SimDisk;
+use headcount_store::disk::{DiskOptions, DiskReader};
+use headcount_store::{Store, StoreShape};
+
+/// More than one page.
+const EPOCHS: u128 = PAGE_EPOCHS_MAX as u128 + 100;
+const LAST: u128 = EPOCHS - 1;
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn id(epoch: u128, sequence: u64) -> BatchId {
+    BatchId {
+        partition: Partition(0),
+        epoch: Epoch(epoch),
+        sequence,
+    }
+}
+
+/// A counter with one batch of each of many epochs, and a second one of `longer`. All are cold.
+fn start(longer: &[u128]) -> (LocalLog, LocalCounter<DiskReader>) {
+    let partitioning = Partitioning::SINGLE;
+    let options = DiskOptions {
+        memory_bytes_max: 1 << 16,
+        ..DiskOptions::default()
+    };
+    let mut store = SimDisk::default()
+        .open(StoreShape { partitioning }, options)
+        .expect("opened");
+    let mut position = Position::default();
+    (0..EPOCHS).for_each(|epoch| position.record(id(epoch, 1), 0));
+    longer
+        .iter()
+        .for_each(|&epoch| position.record(id(epoch, 2), 0));
+    store.begin_ingest().expect("begun");
+    store.finish_ingest(&position, true).expect("ingested");
+    let (log, deliveries) = local();
+    let (task, counter) = CounterTask::new("c".into(), 1, store, deliveries);
+    tokio::spawn(task.run());
+    assert!(counter.position().live().is_empty());
+    (log, counter)
+}
+
+async fn append(log: &LocalLog, id: BatchId) {
+    let tenant = TenantName::new("t").expect("valid");
+    let hashes = [ItemHash::of_id("5")].into();
+    let batch = Batch::new(id, 0, vec![TenantItems { tenant, hashes }]);
+    log.append(Arc::new(batch)).await.expect("appended");
+}
+
+fn batches(epoch: u128, last: u64) -> Requirement {
+    let mut batches = Requirement::default();
+    batches.add(Partition(0), Epoch(epoch), last);
+    batches
+}
+
+async fn ask(counter: &LocalCounter<DiskReader>, batches: Requirement, wait: Duration) -> Coverage {
+    let requirement = ReadRequirement {
+        batches,
+        wait,
+        cold: ColdEpochs::Digest,
+        ..ReadRequirement::default()
+    };
+    counter.coverage(&requirement).await.expect("an answer")
+}
+
+#[tokio::test]
+async fn the_epoch_of_a_token_is_looked_up_and_a_late_batch_is_awaited() {
+    let (log, counter) = start(&[]);
+    for (epoch, last, is_covered) in [(7, 1, true), (7, 2, false), (EPOCHS, 1, false)] {
+        let coverage = ask(&counter, batches(epoch, last), Duration::ZERO).await;
+        assert_eq!(coverage.is_full(), is_covered, "{epoch}, {last}");
+    }
+    let (coverage, ()) = tokio::join!(
+        ask(&counter, batches(7, 2), TIMEOUT),
+        append(&log, id(7, 2))
+    );
+    assert!(coverage.is_full());
+    assert_eq!(coverage.covered, batches(7, 2));
+}
+
+#[tokio::test]
+async fn an_earlier_release_gets_all_epochs() {
+    let (_log, counter) = start(&[]);
+    let whole = ReadRequirement {
+        whole_position: true,
+        ..ReadRequirement::default()
+    };
+    let coverage = counter.coverage(&whole).await.expect("an answer");
+    assert_eq!(
+        (coverage.covered.len() as u128, coverage.cold),
+        (EPOCHS, None)
+    );
+}
+
+#[tokio::test]
+async fn a_comparison_finds_one_batch_among_cold_epochs() {
+    let ((log, own), (_log, peer)) = (start(&[]), start(&[LAST]));
+    let compare = || own.compare_with(&peer, ReadRequirement::default(), TIMEOUT);
+    assert_eq!(compare().await.expect("compared").covered, batches(LAST, 2));
+    // Now the epoch is live here and cold there, and the digests agree.
+    append(&log, id(LAST, 2)).await;
+    assert!(compare().await.expect("compared").covered.is_empty());
+    for (one, other) in [
+        (own.position(), peer.position()),
+        (peer.position(), own.position()),
+    ] {
+        assert_eq!(
+            one.digest_without(&other.live().requirement()).ok(),
+            other.cold()
+        );
+    }
+}
+
+#[tokio::test]
+async fn pages_fail_when_the_cold_epochs_change() {
+    let (log, counter) = start(&[]);
+    let mut pages = ColdPages::new(&counter, counter.position().cold().expect("cold epochs"));
+    assert!(pages.next().await.expect("a page").is_some());
+    append(&log, id(LAST, 2)).await;
+    assert_eq!(pages.next().await, Err(QueryError::cold_epochs_changed()));
+}
+
+#[tokio::test]
+async fn a_replica_stays_while_its_successor_lacks_a_cold_batch() {
+    let ((_log, own), (log, successor)) = (start(&[LAST]), start(&[]));
+    let peers = Arc::new(move || vec![Arc::new(successor.clone()) as Arc<dyn Peer>]);
+    let handover = Handover::new(own, Arc::new(|| async { Ok(Vec::new()) }.boxed()), peers);
+    let (handover, names) = (
+        handover.within(Duration::ZERO),
+        [CounterName::new("c").expect("valid")],
+    );
+    assert!(matches!(
+        handover.check(&names, false).await,
+        Err(NotHandedOver::Lacks(_))
+    ));
+    append(&log, id(LAST, 2)).await;
+    assert_eq!(handover.check(&names, false).await, Ok(()));
+}
