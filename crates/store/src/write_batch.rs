@@ -3,7 +3,7 @@
 //!
 //! Invariant: the numbers of new tenants continue those of the memtable, in order and without gaps.
 
-use std::collections::HashMap;
+use hashbrown::HashMap;
 
 use headcount_model::{BatchId, Partition, TenantName};
 
