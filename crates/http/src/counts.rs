@@ -40,9 +40,9 @@ pub(crate) struct TenantText(String);
 /// The count of a tenant.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(example = json!({"tenant": "asd", "count": 3, "exact": true}))]
-pub(crate) struct CountAnswer {
+pub(crate) struct CountAnswer<'t> {
     /// The tenant.
-    tenant: String,
+    tenant: &'t str,
     /// The number of distinct ids that were accepted for the tenant; 0 for an unknown tenant.
     count: u64,
     /// Whether the count includes everything that the read requires.
@@ -143,7 +143,7 @@ pub(super) async fn count(
     let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
     let (_, read) = read(app, caller, query, COUNT_PARAMS, tenant).await?;
     let answer = CountAnswer {
-        tenant: name.into(),
+        tenant: name,
         count: read.value.first().copied().unwrap_or(0),
         exact: read.exact,
         missing_partitions: read.missing,

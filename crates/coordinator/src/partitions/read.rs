@@ -78,6 +78,18 @@ impl PartitionedCoordinator {
         if let [only] = &*self.parts {
             return only.read(query, options).await;
         }
+        // Boxed, because it would enlarge the future of a read from one partition.
+        Box::pin(self.read_each(query, options)).await
+    }
+
+    async fn read_each<Q: Divide>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+    ) -> Result<Read<Q::Output>, ReadError>
+    where
+        dyn Replica: Answers<Q>,
+    {
         let concerned = self
             .each()
             .filter(|(partition, _)| query.concerns(self.partitioning, *partition));

@@ -56,6 +56,7 @@ impl Coordinator {
         query: &Q,
         requirement: &ReadRequirement,
         floor: Option<&Floor>,
+        deadline: Instant,
     ) -> Result<Answer<Q::Value>, QueryError>
     where
         dyn Replica: Answers<Q>,
@@ -68,7 +69,7 @@ impl Coordinator {
             };
             return self.ask_once(member, query, &requirement).await;
         };
-        let deadline = Instant::now() + requirement.wait;
+
         let asked = self.ask_above(member, query, requirement, floor, deadline);
         let mut answer = asked.await?;
         // The common case, in which holes are looked for only once.
@@ -83,7 +84,7 @@ impl Coordinator {
             requirement.batches.union_with(&holes);
             requirement.wait = deadline.saturating_duration_since(Instant::now());
             let asked = self.ask_above(member, query, &requirement, floor, deadline);
-            answer = asked.await?;
+            answer = Box::pin(asked).await?;
             holes = answer.coverage.covered.holes().minus(&floor.batches);
         }
         for (of, covers) in &mut answer.coverage.partitions {
@@ -274,7 +275,13 @@ impl Coordinator {
             ..ReadRequirement::default()
         };
         let looks = members.iter().map(async |member| {
-            let asked = self.ask(member, &nobody, &requirement, floor.as_deref());
+            let asked = self.ask(
+                member,
+                &nobody,
+                &requirement,
+                floor.as_deref(),
+                Instant::now(),
+            );
             let answer = tokio::time::timeout(timeout, asked);
             let (answer, ()) = tokio::join!(answer, self.look_at(member));
             if let Ok(Err(error)) = answer {

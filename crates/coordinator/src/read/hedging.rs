@@ -13,9 +13,9 @@ use std::pin::pin;
 use std::ptr;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,7 +25,6 @@ use crate::Coordinator;
 use crate::member::Member;
 use crate::members::MemberSet;
 use headcount_rpc::{Answer, QueryError};
-use headcount_runtime::clock::within;
 
 /// Hedging delay: how long to wait for the first counter before the others are queried too. It
 /// allows for some commits of a busy counter.
@@ -56,21 +55,20 @@ impl PreferredCounter {
 impl Coordinator {
     /// Queries the preferred counter of `members`, and also the others if it fails, covers too
     /// little or exceeds the hedging delay. Collects answers until every partition is covered, or
-    /// until `wait` is over.
+    /// until the deadline.
     ///
     /// # Errors
     /// If there is no answer.
     pub(super) async fn hedged_query<'a, T, F>(
         &self,
         members: &'a MemberSet,
-        wait: Duration,
+        deadline: Instant,
         ask: impl Fn(&'a Member) -> F,
     ) -> Result<Selection<T>, ReadError>
     where
         F: Future<Output = Result<Answer<T>, QueryError>> + Send,
     {
-        let begun = Instant::now();
-        let limit = wait + ANSWER_GRACE;
+        let deadline = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
             selection: Selection::new(self.inner.partitioning),
             is_busy: false,
@@ -78,13 +76,20 @@ impl Coordinator {
         let Some(first) = self.inner.preferred.first_of(members) else {
             return collected.finish();
         };
-        let first_limit = match members.iter().nth(1) {
-            Some(_) => limit.min(HEDGE_DELAY),
-            None => limit,
-        };
-        // Nearly always this answer is enough, so it is spared the cost of a set of futures.
+
+        // Nearly always this answer is enough, so it is spared the cost of a set of futures, and of
+        // a timer if it is there at once.
         let mut first_answer = pin!(ask(first));
-        let first_answered = within(first_limit, first_answer.as_mut()).await;
+        let first_answered = match first_answer.as_mut().now_or_never() {
+            Some(answered) => Ok(answered),
+            None => {
+                let mut until = deadline;
+                if members.iter().nth(1).is_some() {
+                    until = until.min(Instant::now() + HEDGE_DELAY);
+                }
+                timeout_at(until, first_answer.as_mut()).await
+            }
+        };
         let is_late = first_answered.is_err();
         if let Ok(answered) = first_answered
             && collected.take(answered)
@@ -102,7 +107,7 @@ impl Coordinator {
                 asked.push(Either::Right(async move { (member, answer.await) }));
             }
         }
-        let deadline = begun + limit;
+
         while let Ok(Some((member, answered))) = timeout_at(deadline, asked.next()).await {
             if collected.take(answered) {
                 tracing::debug!(counter = %member.name, "another counter was queried for a read");

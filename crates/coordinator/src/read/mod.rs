@@ -111,9 +111,14 @@ impl Coordinator {
     where
         dyn Replica: Answers<Q>,
     {
-        let deadline = Instant::now() + options.timeout;
+        let mut deadline = Instant::now() + options.timeout;
         let session = &self.inner.session;
         let requirement = self.requirement(options, deadline).await?;
+        if options.consistency == Consistency::Strong {
+            // Its barrier may have taken all the time, and the counters need some for their
+            // answers.
+            deadline = deadline.max(Instant::now());
+        }
         let floor = match options.consistency {
             Consistency::Eventual => None,
             Consistency::Session | Consistency::Strong => session.floor(),
@@ -122,9 +127,8 @@ impl Coordinator {
         // session.
         let is_session = floor.is_some() && options.after.is_none();
         let members = self.inner.members.member_set();
-        let ask = |member| self.ask(member, query, &requirement, floor.as_deref());
-        let wait = deadline.saturating_duration_since(Instant::now());
-        let gathered = self.hedged_query(&members, wait, ask).await;
+        let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
+        let gathered = self.hedged_query(&members, deadline, ask).await;
         let selection = match gathered {
             Ok(selection) => selection,
             Err(error) => {

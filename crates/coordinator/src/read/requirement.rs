@@ -33,14 +33,17 @@ impl Coordinator {
         if let Some(token) = &options.after {
             batches.union_with(&token.requirement());
         }
-        if options.consistency == Consistency::Strong {
-            let permit = inner.strong_reads.try_acquire();
-            let _permit = permit.map_err(|_| ReadError::TooManyStrong)?;
-            batches.union_with(&self.everything_acknowledged(deadline).await?);
-        }
         let wait = match (options.consistency, &options.after) {
+            (Consistency::Strong, _) => {
+                let permit = inner.strong_reads.try_acquire();
+                let _permit = permit.map_err(|_| ReadError::TooManyStrong)?;
+                // Boxed, because it would enlarge the future of every read.
+                let everything = Box::pin(self.everything_acknowledged(deadline)).await?;
+                batches.union_with(&everything);
+                deadline.saturating_duration_since(Instant::now())
+            }
             (Consistency::Eventual, None) => Duration::ZERO,
-            _ => deadline.saturating_duration_since(Instant::now()),
+            _ => options.timeout,
         };
         Ok(ReadRequirement {
             batches,
@@ -147,7 +150,9 @@ impl SessionRequirement {
     /// Records what an exact answer covered, or what the counters held at an accepted plan: later
     /// answers must cover at least that.
     pub(crate) fn note_shown(&self, covered: &Requirement) {
-        self.needs.lock().shown.union_with(covered);
+        if !covered.is_empty() {
+            self.needs.lock().shown.union_with(covered);
+        }
     }
 
     /// Sets the floor to what the first startup read found. A later one finds at least as much.

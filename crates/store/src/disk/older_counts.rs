@@ -4,8 +4,10 @@
 //! the version. Flushes and compactions do not change that sum. A new memtable, and an ingest,
 //! begin a new generation.
 
-use std::collections::HashMap;
 use std::sync::Weak;
+
+use hashbrown::HashMap;
+use smallvec::SmallVec;
 
 use super::shared::SharedMemtable;
 use headcount_model::TenantName;
@@ -21,7 +23,7 @@ pub(super) struct OlderCounts {
     /// The memtable that was frozen when this generation began, until it is flushed.
     frozen: Weak<SharedMemtable>,
     /// The counts of tenants, each with its generation.
-    counts: HashMap<TenantName, (u64, Vec<u64>)>,
+    counts: HashMap<TenantName, (u64, SmallVec<[u64; 1]>)>,
 }
 
 impl OlderCounts {
@@ -41,14 +43,15 @@ impl OlderCounts {
     }
 
     /// Remembers the counts of a tenant, unless another generation has begun.
-    pub(super) fn put(&mut self, generation: u64, tenant: &TenantName, counts: Vec<u64>) {
+    pub(super) fn put(&mut self, generation: u64, tenant: &TenantName, counts: &[u64]) {
         if self.generation != generation {
             return;
         }
         if self.counts.len() >= TENANTS_MAX {
             self.counts = HashMap::new();
         }
-        self.counts.insert(tenant.clone(), (generation, counts));
+        self.counts
+            .insert(tenant.clone(), (generation, SmallVec::from_slice(counts)));
     }
 
     /// Begins the generation in which `frozen` is not the memtable any more.

@@ -92,24 +92,34 @@ impl StoreReader for DiskReader {
         _: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
     ) -> Reading<Vec<Vec<u64>>> {
-        let version = self.shared.version();
+        // Not a copy: all readers would write to its reference count.
+        let current = self.shared.version.read();
         let partitions = usize::from(self.shared.partitioning.count());
-        let mut all = vec![vec![0; partitions]; tenants.len()];
-        let mut unknown = Vec::new();
+        let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
         {
-            let memtable = version.memtable.read();
-            let mut older = self.shared.older_counts.lock();
-            for (at, (tenant, counts)) in tenants.iter().zip(&mut all).enumerate() {
-                memtable.tenants.add_to(counts, tenant.as_str());
-                match older.get(version.generation, tenant) {
-                    Some(older) => add_up(counts, older),
-                    None => unknown.push((at, tenant.clone())),
+            let memtable = current.memtable.read();
+            let has_older = current.frozen.is_some() || !current.runs.is_empty();
+            let mut older = has_older.then(|| self.shared.older_counts.lock());
+            for (at, tenant) in tenants.iter().enumerate() {
+                let mut counts = Vec::with_capacity(partitions);
+                match older
+                    .as_mut()
+                    .map(|older| older.get(current.generation, tenant))
+                {
+                    Some(Some(older)) => counts.extend_from_slice(older),
+                    Some(None) => unknown.push((at, tenant.clone())),
+                    None => {}
                 }
+                counts.resize(partitions, 0);
+                memtable.tenants.add_to(&mut counts, tenant.as_str());
+                all.push(counts);
             }
         }
         if unknown.is_empty() {
             return Reading::Known(all);
         }
+        let version = Arc::clone(&current);
+        drop(current);
         self.read_older(version, move |shared, version| {
             if unknown.len() > 1 {
                 version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
@@ -118,7 +128,7 @@ impl StoreReader for DiskReader {
                 let older = version.older_counts(&tenant, shared.partitioning)?;
                 add_up(&mut all[at], &older);
                 let mut known = shared.older_counts.lock();
-                known.put(version.generation, &tenant, older);
+                known.put(version.generation, &tenant, &older);
             }
             Ok(all)
         })
