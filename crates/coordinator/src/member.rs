@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::read::Floor;
+use super::read::{Comparison, Floor};
 use headcount_model::Requirement;
 use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
 
@@ -37,8 +37,8 @@ pub(super) struct Member {
     pub name: String,
     pub replica: Arc<dyn Replica>,
     known: Mutex<Option<KnownLife>>,
-    /// Held while its whole position is in memory.
-    pub comparing: tokio::sync::Mutex<()>,
+    /// The last comparison of its position with the floor. Locked while pages of it are read.
+    pub comparison: tokio::sync::Mutex<Option<Comparison>>,
     /// Whether it reported that it has stopped consuming its queue.
     halted: AtomicBool,
     /// Why it did not answer maintenance the last time; `None` if it did.
@@ -51,7 +51,7 @@ impl Member {
             name,
             replica,
             known: Mutex::new(None),
-            comparing: tokio::sync::Mutex::new(()),
+            comparison: tokio::sync::Mutex::default(),
             halted: AtomicBool::new(false),
             silence: Mutex::default(),
         }

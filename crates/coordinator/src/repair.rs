@@ -264,7 +264,7 @@ impl Coordinator {
         self.check_readers(records.iter().flatten())?;
         self.admission()?.lock().check_open()?;
         if !counters.is_empty() {
-            self.inner.session.note_shown(&held.closed());
+            self.inner.session.note_held(&held.closed());
         }
         let mut sequences = Vec::new();
         let partitions = self.inner.partitioning.all().zip(&self.inner.batchers);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::LocalCounter;
 use super::waiting::{Lack, TaskEnded};
 use headcount_model::{EpochsDigest, LossId, Requirement};
-use headcount_rpc::{Answer, Coverage, QueryError, ReadRequirement, Revision};
+use headcount_rpc::{Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision};
 use headcount_store::{CommittedState, Reading, StoreReader};
 
 /// A read guard on the committed state. No commit finishes while it is held.
@@ -173,6 +173,7 @@ impl<R: StoreReader> LocalCounter<R> {
         &self,
         committed: &CommittedState,
         since: Option<u64>,
+        cold: &ColdEpochs,
     ) -> (Requirement, Option<Box<EpochsDigest>>) {
         let position = committed.position();
         if self.is_alone {
@@ -181,6 +182,7 @@ impl<R: StoreReader> LocalCounter<R> {
         }
         match since.and_then(|commit| committed.changed_since(commit)) {
             Some(changed) => (changed, None),
+            None if *cold == ColdEpochs::Omitted => (Requirement::default(), None),
             None => (position.live().requirement(), position.cold().map(Box::new)),
         }
     }
@@ -196,7 +198,7 @@ impl<R: StoreReader> LocalCounter<R> {
             None if requirement.whole_position => None,
             None => Some(0),
         };
-        let (covered, cold) = self.named(committed, since);
+        let (covered, cold) = self.named(committed, since, &requirement.cold);
         let covers = |partition| {
             committed.complete()
                 && committed

@@ -314,7 +314,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             let answer = self
                 .own
                 .compare_with(&**peer, requirement, self.options.ask_timeout);
-            let coverage = answer.await.ok()?;
+            let coverage = answer.await.ok()??;
             Some(PeerInfo {
                 name: peer.name().to_owned(),
                 barrier: coverage.barriers,

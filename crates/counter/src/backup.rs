@@ -117,8 +117,13 @@ impl<R: StoreReader> Backups<R> {
                 .compare_with(&**peer, after.clone(), PEER_TIMEOUT)
         });
         let mut batches = Requirement::default();
-        for coverage in join_all(asked).await.into_iter().flatten() {
-            batches.union_with(&coverage.covered);
+        for compared in join_all(asked).await {
+            let compared = compared.map_err(|error| {
+                BackupRefused::NotComplete(format!(
+                    "the comparison with another counter failed: {error}; run the command again"
+                ))
+            })?;
+            batches.union_with(&compared.unwrap_or_default().covered);
         }
         let all = ReadRequirement {
             batches,

@@ -62,7 +62,7 @@ impl<R: StoreReader> LocalCounter<R> {
         asked: &ColdEpochs,
     ) -> Result<(), QueryError> {
         let (after, limit) = match asked {
-            ColdEpochs::Digest => return Ok(()),
+            ColdEpochs::Digest | ColdEpochs::Omitted => return Ok(()),
             ColdEpochs::Named => (None, usize::MAX),
             ColdEpochs::Page(after) => (after.as_deref().copied(), PAGE_EPOCHS_MAX),
         };
@@ -83,33 +83,37 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     /// Asks a peer what it holds. The answer leaves out the peer's cold epochs of which this
-    /// counter has everything. `timeout` applies to each request, in addition to its wait.
+    /// counter has everything. `timeout` applies to each request, in addition to its wait. Returns
+    /// `None` if the peer does not answer, and an error if it does but the comparison fails.
     pub(super) async fn compare_with(
         &self,
         peer: &dyn Replica,
         mut requirement: ReadRequirement,
         timeout: Duration,
-    ) -> Result<Coverage, QueryError> {
+    ) -> Result<Option<Coverage>, QueryError> {
         (requirement.whole_position, requirement.cold) = (true, ColdEpochs::Digest);
-        let mut coverage = within(requirement.wait + timeout, peer.coverage(&requirement)).await?;
+        let answer = within(requirement.wait + timeout, peer.coverage(&requirement));
+        let Ok(mut coverage) = answer.await else {
+            return Ok(None);
+        };
         let Some(theirs) = coverage.cold.take() else {
-            return Ok(coverage);
+            return Ok(Some(coverage));
         };
         let (position, named) = (self.position(), coverage.covered.clone());
         let ours = self.read_position(position.clone(), move |own| own.digest_without(&named));
         if ours.await? == *theirs {
-            return Ok(coverage);
+            return Ok(Some(coverage));
         }
         tracing::debug!(
             peer = peer.name(),
             "cold epochs of a peer differ; listing them"
         );
-        let (mut pages, mut lacking) = (ColdPages::new(peer, *theirs), Requirement::default());
-        while let Some(page) = within(timeout, pages.next()).await? {
+        let (mut pages, mut lacking) = (ColdPages::new(*theirs), Requirement::default());
+        while let Some(page) = within(timeout, pages.next(peer)).await? {
             lacking.union_with(&self.lacking(position.clone(), page).await?);
         }
         coverage.covered.union_with(&lacking);
-        Ok(coverage)
+        Ok(Some(coverage))
     }
 }
 

@@ -111,10 +111,24 @@ async fn an_earlier_release_gets_all_epochs() {
 async fn a_comparison_finds_one_batch_among_cold_epochs() {
     let ((log, own), (_log, peer)) = (start(&[]), start(&[LAST]));
     let compare = || own.compare_with(&peer, ReadRequirement::default(), TIMEOUT);
-    assert_eq!(compare().await.expect("compared").covered, batches(LAST, 2));
+    assert_eq!(
+        compare()
+            .await
+            .expect("compared")
+            .expect("an answer")
+            .covered,
+        batches(LAST, 2)
+    );
     // Now the epoch is live here and cold there, and the digests agree.
     append(&log, id(LAST, 2)).await;
-    assert!(compare().await.expect("compared").covered.is_empty());
+    assert!(
+        compare()
+            .await
+            .expect("compared")
+            .expect("an answer")
+            .covered
+            .is_empty()
+    );
     for (one, other) in [
         (own.position(), peer.position()),
         (peer.position(), own.position()),
@@ -129,10 +143,13 @@ async fn a_comparison_finds_one_batch_among_cold_epochs() {
 #[tokio::test]
 async fn pages_fail_when_the_cold_epochs_change() {
     let (log, counter) = start(&[]);
-    let mut pages = ColdPages::new(&counter, counter.position().cold().expect("cold epochs"));
-    assert!(pages.next().await.expect("a page").is_some());
+    let mut pages = ColdPages::new(counter.position().cold().expect("cold epochs"));
+    assert!(pages.next(&counter).await.expect("a page").is_some());
     append(&log, id(LAST, 2)).await;
-    assert_eq!(pages.next().await, Err(QueryError::cold_epochs_changed()));
+    assert_eq!(
+        pages.next(&counter).await,
+        Err(QueryError::cold_epochs_changed())
+    );
 }
 
 #[tokio::test]

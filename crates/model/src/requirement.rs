@@ -97,6 +97,17 @@ impl Requirement {
         self.epochs.get(at).map(|(_, sequences)| sequences)
     }
 
+    /// The epochs that follow `after`, in order.
+    pub fn iter_after(
+        &self,
+        after: Option<(Partition, Epoch)>,
+    ) -> impl Iterator<Item = (Partition, Epoch, &Sequences)> {
+        let first = self.epochs.partition_point(|(of, _)| Some(*of) <= after);
+        self.epochs[first..]
+            .iter()
+            .map(|((partition, epoch), sequences)| (*partition, *epoch, sequences))
+    }
+
     /// The greatest of its epochs.
     #[must_use]
     pub fn last_epoch(&self) -> Option<(Partition, Epoch)> {

@@ -21,6 +21,8 @@ pub enum ColdEpochs {
     Named,
     /// It has their [digest](crate::Coverage::cold).
     Digest,
+    /// It names no epoch at all, because nobody will look at them.
+    Omitted,
     /// It has their digest, and names nothing but the next of them after this one.
     Page(Option<Box<EpochKey>>),
 }
@@ -32,30 +34,29 @@ impl ColdEpochs {
 }
 
 /// Reads the cold epochs that an answer left out, page by page.
-pub struct ColdPages<'r> {
-    replica: &'r dyn Replica,
+pub struct ColdPages {
     all: EpochsDigest,
     read: EpochsDigest,
     last: Option<EpochKey>,
 }
 
-impl<'r> ColdPages<'r> {
-    /// The pages of the epochs for which `digest` stood in an answer of `replica`.
+impl ColdPages {
+    /// The pages of the epochs for which `digest` stood in an answer.
     #[must_use]
-    pub fn new(replica: &'r dyn Replica, digest: EpochsDigest) -> Self {
+    pub fn new(digest: EpochsDigest) -> Self {
         Self {
-            replica,
             all: digest,
             read: EpochsDigest::default(),
             last: None,
         }
     }
 
-    /// The next epochs in ascending order; `None` after the last.
+    /// The next epochs in ascending order; `None` after the last. A call that is cancelled can be
+    /// repeated.
     ///
     /// # Errors
     /// If the counter does not answer, or its cold epochs have changed: begin with a new answer.
-    pub async fn next(&mut self) -> Result<Option<Requirement>, QueryError> {
+    pub async fn next(&mut self, replica: &dyn Replica) -> Result<Option<Requirement>, QueryError> {
         if self.read == self.all {
             return Ok(None);
         }
@@ -64,7 +65,7 @@ impl<'r> ColdPages<'r> {
             cold: ColdEpochs::Page(self.last.map(Box::new)),
             ..ReadRequirement::default()
         };
-        let page = self.replica.coverage(&requirement).await?;
+        let page = replica.coverage(&requirement).await?;
         self.last = page.covered.last_epoch();
         self.read.add_all(&page.covered);
         let advances = self.last.is_some() && self.read.epochs() <= self.all.epochs();

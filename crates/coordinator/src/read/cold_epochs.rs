@@ -6,12 +6,13 @@
 
 use tokio::time::Instant;
 
+use super::comparison::{Comparison, Difference};
 use super::{CounterReport, Floor};
 use crate::Coordinator;
 use crate::member::Member;
 use headcount_model::{EpochsDigest, Requirement};
 use headcount_rpc::{
-    Answer, Answers, ColdEpochs, ColdPages, Coverage, Query, QueryError, ReadRequirement, Replica,
+    Answer, Answers, ColdEpochs, ColdPages, Query, QueryError, ReadRequirement, Replica,
 };
 
 /// Adds the cold epochs that an answer of `member` left out to those that it `named`. They are
@@ -32,13 +33,33 @@ async fn name_cold(
             "cold epochs of a counter are not known; listing them"
         );
         cold = Requirement::default();
-        let mut pages = ColdPages::new(&*member.replica, digest);
-        while let Some(page) = pages.next().await? {
+        let mut pages = ColdPages::new(digest);
+        while let Some(page) = pages.next(&*member.replica).await? {
             cold.union_with(&page);
         }
     }
     named.union_with(&cold);
     Ok(())
+}
+
+/// Lets reports do without their cold epochs if the others are `enough`, so that a read does not
+/// wait for the pages of one counter. They do not count towards a majority then.
+pub(super) fn do_without_pages(
+    reports: &mut [CounterReport],
+    left_out: &mut [LeftOut<'_>],
+    enough: impl Fn(&[CounterReport]) -> bool,
+) {
+    if left_out.iter().all(Option::is_none) {
+        return;
+    }
+    let mut reduced = reports.to_vec();
+    for (report, left_out) in reduced.iter_mut().zip(&*left_out) {
+        report.complete &= left_out.is_none();
+    }
+    if enough(&reduced) {
+        reports.swap_with_slice(&mut reduced);
+        left_out.fill(None);
+    }
 }
 
 /// The counter of a report and the digest of its cold epochs, if the report leaves some out.
@@ -47,8 +68,9 @@ pub(super) type LeftOut<'m> = Option<(&'m Member, EpochsDigest)>;
 impl Coordinator {
     /// Adds their cold epochs to reports. A report is left out if that fails.
     ///
-    /// Only reads have a `deadline`. With one, a startup read could never succeed once there are
-    /// enough epochs. Each page has a timeout in any case.
+    /// Only reads have a `deadline`, and their reports may leave out what the floor has. With one,
+    /// a startup read could never succeed once there are enough epochs. Each page has a timeout in
+    /// any case.
     pub(super) async fn whole_reports(
         &self,
         partial: Vec<CounterReport>,
@@ -58,7 +80,9 @@ impl Coordinator {
         let floor = self.inner.session.floor().unwrap_or_default();
         let mut reports: Vec<CounterReport> = Vec::new();
         for (mut report, left_out) in partial.into_iter().zip(left_out) {
-            if let Some((member, digest)) = left_out {
+            if let Some((member, digest)) = left_out
+                && (deadline.is_none() || floor.digest_without(&report.holds) != digest)
+            {
                 let known = reports
                     .iter()
                     .map(|report| &report.holds)
@@ -67,7 +91,7 @@ impl Coordinator {
                     .max_by_key(|known| known.len())
                     .unwrap_or(&floor.batches);
                 let named = async {
-                    let _one = member.comparing.lock().await;
+                    let _one = member.comparison.lock().await;
                     name_cold(member, &mut report.holds, digest, known).await
                 };
                 let named = match deadline {
@@ -97,79 +121,72 @@ impl Coordinator {
     where
         dyn Replica: Answers<Q>,
     {
+        let mut is_first = true;
         loop {
-            let (before, lacking) = self.compare_with_floor(member, floor).await?;
+            let before = self.compare_with_floor(member, floor).await?;
             let mut requirement = ReadRequirement {
                 wait: deadline.saturating_duration_since(Instant::now()),
-                since: Some(before.revision()),
+                since: Some(before.revision),
                 whole_position: true,
                 ..requirement.clone()
             };
-            requirement.batches.union_with(&lacking);
+            requirement.batches.union_with(&before.lacking);
             let mut answer = self.ask_once(member, query, &requirement).await?;
             let coverage = &mut answer.coverage;
-            let continues = coverage.continues(before.revision());
-            if !continues {
-                member.forget(before.revision());
-            }
-            if !continues || lacking.len() > self.inner.options.floor_sent_epochs_max {
-                // The counter has got everything that was required, so it may have the rest, too.
-                if coverage.has_batches() && Instant::now() < deadline {
+            let continues = coverage.continues(before.revision);
+            // A counter that has got everything that was required may have the rest, too.
+            if !continues || before.lacks_more && coverage.has_batches() {
+                let mut kept = member.comparison.lock().await;
+                kept.take_if(|kept| kept.found.revision == before.revision);
+                if std::mem::take(&mut is_first) || Instant::now() < deadline {
                     continue;
                 }
+            }
+            if !continues || before.lacks_more {
                 for (_, covers) in &mut coverage.partitions {
                     *covers = false;
                 }
             }
-            coverage.covered.union_with(&before.covered);
+            coverage.covered.union_with(&before.beyond);
             coverage.covered = coverage.covered.beyond(&floor.batches);
             member.note(coverage, floor);
             return Ok(answer);
         }
     }
 
-    /// A state of a counter with what it holds beyond the floor, and what it lacks of the floor: at
-    /// most one epoch more than a query may carry.
+    /// How some state of a counter differs from the floor. The state may be an old one.
     async fn compare_with_floor(
         &self,
         member: &Member,
         floor: &Floor,
-    ) -> Result<(Coverage, Requirement), QueryError> {
-        // A comparison needs as much memory as the floor, and all reads arrive here at once.
-        let _one = member.comparing.lock().await;
-        if let Some(known) = member.known().filter(|known| known.floor == floor.number) {
-            let coverage = Coverage {
-                life: known.revision.life,
-                commits: known.revision.commits,
-                covered: Requirement::clone(&known.beyond_floor),
-                ..Coverage::default()
-            };
-            return Ok((coverage, Requirement::default()));
-        }
-        let whole = ReadRequirement {
-            whole_position: true,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
+    ) -> Result<Difference, QueryError> {
+        let mut kept = member.comparison.lock().await;
+        let comparison = match kept.take().filter(|kept| kept.floor == floor.digest()) {
+            Some(comparison) => kept.insert(comparison),
+            None => {
+                let whole = ReadRequirement {
+                    whole_position: true,
+                    cold: ColdEpochs::Digest,
+                    ..ReadRequirement::default()
+                };
+                let whole = member.replica.coverage(&whole).await?;
+                self.look_for_clone(&whole);
+                kept.insert(Comparison::new(
+                    whole,
+                    floor,
+                    self.inner.options.floor_sent_epochs_max,
+                ))
+            }
         };
-        let mut coverage = member.replica.coverage(&whole).await?;
-        self.look_for_clone(&coverage);
-        if let Some(digest) = coverage.cold.take() {
-            name_cold(member, &mut coverage.covered, *digest, &floor.batches).await?;
+        while let Some(pages) = &mut comparison.pages {
+            match pages.next(&*member.replica).await {
+                Ok(page) => comparison.add(page, floor),
+                Err(error) => {
+                    *kept = None;
+                    return Err(error);
+                }
+            }
         }
-        let lacking = floor
-            .batches
-            .iter()
-            .filter(|&(partition, epoch, required)| {
-                let held = coverage.covered.get(partition, epoch);
-                !held.map_or(required.last() == 0, |held| held.includes(required))
-            });
-        let lacking: Requirement = lacking
-            .take(self.inner.options.floor_sent_epochs_max + 1)
-            .collect();
-        coverage.covered = coverage.covered.beyond(&floor.batches);
-        if lacking.is_empty() {
-            member.note(&coverage, floor);
-        }
-        Ok((coverage, lacking))
+        Ok(comparison.found.clone())
     }
 }

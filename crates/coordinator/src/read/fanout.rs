@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use super::cold_epochs::LeftOut;
+use super::cold_epochs::{LeftOut, do_without_pages};
 use super::{Floor, ReadError};
 use crate::member::Member;
 use crate::members::MemberSet;
@@ -65,6 +65,7 @@ impl Coordinator {
             // Nothing has to be covered, so the answer need not name what is known.
             let requirement = ReadRequirement {
                 since: member.known().map(|known| known.revision),
+                cold: ColdEpochs::Omitted,
                 ..requirement.clone()
             };
             return self.ask_once(member, query, &requirement).await;
@@ -226,6 +227,9 @@ impl Coordinator {
             }
         }
         drop(asked);
+        if above_floor {
+            do_without_pages(&mut reports, &mut left_out, enough);
+        }
         let deadline = above_floor.then_some(deadline + ANSWER_GRACE);
         Ok(self.whole_reports(reports, left_out, deadline).await)
     }

@@ -7,11 +7,13 @@
 
 mod cold_epochs;
 mod combine;
+mod comparison;
 mod fanout;
 mod hedging;
 mod requirement;
 
 pub use combine::{Combine, Selection};
+pub(super) use comparison::Comparison;
 pub(super) use fanout::CounterReport;
 pub(super) use hedging::PreferredCounter;
 pub(super) use requirement::{Floor, SessionRequirement};

@@ -4,7 +4,7 @@
 //! a sequence of another epoch that was never acknowledged and that no counter holds any more:
 //! `losses` decides which one, and at most one per epoch is ever removed.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Consistency, CounterReport, ReadError, ReadOptions};
 use crate::Coordinator;
 use crate::batcher::Batcher;
-use headcount_model::{Epoch, Partition, Requirement};
+use headcount_model::{Epoch, EpochsDigest, Partition, Requirement};
 use headcount_rpc::{ColdEpochs, ReadRequirement};
 
 impl Coordinator {
@@ -102,6 +102,25 @@ pub(crate) struct Floor {
     pub batches: Requirement,
     /// What the last raise added.
     pub raised: Requirement,
+    digest: OnceLock<EpochsDigest>,
+}
+
+impl Floor {
+    /// The digest of all its epochs.
+    pub(super) fn digest(&self) -> EpochsDigest {
+        *self.digest.get_or_init(|| EpochsDigest::of(&self.batches))
+    }
+
+    /// The digest of its epochs that `named` does not have.
+    pub(super) fn digest_without(&self, named: &Requirement) -> EpochsDigest {
+        let mut digest = self.digest();
+        for (partition, epoch, _) in named.iter() {
+            if let Some(sequences) = self.batches.get(partition, epoch) {
+                digest.remove((partition, epoch), sequences);
+            }
+        }
+        digest
+    }
 }
 
 /// Everything that this coordinator acknowledged, and everything that it showed in an exact answer.
@@ -116,6 +135,8 @@ pub(crate) struct SessionRequirement {
 struct Needs {
     shown: Requirement,
     floor: Option<Arc<Floor>>,
+    /// What the first floor will have in addition to what the startup read finds.
+    held: Requirement,
     /// What was dropped from `shown` and `floor`.
     dropped: Requirement,
 }
@@ -147,21 +168,31 @@ impl SessionRequirement {
         requirement
     }
 
-    /// Records what an exact answer covered, or what the counters held at an accepted plan: later
-    /// answers must cover at least that.
+    /// Records what an exact answer covered: later answers must cover at least that.
     pub(crate) fn note_shown(&self, covered: &Requirement) {
         if !covered.is_empty() {
             self.needs.lock().shown.union_with(covered);
         }
     }
 
+    /// Records what the counters held at an accepted plan: later answers must cover at least that.
+    /// It has all epochs, which no read could carry.
+    pub(crate) fn note_held(&self, held: &Requirement) {
+        let needs = &mut *self.needs.lock();
+        match &needs.floor {
+            Some(floor) => needs.shown.union_with(&held.beyond(&floor.batches)),
+            None => needs.held.union_with(held),
+        }
+    }
+
     /// Sets the floor to what the first startup read found. A later one finds at least as much.
-    pub(crate) fn set_floor(&self, batches: Requirement) {
+    pub(crate) fn set_floor(&self, mut batches: Requirement) {
+        let mut needs = self.needs.lock();
+        batches.union_with(&std::mem::take(&mut needs.held));
         let floor = Floor {
             batches,
             ..Floor::default()
         };
-        let mut needs = self.needs.lock();
         needs.floor.get_or_insert_with(|| Arc::new(floor));
     }
 
@@ -192,6 +223,7 @@ impl SessionRequirement {
                 number,
                 batches,
                 raised,
+                ..Floor::default()
             })
         } else if raised.len() < shown.len() {
             Arc::clone(&floor)
@@ -227,6 +259,7 @@ impl SessionRequirement {
                 number: floor.number,
                 batches: floor.batches.minus(never_acknowledged),
                 raised: floor.raised.minus(never_acknowledged),
+                ..Floor::default()
             });
         }
         needs.dropped.union_with(never_acknowledged);

@@ -93,3 +93,32 @@ async fn a_counter_that_gets_only_what_a_query_carries_is_not_exact() {
     let (read, ()) = tokio::join!(world.count(Consistency::Session), most);
     assert_eq!(read, Ok((EPOCHS - 1, false)));
 }
+
+#[tokio::test]
+async fn a_counter_that_lacks_a_cold_epoch_is_compared_once_and_delays_no_strong_read() {
+    let world = with_cold_epochs();
+    world.start().await;
+    world.coordinator.look_around(Duration::from_secs(5)).await;
+    let counter = &world.counters[2];
+    counter.lose_disk();
+    apply_all(counter, EPOCHS - 1);
+    counter.0.lock().complete = true;
+    counter.0.lock().pages = 0;
+    let deadline = Instant::now() + Duration::from_secs(5);
+    assert!(
+        world
+            .coordinator
+            .everything_acknowledged(deadline)
+            .await
+            .is_ok()
+    );
+    assert_eq!(counter.0.lock().pages, 0);
+    only(&world, 2);
+    for _ in 0..3 {
+        assert_eq!(
+            world.count(Consistency::Session).await,
+            Ok((EPOCHS - 1, false))
+        );
+        assert_eq!(counter.0.lock().pages, 5);
+    }
+}

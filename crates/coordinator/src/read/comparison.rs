@@ -1,0 +1,97 @@
+//! Compares one state of a counter with the read floor, page by page. It does no I/O.
+//!
+//! Invariant: after the last page, each epoch of the floor and each epoch of the counter was
+//! compared once. Memory depends on the differences, not on the number of epochs.
+
+use super::Floor;
+use headcount_model::{Epoch, EpochKey, EpochsDigest, Partition, Requirement, Sequences};
+use headcount_rpc::{ColdPages, Coverage, Revision};
+
+/// How a state of a counter differs from the floor.
+#[derive(Clone)]
+pub(super) struct Difference {
+    /// The state.
+    pub revision: Revision,
+    /// The epochs in which it has more.
+    pub beyond: Requirement,
+    /// The epochs in which it has less, up to a limit.
+    pub lacking: Requirement,
+    /// Whether it lacks more than these.
+    pub lacks_more: bool,
+}
+
+/// A comparison. It is kept with its counter: reads that time out continue each other's work, and
+/// later reads use the result.
+pub(crate) struct Comparison {
+    /// The floor that is compared.
+    pub(super) floor: EpochsDigest,
+    pub(super) found: Difference,
+    /// The cold epochs that are still to be compared.
+    pub(super) pages: Option<ColdPages>,
+    live: Requirement,
+    /// The last epoch of the last page.
+    after: Option<EpochKey>,
+    lacking_max: usize,
+}
+
+impl Comparison {
+    /// Begins with an answer that has a whole position.
+    pub(super) fn new(whole: Coverage, floor: &Floor, lacking_max: usize) -> Self {
+        let cold = whole.cold.as_deref().copied().unwrap_or_default();
+        let differs = floor.digest_without(&whole.covered) != cold;
+        let mut found = Difference {
+            revision: whole.revision(),
+            beyond: whole.covered.beyond(&floor.batches),
+            lacking: Requirement::default(),
+            lacks_more: false,
+        };
+        let required = whole.covered.iter().filter_map(|(partition, epoch, _)| {
+            Some((partition, epoch, floor.batches.get(partition, epoch)?))
+        });
+        found.add_lacking(required, &whole.covered, lacking_max);
+        Self {
+            floor: floor.digest(),
+            found,
+            pages: differs.then(|| ColdPages::new(cold)),
+            live: whole.covered,
+            after: None,
+            lacking_max,
+        }
+    }
+
+    /// Compares the next page with its part of the floor; with `None`, no page has the rest.
+    pub(super) fn add(&mut self, page: Option<Requirement>, floor: &Floor) {
+        let page = page.unwrap_or_default();
+        let last = page.last_epoch();
+        let required = floor
+            .batches
+            .iter_after(self.after)
+            .take_while(|&(partition, epoch, _)| last.is_none_or(|last| (partition, epoch) <= last))
+            .filter(|&(partition, epoch, _)| self.live.get(partition, epoch).is_none());
+        self.found.add_lacking(required, &page, self.lacking_max);
+        self.found.beyond.union_with(&page.beyond(&floor.batches));
+        self.after = last;
+        if last.is_none() {
+            (self.pages, self.live) = (None, Requirement::default());
+        }
+    }
+}
+
+impl Difference {
+    fn add_lacking<'f>(
+        &mut self,
+        required: impl Iterator<Item = (Partition, Epoch, &'f Sequences)>,
+        held: &Requirement,
+        lacking_max: usize,
+    ) {
+        let mut lacking = required.filter(|&(partition, epoch, required)| {
+            !held
+                .get(partition, epoch)
+                .is_some_and(|held| held.includes(required))
+        });
+        let room = lacking_max - self.lacking.len();
+        self.lacking
+            .union_with(&lacking.by_ref().take(room).collect());
+        self.lacks_more |= lacking.next().is_some();
+    }
+}
