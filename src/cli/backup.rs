@@ -130,7 +130,7 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
 }
 
 /// The command that starts a service with several partitions.
-fn start_of(whole: &Path, count: u16) -> String {
+pub(super) fn start_of(whole: &Path, count: u16) -> String {
     let whole = whole.display();
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
@@ -146,13 +146,19 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     for damage in &salvaged.damaged {
         let _ = writeln!(text, "{damage}. What was committed after that is lost.");
     }
+    if let Some(damage) = &salvaged.position_lost {
+        let _ = writeln!(
+            text,
+            "{damage}. No item is lost by that, but old tokens may be unknown."
+        );
+    }
     let more = match salvaged.damaged.is_empty() {
         true => "",
         false => ", and an unknown number more is lost with what was committed later",
     };
     let start = match node::whole_of(&args.to) {
         None => format!("`headcount serve --data-dir {}`", args.to.display()),
-        Some((whole, count)) => start_of(&whole, count),
+        Some(_) => "the service, with this partition in the place of the damaged one".to_owned(),
     };
     let to = args.to.display();
     let (items, tenants, lost) = (found.items, found.tenants, salvaged.items_lost);

@@ -8,8 +8,8 @@ use clap::{Parser, Subcommand};
 use super::client_args::{BenchArgs, CountArgs, HealthArgs, LoadArgs, StatusArgs};
 use super::keys::KeyCommand;
 use super::operator_args::{
-    AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs, RestoreArgs,
-    SalvageArgs, SkipPoisonArgs,
+    AcceptLossArgs, BackupArgs, ClusterCommand, PlacementArgs, RemakeQueueArgs, RemoveCounterArgs,
+    RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
@@ -151,7 +151,8 @@ pub enum Command {
     /// Check every file and recount every tenant from the stored items (service stopped).
     ///
     /// Lists every damaged place, or the tenants whose counts differ. The data directory is that of
-    /// the stopped service, or a copy of it; it is only read.
+    /// the stopped service, or a copy of it; it is only read. If it has several partitions, each
+    /// one is checked, and so is that its items belong to it.
     Verify(StoreArgs),
     /// Make a data directory from what can be read of a damaged one (service stopped).
     ///
@@ -162,6 +163,26 @@ pub enum Command {
     ///
     /// Post the missing items again if you can: no item counts twice.
     Salvage(SalvageArgs),
+    /// Copy a data directory into another number of partitions (service stopped).
+    ///
+    /// The old directory is only read. The new one has all its items and API keys, and appears only
+    /// after they were read from it again. It needs twice the disk space of the old one meanwhile.
+    ///
+    /// For a cluster, stop its coordinators, restore a backup of it, divide that, and begin a new
+    /// cluster with the result: docs/operations.md has the steps.
+    #[command(after_help = "\
+Divide a service into four partitions:
+  headcount repartition --data-dir headcount-data --into 4 --to divided
+  headcount serve --data-dir divided --partitions 4")]
+    Repartition(RepartitionArgs),
+    /// Show which counter holds which partition, and what a change copies.
+    ///
+    /// That follows from the settings alone, so the command needs no running cluster. Append a
+    /// change to --counters to see it before it is made. `headcount status` shows its progress.
+    #[command(after_help = "\
+What a fifth counter would get:
+  headcount placement --partitions 8 --replicas 2 --counters c1,c2,c3,c4,+c5")]
+    Placement(PlacementArgs),
     /// Make, list and revoke API keys.
     Key {
         /// What to do.
@@ -207,6 +228,7 @@ impl Command {
             Self::Serve(args) => args.api.check().and(args.common.tls.check()),
             Self::Coordinator(args) => args.check(),
             Self::Counter(args) => args.check(),
+            Self::Placement(args) => args.check(),
             Self::RemoveCounter(args) => args.broker.check(),
             Self::SkipPoison(args) => args.broker.check(),
             Self::RemakeQueue(args) => args.broker.check(),

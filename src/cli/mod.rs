@@ -18,6 +18,7 @@ mod keys;
 mod load;
 mod operator;
 mod operator_args;
+mod partitions;
 mod poster;
 mod print;
 mod queries;
@@ -36,6 +37,7 @@ pub use operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };
 pub use operator_args::*;
+pub use partitions::{placement, repartition};
 pub use print::print;
 pub use queries::{count, health, verify};
 pub use status::status;

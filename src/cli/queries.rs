@@ -4,6 +4,7 @@
 //! exact is marked, and every difference of a recount is listed.
 
 use std::fmt::Write;
+use std::path::Path;
 
 use serde::Serialize;
 use serde_json::json;
@@ -11,7 +12,7 @@ use serde_json::json;
 use super::print::{print, print_json};
 use super::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
-use crate::node::{self, NodeError};
+use crate::node::{self, NodeError, Recount};
 use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, TenantCount};
 
 /// The counts in JSON.
@@ -82,17 +83,47 @@ it gets everything from the others. Without either, `headcount salvage` makes a 
 with everything that can be read.
 ";
 
-/// Examines a store, recounts every tenant, and prints the damage or the differences. Returns
-/// whether there are none and the report was written.
+/// Examines the stores of a data directory, recounts every tenant, and prints the damage or the
+/// differences. Returns whether there are none and the report was written.
 ///
 /// # Errors
 /// The store can't be read.
 pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
-    let report = match node::verify(store)? {
+    let (data_dir, memory_bytes) = (&store.dir.data_dir, store.memory_mb);
+    let (dirs, Some(count)) = node::stores_in(data_dir)? else {
+        return Ok(verify_store(data_dir, memory_bytes)?.is_some());
+    };
+    let mut found = Vec::new();
+    for dir in &dirs {
+        let _ = print(&format!(
+            "{}: ",
+            dir.file_name().unwrap_or_default().display()
+        ));
+        match verify_store(dir, memory_bytes) {
+            Ok(intact) => found.extend(intact),
+            Err(error) => drop(print(&format!("{error}\n"))),
+        }
+    }
+    let items: u64 = found.iter().map(|part| part.items).sum();
+    let checksum = found
+        .iter()
+        .map(|part| part.checksum)
+        .fold(0, u64::wrapping_add);
+    let intact = found.len();
+    let total = format!(
+        "{intact} of {count} partitions are here and intact: {items} items, checksum \
+         {checksum:016x}\n"
+    );
+    Ok(print(&total) && intact == dirs.len())
+}
+
+/// Verifies one store. Returns its recount if nothing is wrong and the report was written.
+fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, NodeError> {
+    let report = match node::verify(dir, memory_bytes)? {
         Ok(report) => report,
         Err(damage) => {
             let _ = print(&format!("{damage}{AFTER_DAMAGE}"));
-            return Ok(false);
+            return Ok(None);
         }
     };
     let mut text = String::new();
@@ -102,6 +133,7 @@ pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
         let _ = writeln!(text, "{name}\tcount {stored}\trecounted {recounted}");
     }
     let verdict = match report.differences.len() {
+        0 if report.misplaced > 0 => format!("{} belong to other partitions", report.misplaced),
         0 => "all counts agree".to_owned(),
         differing => format!("{differing} differ"),
     };
@@ -110,5 +142,5 @@ pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
         "{} tenants, {} items: {verdict}",
         report.tenants, report.items
     );
-    Ok(print(&text) && report.differences.is_empty())
+    Ok((print(&text) && report.is_right()).then_some(report))
 }

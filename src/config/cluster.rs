@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::TypedValueParser as _;
 use headcount_units::{time, whole};
 
 use super::values::{self, FromFile, List, Maybe, optional};
@@ -114,14 +113,23 @@ pub struct DivisionArgs {
 #[derive(Debug, Clone, Copy, Args)]
 pub struct PartitionsArgs {
     /// Number of partitions, which share the items; fixed with the first start, and the same on all
-    /// nodes. With 1, each counter of a cluster holds all items.
-    #[arg(long, env, value_name = "N", default_value = "1",
-          value_parser = whole(1..=PARTITIONS_MAX).try_map(partitioning))]
-    pub partitions: Partitioning,
+    /// nodes. With 1, each counter of a cluster holds all items. With auto, serve keeps those of
+    /// its data directory, or begins with one for two cores.
+    #[arg(long, env, value_name = "N", default_value = "1", value_parser = partitions_or_auto)]
+    pub partitions: Maybe<Partitioning>,
 }
 
-fn partitioning(count: u16) -> Result<Partitioning, &'static str> {
-    Partitioning::new(count).ok_or("not a number of partitions")
+/// Parses a number of partitions.
+///
+/// # Errors
+/// What the text must be.
+pub fn partitions(text: &str) -> Result<Partitioning, String> {
+    let count = whole(1..=PARTITIONS_MAX)(text)?;
+    Partitioning::new(count).ok_or_else(|| "not a number of partitions".to_owned())
+}
+
+fn partitions_or_auto(text: &str) -> Result<Option<Partitioning>, String> {
+    (text != "auto").then(|| partitions(text)).transpose()
 }
 
 /// The name of a counter.
@@ -183,7 +191,7 @@ impl DivisionArgs {
     /// How the items are partitioned.
     #[must_use]
     pub fn partitioning(&self) -> Partitioning {
-        self.count.partitions
+        self.count.partitions.unwrap_or(Partitioning::SINGLE)
     }
 
     /// Whether each counter holds a part of the items only.
@@ -194,6 +202,12 @@ impl DivisionArgs {
 
     /// Checks that each counter can hold a partition, and that its replicas can be named.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        if self.count.partitions.is_none() {
+            return Err(InvalidSetting {
+                key: "partitions",
+                fault: "it must be a number in a cluster, the same on all nodes",
+            });
+        }
         if !self.are_several() {
             return Ok(());
         }

@@ -18,7 +18,9 @@ mod sources;
 mod values;
 
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
-pub use cluster::{BrokerArgs, ClusterArgs, DivisionArgs, NameArgs, PartitionsArgs, SecretArgs};
+pub use cluster::{
+    BrokerArgs, ClusterArgs, DivisionArgs, NameArgs, PartitionsArgs, SecretArgs, partitions,
+};
 pub use reload::Reload;
 pub use sources::{InvalidSetting, Sources};
 pub(crate) use values::{check_private, counter};

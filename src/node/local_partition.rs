@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::backup::copy_files;
-use super::partitions::{check_items, local_dirs, options_of_each};
+use super::partition_dirs::{local_dirs, partitioning_for, partitioning_of, refuse_unfinished};
+use super::partitions::{check_items, options_of_each};
 use super::stores::{Opened, RunningCounter, is_data_dir, open_store, run_counter};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{LOCAL_COUNTER, NodeError};
@@ -30,17 +31,29 @@ pub(super) struct LocalPartition {
     pub backups: BackupStore,
 }
 
+/// How the service is divided: as it is set, else as its data directory is, else by the cores.
+pub(super) fn partitioning(config: &ServeArgs) -> Partitioning {
+    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+    let known = config
+        .division
+        .partitions
+        .or_else(|| partitioning_of(&config.store.dir.data_dir));
+    known.unwrap_or_else(|| partitioning_for(cores()))
+}
+
 /// Opens the stores of all partitions and starts them.
 pub(super) fn start_all(
     config: &ServeArgs,
+    partitioning: Partitioning,
     supervisor: &Supervisor,
 ) -> Result<Vec<LocalPartition>, NodeError> {
-    let partitioning = config.division.partitions;
+    refuse_unfinished(&config.store.dir.data_dir)?;
     let dirs = local_dirs(&config.store.dir.data_dir, partitioning)?;
     let stores = open_all(config, &dirs)?;
     let epoch = new_epoch()?;
     let parts = partitioning.all().zip(stores);
-    let parts = parts.map(|part| LocalPartition::start(config, part, epoch, supervisor));
+    let parts =
+        parts.map(|part| LocalPartition::start(config, partitioning, part, epoch, supervisor));
     parts.collect()
 }
 
@@ -60,7 +73,7 @@ fn open_all(config: &ServeArgs, dirs: &[PathBuf]) -> Result<Vec<DiskStore>, Node
                 ),
             });
         }
-        let (store, opened) = open_complete(config, dir)?;
+        let (store, opened) = open_complete(dir, config.store.memory_mb / dirs.len())?;
         has_items |= opened.holds_position;
         stores.insert(number, store);
     }
@@ -70,11 +83,11 @@ fn open_all(config: &ServeArgs, dirs: &[PathBuf]) -> Result<Vec<DiskStore>, Node
 impl LocalPartition {
     fn start(
         config: &ServeArgs,
+        partitioning: Partitioning,
         (partition, store): (Partition, DiskStore),
         epoch: Epoch,
         supervisor: &Supervisor,
     ) -> Result<Self, NodeError> {
-        let partitioning = config.division.partitions;
         let name = match partitioning.only() {
             Some(_) => LOCAL_COUNTER.to_owned(),
             None => {
@@ -109,8 +122,11 @@ impl LocalPartition {
     }
 }
 
-/// Opens a store. A new one is complete.
-fn open_complete(config: &ServeArgs, dir: &Path) -> Result<(DiskStore, Opened), NodeError> {
+/// Opens the store of a service that runs alone; creates it if it is missing.
+pub(super) fn open_local(
+    dir: &Path,
+    memory_bytes: usize,
+) -> Result<(DiskStore, Opened), NodeError> {
     let owner = ExpectedOwner {
         cluster: None,
         counter: LOCAL_COUNTER.into(),
@@ -122,9 +138,14 @@ fn open_complete(config: &ServeArgs, dir: &Path) -> Result<(DiskStore, Opened), 
         dir: DataDirArgs {
             data_dir: dir.to_owned(),
         },
-        memory_mb: config.store.memory_mb / usize::from(config.division.partitions.count()),
+        memory_mb: memory_bytes,
     };
-    let (mut store, opened) = open_store(&store, &owner)?;
+    open_store(&store, &owner)
+}
+
+/// Opens a store. A new one is complete.
+fn open_complete(dir: &Path, memory_bytes: usize) -> Result<(DiskStore, Opened), NodeError> {
+    let (mut store, opened) = open_local(dir, memory_bytes)?;
     if !opened.holds_position && !opened.complete {
         // Skipped if it is already recorded: on a full disk, a start could not commit it.
         store.set_complete(true);

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::NodeError;
-use super::stores::is_data_dir;
+use super::partition_dirs::{another_dir, dir_name, place, refuse_part, refuse_undivided};
 use crate::config::DivisionArgs;
 use headcount_coordinator::CoordinatorOptions;
 use headcount_log_amqp::{AmqpOptions, Layout, PlacedReplica};
@@ -67,6 +67,19 @@ pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Vec<ClusterPa
     holders.into_iter().map(part).collect()
 }
 
+/// The name and the directory of the replica that `counter` has of a partition since a change.
+#[must_use]
+pub fn replica_names(
+    counter: &CounterName,
+    (partition, since): (Partition, usize),
+    partitioning: Partitioning,
+) -> [String; 2] {
+    [
+        replica_name(counter, Some(partition), since).to_string(),
+        dir_name((partition, since), partitioning),
+    ]
+}
+
 /// The prefix of a partition's objects on the broker.
 fn prefix_of(prefix: &str, partition: Option<Partition>, partitioning: Partitioning) -> String {
     match partition {
@@ -91,58 +104,6 @@ pub(super) fn options_of_each(
     let waiting_bytes_max = &mut options.admission.waiting_bytes_max;
     *waiting_bytes_max = waiting_bytes_max.div_ceil(usize::from(partitioning.count()));
     options
-}
-
-/// What belongs to a partition is called after it: `p3of8`.
-fn place(partition: Partition, partitioning: Partitioning) -> String {
-    format!("p{partition}of{}", partitioning.count())
-}
-
-/// What the directory of a replica is called that a counter has since a change.
-fn dir_name((partition, since): (Partition, usize), partitioning: Partitioning) -> String {
-    let place = place(partition, partitioning);
-    match since {
-        0 => place,
-        _ => format!("{place}-{since}"),
-    }
-}
-
-/// The number of partitions in the name of a [`place`]. The number of a change may follow.
-fn count_in(name: &str) -> Option<u16> {
-    let (partition, rest) = name.strip_prefix('p')?.split_once("of")?;
-    let count = rest.split(|next: char| !next.is_ascii_digit()).next();
-    partition.parse::<u16>().ok().and(count?.parse().ok())
-}
-
-/// If the data directory at `dir` is that of one of several partitions: the directory of all, and
-/// their number.
-#[must_use]
-pub fn whole_of(dir: &Path) -> Option<(PathBuf, u16)> {
-    let dir = std::path::absolute(dir).ok()?;
-    let count = count_in(dir.file_name()?.to_str()?)?;
-    Some((dir.parent()?.to_owned(), count))
-}
-
-/// Whether a node has used the data directory at `path`, with one partition or several.
-#[must_use]
-pub fn is_used(path: &Path) -> bool {
-    is_data_dir(path) || another_dir(path, |_| false).is_some()
-}
-
-/// Refuses one of several partitions as the data directory of a node that has only one: it would
-/// take a part of the items for all of them.
-fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
-    match whole_of(data_dir).filter(|_| is_data_dir(data_dir)) {
-        None => Ok(()),
-        Some((whole, count)) => Err(NodeError::Setting {
-            key: "data-dir",
-            detail: format!(
-                "{} has one of {count} partitions: set data-dir to {} and partitions to {count}",
-                data_dir.display(),
-                whole.display()
-            ),
-        }),
-    }
 }
 
 impl ClusterPart {
@@ -266,67 +227,6 @@ pub(super) fn check_items(
         }
     }
     Ok(())
-}
-
-/// Refuses the data directory of one partition where there should be one for each of several.
-fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
-    match is_data_dir(data_dir) {
-        false => Ok(()),
-        true => Err(NodeError::Setting {
-            key: "data-dir",
-            detail: format!(
-                "{} has the items of all partitions: it belongs to a node without --partitions",
-                data_dir.display()
-            ),
-        }),
-    }
-}
-
-/// The data directory of a partition in `data_dir` that is not `known`.
-fn another_dir(data_dir: &Path, known: impl Fn(&Path) -> bool) -> Option<PathBuf> {
-    // It does not exist yet, or opening it fails with the reason.
-    let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
-    // Others may have other directories there, such as `lost+found`, which only root can read.
-    let of_partitions = entries.filter(|entry| {
-        let name = entry.file_name();
-        name.to_str().and_then(count_in).is_some()
-    });
-    let mut dirs = of_partitions.map(|entry| entry.path());
-    dirs.find(|path| !known(path) && is_data_dir(path))
-}
-
-/// The data directories of a service that runs alone, one for each partition.
-///
-/// # Errors
-/// The data directory was divided in another way.
-pub(super) fn local_dirs(
-    data_dir: &Path,
-    partitioning: Partitioning,
-) -> Result<Vec<PathBuf>, NodeError> {
-    let dirs: Vec<PathBuf> = match partitioning.only() {
-        Some(_) => {
-            refuse_part(data_dir)?;
-            vec![data_dir.to_owned()]
-        }
-        None => {
-            refuse_undivided(data_dir)?;
-            let all = partitioning.all();
-            all.map(|partition| data_dir.join(place(partition, partitioning)))
-                .collect()
-        }
-    };
-    let is_known = |path: &Path| dirs.iter().any(|dir| dir == path);
-    match another_dir(data_dir, is_known) {
-        None => Ok(dirs),
-        Some(other) => Err(NodeError::Setting {
-            key: "partitions",
-            detail: format!(
-                "{} is of a service with another number of partitions, which can't change: set it \
-                 as before, or use an empty data directory",
-                other.display()
-            ),
-        }),
-    }
 }
 
 /// What a replica's directory is called from when it has ended until it is deleted.

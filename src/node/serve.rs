@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::backup::serve_backups;
 use super::coordinator::partitioned;
 use super::keys::open_keys;
-use super::local_partition::start_all;
+use super::local_partition::{partitioning, start_all};
 use super::skeleton::{Skeleton, end};
 use super::stores::RunningCounter;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
@@ -32,7 +32,8 @@ pub async fn serve(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let stores = usize::from(config.division.partitions.count());
+    let partitioning = partitioning(&config);
+    let stores = usize::from(partitioning.count());
     let Skeleton {
         supervisor,
         metrics,
@@ -41,7 +42,7 @@ pub async fn serve(
     } = Skeleton::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
-    let parts = start_all(&config, &supervisor)?;
+    let parts = start_all(&config, partitioning, &supervisor)?;
     let (mut coordinators, mut counters, mut stores) = (Vec::new(), Vec::new(), Vec::new());
     for part in parts {
         coordinators.push(part.coordinator);

@@ -12,16 +12,18 @@ use tokio::time::Instant;
 
 use super::NodeError;
 use super::owner::Owner;
+use super::partition_dirs::{part_of, partitioning_of};
 use super::system::system;
 use crate::config::StoreArgs;
 use headcount_counter::{CounterError, CounterTask, host};
 use headcount_log::Deliveries;
+use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
     DiskOptions, DiskReader, DiskStore, Examination, Salvaged, examine, salvage as salvage_store,
 };
-use headcount_store::verify::{Recount, recount};
+use headcount_store::verify::{Recount, recount, recount_part};
 use headcount_store::{Store, StoreError, StoreReader, StoreShape};
 
 /// A running counter.
@@ -145,19 +147,23 @@ pub(super) fn open_existing(config: &StoreArgs, name: &str) -> Result<DiskStore,
 ///
 /// # Errors
 /// The directory is not a Headcount data directory, is in use, or can't be read.
-pub fn verify(config: &StoreArgs) -> Result<Result<Recount, Examination>, NodeError> {
-    let dir = ReadOnlyDir::open(&config.dir.data_dir)?;
-    let options = options(config.memory_mb);
+pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examination>, NodeError> {
+    let dir = ReadOnlyDir::open(path)?;
+    let options = options(memory_bytes);
     let examined = examine(&dir, &options)?;
     if examined.damaged > 0 {
         return Ok(Err(examined));
     }
-    Ok(Ok(recount_dir(&dir, options)?))
+    let part = part_of(path).unwrap_or((Partition(0), Partitioning::SINGLE));
+    Ok(Ok(recount_part(&open_reader(&dir, options)?, part)?))
 }
 
-fn recount_dir(dir: &ReadOnlyDir, options: DiskOptions) -> Result<Recount, StoreError> {
-    let reader = DiskReader::open(dir, shape_of(dir.identity()), options)?;
-    recount(&reader)
+/// Opens the store of a directory that is only read.
+pub(super) fn open_reader(
+    dir: &ReadOnlyDir,
+    options: DiskOptions,
+) -> Result<DiskReader, StoreError> {
+    DiskReader::open(dir, shape_of(dir.identity()), options)
 }
 
 /// Whether a node has used the data directory at `path`, also if it is in use, damaged, or can't be
@@ -172,6 +178,16 @@ pub(super) fn is_data_dir(path: &Path) -> bool {
 /// The directory is not that of `headcount serve`, or has damage that leaves nothing; `to` is not
 /// empty or can't be written.
 pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), NodeError> {
+    let from = &config.dir.data_dir;
+    let part = part_of(from).or_else(|| part_of(&from.canonicalize().ok()?));
+    if part != part_of(to) || partitioning_of(from).is_some_and(|it| it.only().is_none()) {
+        return Err(NodeError::Setting {
+            key: "to",
+            detail: "one of several partitions must keep its name, or it would pass for all of \
+                     them: use --data-dir DIR/p1of4 --to NEW/p1of4, then put it in the old place"
+                .to_owned(),
+        });
+    }
     let dir = ReadOnlyDir::open(&config.dir.data_dir)?;
     let owner = &dir.identity().counter;
     if owner != LOCAL_COUNTER {
@@ -187,7 +203,7 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     let options = options(config.memory_mb);
     let new_owner = Owner::of(to);
     let salvaged = salvage_store(&dir, to, &options)?;
-    let recount = recount_dir(&ReadOnlyDir::open(to)?, options)?;
+    let recount = recount(&open_reader(&ReadOnlyDir::open(to)?, options)?)?;
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;
     Ok((salvaged, recount))

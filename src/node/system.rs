@@ -60,11 +60,8 @@ fn forbid_core_dumps() {
     let _ = setrlimit(Resource::Core, limit);
 }
 
-/// Raises the limit on open files to the maximum that the system allows, and limits connections so
-/// that enough files remain for the store: without a free file, the store could not continue.
-fn limit_connections(limits: ServerLimits, stores: usize) -> Result<ServerLimits, NodeError> {
-    // Nodes without a store have connections to others instead.
-    let files_reserved = FILES_OF_PROBES + FILES_MAX * stores.max(1);
+/// Raises the limit on open files as far as the system allows, and returns it.
+pub(super) fn raise_files_limit() -> usize {
     let mut files = getrlimit(Resource::Nofile);
     if files.current != files.maximum {
         files.current = files.maximum;
@@ -72,7 +69,15 @@ fn limit_connections(limits: ServerLimits, stores: usize) -> Result<ServerLimits
         let _ = setrlimit(Resource::Nofile, files);
     }
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let files_max = usize::try_from(files_max).unwrap_or(usize::MAX);
+    usize::try_from(files_max).unwrap_or(usize::MAX)
+}
+
+/// Raises the limit on open files to the maximum that the system allows, and limits connections so
+/// that enough files remain for the store: without a free file, the store could not continue.
+fn limit_connections(limits: ServerLimits, stores: usize) -> Result<ServerLimits, NodeError> {
+    // Nodes without a store have connections to others instead.
+    let files_reserved = FILES_OF_PROBES + FILES_MAX * stores.max(1);
+    let files_max = raise_files_limit();
     let connections_max = limits
         .connections_max
         .min(files_max.saturating_sub(files_reserved));

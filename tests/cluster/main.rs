@@ -34,6 +34,7 @@ mod panics;
 mod partitions;
 mod procedures;
 mod remaking;
+mod repartition;
 mod restore;
 mod risks;
 mod rolling;

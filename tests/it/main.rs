@@ -37,6 +37,7 @@ mod partitions;
 mod readme;
 mod reads;
 mod refusals;
+mod repartition;
 mod risks;
 mod sockets;
 mod tls;

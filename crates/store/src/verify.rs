@@ -5,7 +5,8 @@
 //! are wrong.
 
 use super::{Snapshot, StoreError, StoreReader, TenantCounts};
-use headcount_model::{Partitioning, TenantItems, TenantName};
+use crate::hash::{STORED_SEEDS, fold, name_hash};
+use headcount_model::{Partition, Partitioning, TenantItems, TenantName};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +26,43 @@ pub struct Recount {
     pub tenants: u64,
     /// Number of items read.
     pub items: u64,
+    /// A checksum of the items, to compare stores: the sum of a hash of each. It depends neither on
+    /// their order nor on how they are divided among partitions.
+    pub checksum: u64,
+    /// Number of items that belong to another partition than the store's.
+    pub misplaced: u64,
     /// All tenants with a difference, ascending.
     pub differences: Vec<Difference>,
+}
+
+impl Recount {
+    /// Whether nothing is wrong.
+    #[must_use]
+    pub fn is_right(&self) -> bool {
+        self.differences.is_empty() && self.misplaced == 0
+    }
+
+    /// Adds items that were read from the store of `partition`.
+    pub fn add(
+        &mut self,
+        items: &TenantItems,
+        (partition, partitioning): (Partition, Partitioning),
+    ) {
+        let tenant = items.tenant.as_str();
+        let (of_name, of_tenant) = (
+            name_hash(tenant, STORED_SEEDS),
+            partitioning.of_tenant(tenant),
+        );
+        self.items += items.hashes.len() as u64;
+        for hash in &items.hashes {
+            let [a, b, c, d, rest @ ..] = hash.0;
+            let head = u64::from(u32::from_le_bytes([a, b, c, d]));
+            self.checksum = self
+                .checksum
+                .wrapping_add(fold(head ^ of_name, u64::from_le_bytes(rest)));
+            self.misplaced += u64::from(of_tenant.of(hash) != partition);
+        }
+    }
 }
 
 /// Recounts every tenant of the reader's last commit.
@@ -34,6 +70,17 @@ pub struct Recount {
 /// # Errors
 /// When the disk cannot be read. For a damaged file, the error has the path and the offset.
 pub fn recount(reader: &impl StoreReader) -> Result<Recount, StoreError> {
+    recount_part(reader, (Partition(0), Partitioning::SINGLE))
+}
+
+/// Does the same as [`recount`] for a store that has one partition of a service.
+///
+/// # Errors
+/// The same as those of `recount`.
+pub fn recount_part(
+    reader: &impl StoreReader,
+    part: (Partition, Partitioning),
+) -> Result<Recount, StoreError> {
     let Snapshot {
         committed,
         mut items,
@@ -53,7 +100,7 @@ pub fn recount(reader: &impl StoreReader) -> Result<Recount, StoreError> {
         };
         let mut recounted = vec![0; usize::from(partitioning.count())];
         while let Some(group) = next_items.take_if(|items| items.tenant == tenant) {
-            report.items += group.hashes.len() as u64;
+            report.add(&group, part);
             count(&group, partitioning, &mut recounted);
             next_items = items.next().transpose()?;
         }

@@ -23,7 +23,7 @@ use super::run::{self, block_at};
 use super::run_writer::RunWriter;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
 use crate::vfs::Files;
-use headcount_model::KEYS_FILE;
+use headcount_model::{EpochPosition, KEYS_FILE, Position, Sequences};
 
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 1 << 20;
@@ -33,8 +33,9 @@ const COPIED_BYTES: u64 = 1 << 20;
 pub struct Salvaged {
     /// The number of items in damaged blocks.
     pub items_lost: u64,
-    /// Why the checkpoint could not be read, and why the journal was not read to its end. Nobody
-    /// can know how many items followed.
+    /// Why the checkpoint or the cold epochs could not be read, which costs no item.
+    pub position_lost: Option<StoreError>,
+    /// Why the journal was not read to its end. Nobody can know how many items followed.
     pub damaged: Vec<StoreError>,
 }
 
@@ -89,24 +90,30 @@ pub(super) fn salvage_files(
     let keys: u64 = manifest.runs.iter().map(|run| run.keys).sum();
     let mut salvaged = Salvaged {
         items_lost: keys.saturating_sub(committed.items()),
-        damaged: Vec::new(),
+        ..Salvaged::default()
     };
+    let mut journaled = Position::default();
+    let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
+    salvaged.damaged.extend(of_journal);
     if manifest.checkpoint > 0 {
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         match checkpoint::read(&**from, number, commit, manifest.partitioning) {
             Ok(mut before) => {
                 if manifest.epochs != 0 {
                     let opened = before.position.open_cold(&**from, manifest.epochs);
-                    salvaged.damaged.extend(opened.err());
+                    salvaged.position_lost = opened.err();
                 }
                 committed.end_ingest(&before.position().whole()?, before.complete())?;
             }
-            Err(error) => salvaged.damaged.push(error),
+            Err(error) => salvaged.position_lost = Some(error),
+        }
+        if salvaged.position_lost.is_some() {
+            // The runs have the batches before those of the journal.
+            committed.end_ingest(&journaled, true)?;
         }
         Image::of(&committed, commit).write(&**to, number)?;
     }
-    let of_journal = copy_journal(&**from, &**to, &manifest, options)?;
-    salvaged.damaged.extend(of_journal);
+
     // All epochs are in the checkpoint, until the first flush.
     Manifest {
         runs,
@@ -117,12 +124,14 @@ pub(super) fn salvage_files(
     Ok(salvaged)
 }
 
-/// Copies the journal up to its first damage, which is returned.
+/// Copies the journal up to its first damage, which is returned. `journaled` gets its batches, and
+/// all earlier ones of their epochs.
 fn copy_journal(
     from: &dyn Files,
     to: &dyn Files,
     manifest: &Manifest,
     options: &DiskOptions,
+    journaled: &mut Position,
 ) -> Result<Option<StoreError>, StoreError> {
     let mut base = manifest.commit.saturating_add(1);
     for segment in manifest.first_segment..=last_segment(from)?.max(manifest.first_segment) {
@@ -139,7 +148,7 @@ fn copy_journal(
                 return Ok(Some(damage));
             }
         };
-        let read = read_commits(&mut reader);
+        let read = read_commits(&mut reader, journaled);
         copy(from, to, &journal::name(segment), Some(reader.position))?;
         if let Err(damage) = read {
             return Ok(Some(damage));
@@ -149,8 +158,20 @@ fn copy_journal(
     Ok(None)
 }
 
-fn read_commits(reader: &mut SegmentReader) -> Result<(), StoreError> {
-    while reader.next()?.is_some() {}
+fn read_commits(reader: &mut SegmentReader, journaled: &mut Position) -> Result<(), StoreError> {
+    while let Some(commit) = reader.next()? {
+        for (id, last_checksum) in commit.records {
+            let sequences = Sequences::up_to(id.sequence);
+            journaled.set(
+                id.partition,
+                id.epoch,
+                EpochPosition {
+                    sequences,
+                    last_checksum,
+                },
+            );
+        }
+    }
     reader.check_tail()
 }
 

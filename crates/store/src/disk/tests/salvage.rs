@@ -82,7 +82,10 @@ fn damage_beside_the_items_costs_none() {
         damage(&files, family, 8);
     }
     let (salvaged, store) = salvage(&files);
-    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
+    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
+    assert!(salvaged.position_lost.is_some());
+    let committed = store.reader().committed().clone();
+    assert!(committed.complete() && committed.position().live().holes() == 0);
     assert_eq!(recounted(&store.reader()), ITEMS);
 }
 
@@ -107,6 +110,9 @@ fn damaged_cold_epochs_cost_no_item() {
     damage(&files, "epochs-", 100);
     assert!(open(&files).is_err());
     let (salvaged, store) = salvage(&files);
-    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
+    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
+    assert!(salvaged.position_lost.is_some());
+    let committed = store.reader().committed().clone();
+    assert!(committed.complete() && committed.position().live().holes() == 0);
     assert_eq!(recounted(&store.reader()), ITEMS);
 }

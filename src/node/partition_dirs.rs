@@ -1,0 +1,215 @@
+//! The directories of partitions in a data directory: their names, and which of them exist.
+//!
+//! Invariant: a directory is never read with another number of partitions than its name has.
+
+use std::path::{Path, PathBuf};
+
+use super::NodeError;
+use super::stores::is_data_dir;
+use headcount_model::{Partition, Partitioning};
+use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
+
+/// Maximum number of partitions that are chosen by the number of cores. A count asks each one.
+const CHOSEN_MAX: usize = 8;
+
+/// The extension of a data directory while `headcount repartition` makes it.
+pub(super) const UNFINISHED: &str = "unfinished";
+
+/// What belongs to a partition is called after it: `p3of8`.
+pub(super) fn place(partition: Partition, partitioning: Partitioning) -> String {
+    format!("p{partition}of{}", partitioning.count())
+}
+
+/// What the directory of a replica is called that a counter has since a change.
+pub(super) fn dir_name(
+    (partition, since): (Partition, usize),
+    partitioning: Partitioning,
+) -> String {
+    let place = place(partition, partitioning);
+    match since {
+        0 => place,
+        _ => format!("{place}-{since}"),
+    }
+}
+
+/// The partition whose [`place`] a directory is called after. The number of a change may follow.
+pub(super) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {
+    let dir = std::path::absolute(dir).ok()?;
+    let (partition, rest) = dir
+        .file_name()?
+        .to_str()?
+        .strip_prefix('p')?
+        .split_once("of")?;
+    let count = rest.split(|next: char| !next.is_ascii_digit()).next()?;
+    Some((
+        Partition(partition.parse().ok()?),
+        Partitioning::new(count.parse().ok()?)?,
+    ))
+}
+
+/// If the data directory at `dir` is that of one of several partitions: the directory of all, and
+/// their number.
+#[must_use]
+pub fn whole_of(dir: &Path) -> Option<(PathBuf, u16)> {
+    let dir = std::path::absolute(dir).ok()?;
+    let count = part_of(&dir)?.1.count();
+    Some((dir.parent()?.to_owned(), count))
+}
+
+/// Whether a node has used the data directory at `path`, with one partition or several.
+#[must_use]
+pub fn is_used(path: &Path) -> bool {
+    partitioning_of(path).is_some()
+}
+
+/// Refuses one of several partitions as the data directory of a node that has only one: it would
+/// take a part of the items for all of them.
+pub(super) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
+    let linked = || whole_of(&data_dir.canonicalize().ok()?);
+    match whole_of(data_dir)
+        .or_else(linked)
+        .filter(|_| is_data_dir(data_dir))
+    {
+        None => Ok(()),
+        Some((whole, count)) => Err(NodeError::Setting {
+            key: "data-dir",
+            detail: format!(
+                "{} has one of {count} partitions: set data-dir to {} and partitions to {count}",
+                data_dir.display(),
+                whole.display()
+            ),
+        }),
+    }
+}
+
+/// Refuses the data directory of one partition where there should be one for each of several.
+pub(super) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
+    match is_data_dir(data_dir) {
+        false => Ok(()),
+        true => Err(NodeError::Setting {
+            key: "data-dir",
+            detail: format!(
+                "{} has the items of all partitions: it belongs to a node without --partitions; \
+                 headcount repartition divides it",
+                data_dir.display()
+            ),
+        }),
+    }
+}
+
+/// The data directory of a partition in `data_dir` that is not `known`.
+pub(super) fn another_dir(data_dir: &Path, known: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    named_dirs(data_dir).find(|path| !known(path) && is_data_dir(path))
+}
+
+/// The data directories of the partitions in `data_dir`, in order.
+fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
+    let mut dirs: Vec<_> = named_dirs(data_dir)
+        .filter(|path| is_data_dir(path))
+        .collect();
+    dirs.sort_by_key(|dir| (part_of(dir).map(|(partition, _)| partition), dir.clone()));
+    dirs
+}
+
+/// The entries of `data_dir` that are called after a partition.
+fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    // It does not exist yet, or opening it fails with the reason.
+    let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
+    // Others may have other directories there, such as `lost+found`, which only root can read.
+    entries
+        .map(|entry| entry.path())
+        .filter(|path| part_of(path).is_some())
+}
+
+/// The data directories of a service that runs alone, one for each partition.
+///
+/// # Errors
+/// The data directory was divided in another way.
+pub(super) fn local_dirs(
+    data_dir: &Path,
+    partitioning: Partitioning,
+) -> Result<Vec<PathBuf>, NodeError> {
+    let dirs: Vec<PathBuf> = match partitioning.only() {
+        Some(_) => {
+            refuse_part(data_dir)?;
+            vec![data_dir.to_owned()]
+        }
+        None => {
+            refuse_undivided(data_dir)?;
+            let all = partitioning.all();
+            all.map(|partition| data_dir.join(place(partition, partitioning)))
+                .collect()
+        }
+    };
+    let is_known = |path: &Path| dirs.iter().any(|dir| dir == path);
+    match another_dir(data_dir, is_known) {
+        None => Ok(dirs),
+        Some(other) => Err(NodeError::Setting {
+            key: "partitions",
+            detail: format!(
+                "{} is of a service with another number of partitions: set it as before or to \
+                 auto, or change it with headcount repartition",
+                other.display()
+            ),
+        }),
+    }
+}
+
+/// Refuses a directory that `headcount repartition` has not finished.
+pub(super) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
+    match data_dir.extension().is_some_and(|it| it == UNFINISHED) {
+        false => Ok(()),
+        true => Err(NodeError::Setting {
+            key: "data-dir",
+            detail: format!(
+                "{} is of headcount repartition, which has not finished: delete it, and run that \
+                 command again",
+                data_dir.display()
+            ),
+        }),
+    }
+}
+
+/// The stores of a data directory, and the number of partitions if it is divided. A counter has
+/// those that are there; a service that runs alone must have all.
+///
+/// # Errors
+/// No service would start with the directory.
+pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeError> {
+    refuse_unfinished(data_dir)?;
+    let Some(partitioning) = partitioning_of(data_dir).filter(|it| it.only().is_none()) else {
+        return Ok((vec![data_dir.to_owned()], None));
+    };
+    let dirs = part_dirs(data_dir);
+    let is_local = |dir: &PathBuf| {
+        ReadOnlyDir::open(dir).is_ok_and(|dir| dir.identity().counter == LOCAL_COUNTER)
+    };
+    let dirs = match dirs.iter().any(is_local) {
+        true => local_dirs(data_dir, partitioning)?,
+        false => dirs,
+    };
+    Ok((dirs, Some(partitioning.count())))
+}
+
+/// How an existing data directory is divided.
+pub(super) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
+    match is_data_dir(data_dir) {
+        true => Some(Partitioning::SINGLE),
+        false => Some(part_of(part_dirs(data_dir).first()?)?.1),
+    }
+}
+
+/// The partitions of a new service on so many cores. Parsing takes about as long as counting, so
+/// each store has two.
+pub(super) fn partitioning_for(cores: usize) -> Partitioning {
+    Partitioning::new((cores / 2).min(CHOSEN_MAX) as u16).unwrap_or(Partitioning::SINGLE)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn two_cores_get_one_partition_and_many_get_few() {
+        let counts = [1, 2, 3, 4, 8, 256].map(|cores| super::partitioning_for(cores).count());
+        assert_eq!(counts, [1, 1, 1, 2, 4, 8]);
+    }
+}

@@ -1,0 +1,247 @@
+//! Divides the items of a stopped service among another number of partitions.
+//!
+//! Invariant: the old directory is only read. The new one gets its name after each of its stores
+//! was read again, and all of them together have exactly the old items.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use thiserror::Error;
+
+use super::local_partition::open_local;
+use super::owner::Owner;
+use super::partition_dirs::{UNFINISHED, local_dirs, part_of, refuse_part, stores_in};
+use super::stores::{open_reader, options, verify};
+use super::system::{new_epoch, raise_files_limit};
+use super::{LOCAL_COUNTER, NodeError};
+use crate::config::StoreArgs;
+use headcount_model::{BatchId, KEYS_FILE, Partition, Partitioning};
+use headcount_store::data_dir::ReadOnlyDir;
+use headcount_store::disk::{DiskReader, DiskStore};
+use headcount_store::verify::Recount;
+use headcount_store::{Store, StoreError, StoreReader};
+
+/// Why a data directory was not divided. It is unchanged.
+#[derive(Debug, Error)]
+pub enum RepartitionError {
+    /// A directory is not what the command needs.
+    #[error("{} {why}", path.display())]
+    Refused {
+        /// The directory.
+        path: PathBuf,
+        /// What is wrong with it, and what to do.
+        why: &'static str,
+    },
+    /// The new directory can't be made.
+    #[error("can't make {}: {source}", path.display())]
+    Make {
+        /// What was to be made.
+        path: PathBuf,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// A store can't be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The directory is not that of a whole service, or a store can't be opened.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+const OF_A_COUNTER: &str = "belongs to a counter, whose queue may have more items: stop the \
+                            coordinators, back the counter up, restore that backup, and divide \
+                            the restored directory";
+const INCOMPLETE: &str = "may lack items: restore a backup, and divide that";
+const MISPLACED: &str = "has items of another partition: restore the right backup there";
+const NOT_NEW: &str = "exists: name a directory that does not";
+const INSIDE: &str = "is inside of the old directory, and would be deleted with it: name another";
+const CALLED_A_PART: &str = "is called like one partition: choose another name";
+const LEFT_OVER: &str = "is of another run of this command: if none runs any more, delete it";
+const DIFFERS: &str = "did not have the items that were written to it: check the disk";
+
+fn refuse_if(is_wrong: bool, path: &Path, why: &'static str) -> Result<(), RepartitionError> {
+    let path = path.to_owned();
+    match is_wrong {
+        true => Err(RepartitionError::Refused { path, why }),
+        false => Ok(()),
+    }
+}
+
+fn making(path: &Path) -> impl FnOnce(io::Error) -> RepartitionError {
+    let path = path.to_owned();
+    |source| RepartitionError::Make { path, source }
+}
+
+/// One store of the old directory. No service can start on it while this lives.
+struct Source {
+    path: PathBuf,
+    part: (Partition, Partitioning),
+    reader: DiskReader,
+    _dir: ReadOnlyDir,
+}
+
+/// Makes the data directory `to` with the items and API keys of a stopped service, in
+/// `partitioning`. Returns their number and checksum. `progress` gets the items so far, and of all.
+///
+/// # Errors
+/// [`RepartitionError`].
+pub fn repartition(
+    from: &StoreArgs,
+    to: &Path,
+    partitioning: Partitioning,
+    progress: impl Fn(u64, u64),
+) -> Result<Recount, RepartitionError> {
+    raise_files_limit();
+    let sources = open_sources(&from.dir.data_dir)?;
+    let to: PathBuf = std::path::absolute(to)
+        .map_err(making(to))?
+        .components()
+        .collect();
+    refuse_if(to.symlink_metadata().is_ok(), &to, NOT_NEW)?;
+    refuse_if(part_of(&to).is_some(), &to, CALLED_A_PART)?;
+    let real = |path: &Path| path.canonicalize().map_err(making(&to));
+    let is_inside = real(to.parent().unwrap_or(&to))?.starts_with(real(&from.dir.data_dir)?);
+    refuse_if(is_inside, &to, INSIDE)?;
+    let (owner, unfinished) = (Owner::of(&to), to.with_added_extension(UNFINISHED));
+    match fs::DirBuilder::new().mode(0o700).create(&unfinished) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            refuse_if(true, &unfinished, LEFT_OVER)?
+        }
+        made => made.map_err(making(&to))?,
+    }
+    let made = divide(
+        &sources,
+        &unfinished,
+        partitioning,
+        from.memory_mb,
+        progress,
+    )
+    .and_then(|found| {
+        copy_keys(&from.dir.data_dir, &unfinished).map_err(making(&to.join(KEYS_FILE)))?;
+        owner
+            .take(&unfinished)
+            .and_then(|()| settle(&unfinished, &to))
+            .map_err(making(&to))?;
+        Ok(found)
+    });
+    // The first error says more than one of the removal.
+    made.inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
+}
+
+fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
+    refuse_part(data_dir)?;
+    let mut sources = Vec::new();
+    for path in stores_in(data_dir)?.0 {
+        let dir = ReadOnlyDir::open(&path)?;
+        refuse_if(dir.identity().counter != LOCAL_COUNTER, &path, OF_A_COUNTER)?;
+        // Nothing is looked up, so filters need no memory.
+        let reader = open_reader(&dir, options(0))?;
+        let committed = reader.committed().clone();
+        let is_whole = committed.complete() && committed.position().live().holes() == 0;
+        refuse_if(!is_whole, &path, INCOMPLETE)?;
+        sources.push(Source {
+            part: part_of(&path).unwrap_or((Partition(0), Partitioning::SINGLE)),
+            path,
+            reader,
+            _dir: dir,
+        });
+    }
+    Ok(sources)
+}
+
+/// Writes the new stores into `to`, and reads them again.
+fn divide(
+    sources: &[Source],
+    to: &Path,
+    partitioning: Partitioning,
+    memory_bytes: usize,
+    progress: impl Fn(u64, u64),
+) -> Result<Recount, RepartitionError> {
+    let dirs = local_dirs(to, partitioning)?;
+    let mut stores = Vec::new();
+    for dir in &dirs {
+        let (mut store, _) = open_local(dir, memory_bytes / dirs.len())?;
+        // A store without a position would pass for a new one.
+        let (partition, epoch, sequence) = (Partition(0), new_epoch()?, 1);
+        store.record(
+            BatchId {
+                partition,
+                epoch,
+                sequence,
+            },
+            0,
+        );
+        store.commit()?;
+        store.begin_ingest()?;
+        stores.push(store);
+    }
+    let read = copy_items(sources, &mut stores, partitioning, progress)?;
+    let (mut items, mut checksum) = (0, 0_u64);
+    for (number, (mut store, dir)) in stores.into_iter().zip(&dirs).enumerate() {
+        // A token names partitions by their numbers. All its items are there from the start.
+        let before = sources
+            .get(number)
+            .map(|source| source.reader.committed().position().whole());
+        store.finish_ingest(&before.transpose()?.unwrap_or_default(), true)?;
+        store.close()?;
+        let found = verify(dir, memory_bytes)?.ok().filter(Recount::is_right);
+        refuse_if(found.is_none(), dir, DIFFERS)?;
+        let found = found.unwrap_or_default();
+        (items, checksum) = (items + found.items, checksum.wrapping_add(found.checksum));
+    }
+    refuse_if(
+        (items, checksum) != (read.items, read.checksum),
+        to,
+        DIFFERS,
+    )?;
+    Ok(read)
+}
+
+/// Adds each item to the open ingest of its new partition.
+fn copy_items(
+    sources: &[Source],
+    stores: &mut [DiskStore],
+    partitioning: Partitioning,
+    progress: impl Fn(u64, u64),
+) -> Result<Recount, RepartitionError> {
+    let all = sources
+        .iter()
+        .map(|source| source.reader.committed().items())
+        .sum();
+    let mut read = Recount::default();
+    for source in sources {
+        let expected = read.items + source.reader.committed().items();
+        for group in source.reader.snapshot()?.items {
+            let group = group?;
+            read.add(&group, source.part);
+            let of_tenant = partitioning.of_tenant(group.tenant.as_str());
+            for hashes in group
+                .hashes
+                .chunk_by(|one, next| of_tenant.of(one) == of_tenant.of(next))
+            {
+                stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)?;
+            }
+            progress(read.items, all);
+        }
+        refuse_if(read.misplaced > 0, &source.path, MISPLACED)?;
+        refuse_if(read.items != expected, &source.path, INCOMPLETE)?;
+    }
+    Ok(read)
+}
+
+/// Copies the API keys, if there are any: without them, a service on loopback would be open.
+fn copy_keys(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::copy(from.join(KEYS_FILE), to.join(KEYS_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        copied => copied.and_then(|_| File::open(to.join(KEYS_FILE))?.sync_all()),
+    }
+}
+
+/// Gives a directory its name, durably.
+fn settle(unfinished: &Path, to: &Path) -> io::Result<()> {
+    File::open(unfinished)?.sync_all()?;
+    fs::rename(unfinished, to)?;
+    File::open(to.join(".."))?.sync_all()
+}

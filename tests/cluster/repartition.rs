@@ -1,0 +1,73 @@
+//! A cluster of full replicas becomes one with partitions, as docs/operations.md says.
+//!
+//! Invariant: the new cluster has every acknowledged item, also one that was only in queues.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Setup};
+use crate::node::{items, run};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_divided_by_way_of_a_backup() {
+    let mut old = Cluster::start(Setup::new()).await;
+    old.post_surely(0, &items("asd", 0, 100)).await;
+    old.counter("c1").process.terminate();
+    let posted = old.post_surely(0, &items("asd", 100, 100)).await;
+    old.coordinator(0).process.terminate();
+    let [stopped, backup, whole, divided] =
+        ["c1", "backup", "whole", "divided"].map(|name| old.data_dir(name).display().to_string());
+    let divide = |from| {
+        run(&[
+            "repartition",
+            "--data-dir",
+            from,
+            "--into",
+            "4",
+            "--to",
+            &divided,
+        ])
+    };
+    assert!(divide(&stopped).stderr.contains("belongs to a counter"));
+    old.counter("c1").process.restart();
+    let (url, secret) = (old.counter("c1").process.url(), old.secret());
+    old.operate(&[
+        "backup",
+        "--url",
+        &url,
+        "--to",
+        &backup,
+        "--cluster-secret-file",
+        &secret,
+    ]);
+    old.operate(&["restore", "--from", &backup, "--data-dir", &whole]);
+    assert!(divide(&whole).status.success());
+
+    let names = ["c1", "c2", "c3", "c4"];
+    let mut new = Cluster::prepare(Setup::new().counters(&names).partitions(4, 2));
+    let plan = "placement --partitions 4 --replicas 2 --counters c1,c2,c3,c4 --json";
+    let plan = run(&plan.split(' ').collect::<Vec<_>>()).stdout;
+    let plan: Value = serde_json::from_str(&plan).expect("JSON");
+    for replica in plan["replicas"]
+        .as_array()
+        .expect("replicas")
+        .iter()
+        .step_by(2)
+    {
+        let [counter, directory] =
+            ["counter", "directory"].map(|key| replica[key].as_str().expect("a name"));
+        let (from, to) = (old.data_dir("divided"), new.data_dir(counter));
+        fs::create_dir_all(&to).expect("made");
+        Cluster::copy_dir(&from.join(directory), &to.join(directory));
+    }
+    for name in names {
+        new.start_counter(name, &["--adopt"]);
+    }
+    new.start_coordinators();
+    new.wait_until_complete().await;
+    let after = format!("after={}", posted.json["token"].as_str().expect("a token"));
+    new.shows(0, "asd", 200, &after).await;
+    new.post_surely(0, &items("asd", 0, 300)).await;
+    new.shows(0, "asd", 300, "consistency=strong").await;
+}
