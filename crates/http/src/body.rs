@@ -111,10 +111,12 @@ impl Bodies {
         let mut whole = BytesMut::new();
         let mut permit = self.room.permit(client);
         let mut pace = Pace::new(self.limits.body_timeout / PACE_WINDOWS);
-        loop {
+        // The end may be reported later than the last byte, which is no wait for the client.
+        while !body.is_end_stream() {
             let held = first.len() + whole.len();
             let frame = match body.frame().now_or_never() {
                 Some(frame) => frame,
+                None if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
                 None if held <= SMALL_BYTES => body.frame().await,
                 None => pace.wait(&mut body).await.ok_or_else(|| self.too_slow())?,
             };

@@ -288,6 +288,7 @@ where
     }
     let limits = app.limits.bodies;
     let unpacker = match options.packing {
+        Some(_) if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
         // Boxed because it is rare: unboxed, it would enlarge the future of every request.
         Some(_) => Some(Box::pin(app.unpackers.permit(client, limits)).await?),
         None => None,

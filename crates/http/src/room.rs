@@ -1,7 +1,7 @@
 //! The memory that all request bodies share.
 //!
-//! Invariant: large bodies of one client never take all of it, and a part is kept for small bodies:
-//! a client that sends large bodies slowly does not keep others from posting.
+//! Invariant: bodies of one client that are large or wait never take all of it, and a part is kept
+//! for small bodies: a client that sends bodies slowly does not keep others from posting.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -18,6 +18,8 @@ pub(super) const SMALL_BYTES: usize = 64 * 1024;
 const SMALL_PART: usize = 16;
 /// The part of the memory that large bodies of one client may take.
 const CLIENT_PART: usize = 2;
+/// The part that its small bodies may take in addition while they wait.
+const WAITING_PART: usize = 8;
 
 /// Whom a request comes from, as far as shares are concerned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -47,13 +49,16 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 pub(super) struct Room {
     all: Arc<Semaphore>,
     small: Arc<Semaphore>,
+    /// What bodies that wait must leave of `small`, in bytes.
+    small_bytes_min: usize,
     shares: Arc<Shares>,
 }
 
-/// What each client holds with large bodies, in bytes.
+/// What each client holds with bodies that are large or wait, in bytes.
 #[derive(Debug)]
 struct Shares {
     client_bytes_max: usize,
+    waiting_bytes_max: usize,
     held: Mutex<HashMap<Client, usize>>,
 }
 
@@ -65,11 +70,13 @@ impl Room {
         let small = (bytes_max / SMALL_PART).min(spare);
         let shares = Shares {
             client_bytes_max: (bytes_max / CLIENT_PART).max(body_bytes_max),
+            waiting_bytes_max: bytes_max / WAITING_PART,
             held: Mutex::default(),
         };
         Self {
             all: Arc::new(Semaphore::new(bytes_max - small)),
             small: Arc::new(Semaphore::new(small)),
+            small_bytes_min: small / 2,
             shares: Arc::new(shares),
         }
     }
@@ -112,7 +119,12 @@ impl Shares {
         let own = share.as_ref().map_or(0, |share| share.bytes);
         let mut clients = self.held.lock();
         let held = clients.entry(client).or_default();
-        if *held - own + bytes > self.client_bytes_max {
+        let more = if bytes <= SMALL_BYTES {
+            self.waiting_bytes_max
+        } else {
+            0
+        };
+        if *held - own + bytes > self.client_bytes_max + more {
             return false;
         }
         *held = *held - own + bytes;
@@ -131,7 +143,7 @@ impl Shares {
     }
 }
 
-/// What one large body holds of its client's share; released on drop.
+/// What one body holds of its client's share; released on drop.
 #[derive(Debug)]
 struct Share {
     of: Arc<Shares>,
@@ -196,7 +208,21 @@ impl BodyPermit {
         is_taken
     }
 
-    /// Returns the same bytes, which release the memory when they are sent or dropped.
+    /// Whether the body may keep its memory while it waits. A small one counts towards the share of
+    /// its client only from then on: most are parsed at once.
+    pub(crate) fn may_wait(&mut self) -> bool {
+        let (Some((room, client)), Some(held)) = (&self.of, &self.held) else {
+            return true;
+        };
+        let is_kept = Arc::ptr_eq(held.semaphore(), &room.small);
+        !(is_kept && room.small.available_permits() < room.small_bytes_min)
+            && room
+                .shares
+                .add(&mut self.share, *client, held.num_permits())
+    }
+
+    /// Returns the same bytes. Large ones release the memory when they are sent or dropped, small
+    /// ones at once: each connection may have one.
     pub(crate) fn hold(self, bytes: Bytes) -> Bytes {
         struct Held(
             Bytes,
@@ -209,7 +235,10 @@ impl BodyPermit {
             }
         }
 
-        Bytes::from_owner(Held(bytes, self))
+        match bytes.len() <= SMALL_BYTES {
+            true => bytes,
+            false => Bytes::from_owner(Held(bytes, self)),
+        }
     }
 }
 
@@ -257,6 +286,24 @@ mod tests {
         drop(large);
         let (all, small) = (room.all.available_permits(), room.small.available_permits());
         assert_eq!(all + small, 16 * MIB);
+    }
+
+    #[test]
+    fn small_bodies_that_wait_leave_room_to_others() {
+        let room = Arc::new(Room::new(16 * MIB, 2 * MIB));
+        let fill = |client| -> Vec<_> {
+            let bodies = (0..1_000).filter_map(|_| body(&room, client, &[SMALL_BYTES]));
+            bodies
+                .filter_map(|mut body| body.may_wait().then_some(body))
+                .collect()
+        };
+        let of_one = fill(ONE);
+        assert_eq!(of_one.len() * SMALL_BYTES, 10 * MIB);
+        assert!(body(&room, OTHER, &[2 * MIB]).is_some());
+        let of_other = fill(OTHER);
+        assert!(body(&room, Client::Socket, &[SMALL_BYTES]).is_some());
+        drop((of_one, of_other));
+        assert!(room.shares.held.lock().is_empty());
     }
 
     #[test]
