@@ -136,6 +136,9 @@ impl KeyFile {
             Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
                 Err(io::ErrorKind::FileTooLarge.into())
             }
+            Ok(metadata) if metadata.mode() & 0o002 != 0 => Err(io::Error::other(
+                "every user can add a key to it: check its content, and run chmod o-w on it",
+            )),
             Ok(_) => fs::read(&self.0),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => Err(error),
