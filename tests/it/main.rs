@@ -40,6 +40,7 @@ mod refusals;
 mod repartition;
 mod risks;
 mod sockets;
+mod strangers;
 mod tls;
 mod verify;
 mod waiting;

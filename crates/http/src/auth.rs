@@ -15,6 +15,7 @@ use axum::response::Response;
 use http_body_util::BodyExt;
 
 use super::audit::Audited;
+use super::caller::Caller;
 use super::error::Problem;
 use headcount_auth::{
     ANSWER_HEADER, BODY_HEADER, ClusterSecret, Denied, Exchange, RequestHead, Verifier,
@@ -103,6 +104,9 @@ pub(crate) async fn check(
     next: Next,
 ) -> Result<Response, Problem> {
     let exchange = guard.check(&request)?;
+    if let Some(caller) = request.extensions().get::<Caller>() {
+        caller.set_known();
+    }
     let path = request.uri().path();
     let audited = OPERATORS_PATHS.contains(&path).then(|| Audited {
         who: "operator".to_owned(),

@@ -95,6 +95,20 @@ impl Caller {
         Ok(foreign)
     }
 
+    /// Notes that a request of it had a valid API key, or was signed.
+    pub(crate) fn set_known(&self) {
+        if let Some(connection) = &self.0 {
+            connection.is_known.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether that has happened.
+    pub(crate) fn is_known(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|connection| connection.is_known.load(Ordering::Relaxed))
+    }
+
     /// Whether the connection is encrypted.
     pub(crate) fn has_tls(&self) -> bool {
         let connection = self.0.as_ref();

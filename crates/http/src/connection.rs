@@ -85,6 +85,8 @@ pub(super) struct Connection {
     /// Whether the connection is closed while its client is still sending: input is read and
     /// dropped.
     pub lingers: AtomicBool,
+    /// Whether a request has had a valid API key, or was signed.
+    pub is_known: AtomicBool,
     /// Whether a request is being answered.
     pub answering: AtomicBool,
     /// Whether bytes have arrived since `answering` changed last.
@@ -147,6 +149,7 @@ impl Connection {
             options,
             host: OnceLock::new(),
             lingers: AtomicBool::new(false),
+            is_known: AtomicBool::new(false),
             answering: AtomicBool::new(false),
             has_begun: AtomicBool::new(has_begun),
             write_waits: AtomicBool::new(false),

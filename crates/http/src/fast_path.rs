@@ -116,6 +116,14 @@ impl Routes {
         }
     }
 
+    /// Whether clients need API keys.
+    pub(super) fn need_keys(&self) -> bool {
+        self.inner
+            .fast_path
+            .as_ref()
+            .is_some_and(|fast_path| fast_path.app.keys.are_needed())
+    }
+
     /// Records what the dashboard shows, until the last request is answered.
     pub fn record(&self) -> impl Future<Output = Ended> + Send + 'static {
         let app = self.inner.fast_path.as_ref();
@@ -290,7 +298,11 @@ impl Routes {
         match &self.inner.fast_path {
             // The operator decides who reaches the listener for probes.
             Some(fast_path) if !caller.probes() => {
-                Grant::of(&fast_path.app.keys, parts, caller.address())
+                let grant = Grant::of(&fast_path.app.keys, parts, caller.address())?;
+                if grant.key().is_some() {
+                    caller.set_known();
+                }
+                Ok(grant)
             }
             _ => Ok(Grant::default()),
         }

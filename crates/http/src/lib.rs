@@ -41,6 +41,7 @@ mod measure;
 mod media;
 mod methods;
 mod options;
+mod permits;
 mod rejections;
 mod room;
 mod server;

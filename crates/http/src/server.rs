@@ -5,9 +5,8 @@
 //! running requests are answered within the drain timeout; connections that are still open then
 //! are cut.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::io;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -19,7 +18,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -28,15 +26,15 @@ use super::access::AccessLimits;
 use super::audit::AuditLog;
 use super::caller::Caller;
 use super::connection::{Bytes, ConnectionOptions, Terms};
+use super::permits::{Accepted, ConnectionPermit, ConnectionPermits};
 use super::rejections::Rejections;
 use super::room::network;
 use super::timer::{ConnectionTimer, FIRST_HEAD_TIMEOUT};
 use super::tls::Certificate;
 use super::unparsed::WithProblems;
 use super::{Routes, caller};
-use headcount_net::{Listener, SocketAddress, Stream};
+use headcount_net::{Listener, SocketAddress};
 use headcount_runtime::supervisor::Supervisor;
-use headcount_telemetry as telemetry;
 
 /// Limits of connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,15 +62,15 @@ const PROBE_HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of the buffers of a connection, in bytes. A path with its query may have 64 KiB.
 const BUFFER_BYTES_MAX: usize = 96 * 1024;
 
-/// Maximum number of bytes that the system keeps for a client that does not read.
-const UNSENT_BYTES_MAX: u32 = 128 * 1024;
-
 /// Pause after the system failed to accept a connection for lack of file descriptors or memory.
 const ACCEPT_RETRY: Duration = Duration::from_millis(250);
 
 /// Time for the rest of a request's head to arrive after `stop`, and the interval at which that is
 /// checked.
 const HEAD_GRACE: Duration = Duration::from_secs(1);
+
+/// Time for a new connection to show its key, before it may be closed in favour of another one.
+const KEY_GRACE: Duration = Duration::from_millis(500);
 
 /// Where connections are accepted, and under which terms.
 #[derive(Debug)]
@@ -158,62 +156,6 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
     open.drain().await
 }
 
-/// Permits for connections.
-struct ConnectionPermits {
-    any: Arc<Semaphore>,
-    probes: Arc<Semaphore>,
-}
-
-/// A connection that was accepted.
-struct Accepted {
-    stream: Stream,
-    address: Option<IpAddr>,
-    permit: ConnectionPermit,
-}
-
-/// The permit of a connection and its share of the gauge; dropping it releases both.
-struct ConnectionPermit {
-    _permit: OwnedSemaphorePermit,
-    only_probes: bool,
-}
-
-impl ConnectionPermit {
-    fn new(permit: OwnedSemaphorePermit, only_probes: bool) -> Self {
-        metrics::gauge!(telemetry::CONNECTIONS).increment(1.0);
-        Self {
-            _permit: permit,
-            only_probes,
-        }
-    }
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        metrics::gauge!(telemetry::CONNECTIONS).decrement(1.0);
-    }
-}
-
-impl ConnectionPermits {
-    /// Accepts a connection once a permit is available.
-    async fn accept(&self, listener: &Listener, limits: ServerLimits) -> io::Result<Accepted> {
-        let (permit, only_probes) = tokio::select! {
-            biased;
-            permit = Arc::clone(&self.any).acquire_owned() => (permit, false),
-            permit = Arc::clone(&self.probes).acquire_owned() => (permit, true),
-        };
-        let permit = permit.map_err(io::Error::other)?;
-        let (stream, address) = listener.accept().await?;
-        stream.set_nodelay()?;
-        stream.set_unsent_max(UNSENT_BYTES_MAX)?;
-        stream.set_untaken_timeout(limits.idle_timeout)?;
-        Ok(Accepted {
-            stream,
-            address,
-            permit: ConnectionPermit::new(permit, only_probes),
-        })
-    }
-}
-
 /// What serves one connection.
 struct Serving {
     routes: Routes,
@@ -251,6 +193,15 @@ impl Serving {
     }
 }
 
+/// An open connection.
+struct Served {
+    caller: Caller,
+    task: AbortHandle,
+    permit: ConnectionPermit,
+    number: u64,
+    since: Instant,
+}
+
 /// The open connections.
 struct Open {
     routes: Routes,
@@ -259,7 +210,11 @@ struct Open {
     permits: ConnectionPermits,
     graceful: GracefulShutdown,
     connections: JoinSet<()>,
-    callers: HashMap<Id, (Caller, AbortHandle)>,
+    callers: HashMap<Id, Served>,
+    /// The connections that may not have shown a key yet, by their numbers.
+    strangers: BTreeMap<u64, Id>,
+    /// The number of the last connection.
+    accepted: u64,
     /// The number of connections from each address.
     addresses: HashMap<IpAddr, usize>,
 }
@@ -270,10 +225,9 @@ impl Open {
             routes,
             terms: Arc::new(terms),
             limits,
-            permits: ConnectionPermits {
-                any: Arc::new(Semaphore::new(limits.connections_max)),
-                probes: Arc::new(Semaphore::new(PROBE_CONNECTIONS)),
-            },
+            permits: ConnectionPermits::new(limits),
+            strangers: BTreeMap::new(),
+            accepted: 0,
             graceful: GracefulShutdown::new(),
             connections: JoinSet::new(),
             callers: HashMap::new(),
@@ -286,7 +240,7 @@ impl Open {
         let Accepted {
             stream,
             address,
-            permit,
+            mut permit,
         } = accepted;
         if let Some(address) = address.map(network) {
             let count = self.addresses.entry(address).or_default();
@@ -296,6 +250,9 @@ impl Open {
                 return;
             }
             *count += 1;
+        }
+        if permit.only_probes && !self.terms.only_probes && self.routes.need_keys() {
+            self.evict_stranger(&mut permit);
         }
         let options = ConnectionOptions {
             only_probes: permit.only_probes,
@@ -317,7 +274,6 @@ impl Open {
         let acceptor = self.terms.certificate.as_ref().map(Certificate::acceptor);
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         let task = self.connections.spawn(async move {
-            let _permit = permit;
             let ended = match acceptor {
                 None => serving.run(bytes).await.map_err(|error| error.to_string()),
                 Some(acceptor) => Box::pin(serving.run_encrypted(acceptor, bytes)).await,
@@ -326,7 +282,44 @@ impl Open {
                 tracing::debug!(error, "connection ended with an error");
             }
         });
-        self.callers.insert(task.id(), (caller, task));
+        self.remember(caller, task, permit);
+    }
+
+    fn remember(&mut self, caller: Caller, task: AbortHandle, permit: ConnectionPermit) {
+        self.accepted += 1;
+        let (number, since) = (self.accepted, Instant::now());
+        if !permit.only_probes {
+            self.strangers.insert(number, task.id());
+        }
+        self.callers.insert(
+            task.id(),
+            Served {
+                caller,
+                task,
+                permit,
+                number,
+                since,
+            },
+        );
+    }
+
+    /// Closes the oldest connection that has not shown a key, if there is one, and exchanges its
+    /// permit for `permit`. Otherwise strangers could keep those out who have one.
+    fn evict_stranger(&mut self, permit: &mut ConnectionPermit) {
+        while let Some(oldest) = self.strangers.first_entry() {
+            let served = self.callers.get_mut(oldest.get());
+            let Some(served) = served.filter(|served| !served.caller.is_known()) else {
+                oldest.remove();
+                continue;
+            };
+            if served.since.elapsed() >= KEY_GRACE {
+                tracing::debug!("connection without a key closed in favour of a new one");
+                oldest.remove();
+                served.task.abort();
+                std::mem::swap(&mut served.permit, permit);
+            }
+            return;
+        }
     }
 
     fn forget(&mut self, ended: Result<(Id, ()), tokio::task::JoinError>) {
@@ -339,8 +332,11 @@ impl Open {
                 error.id()
             }
         };
-        let ended = self.callers.remove(&id);
-        let address = ended.and_then(|(caller, _)| caller.address().map(network));
+        let Some(ended) = self.callers.remove(&id) else {
+            return;
+        };
+        self.strangers.remove(&ended.number);
+        let address = ended.caller.address().map(network);
         if let Some(Entry::Occupied(mut count)) = address.map(|it| self.addresses.entry(it)) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
@@ -365,7 +361,7 @@ impl Open {
             }
             // No client waits for a response on an idle connection, and the rest of its head may
             // never arrive.
-            for (caller, task) in self.callers.values() {
+            for Served { caller, task, .. } in self.callers.values() {
                 if caller.is_idle() {
                     task.abort();
                 }
@@ -383,7 +379,7 @@ impl Open {
             let waited = self
                 .callers
                 .get(&id)
-                .is_some_and(|(caller, _)| !caller.is_idle());
+                .is_some_and(|served| !served.caller.is_idle());
             cut += usize::from(ended.is_err() && waited);
         }
         cut

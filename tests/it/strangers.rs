@@ -1,0 +1,90 @@
+//! What one client, with a key or without, can take from a locked service.
+//!
+//! Invariant: another client with a key is still served.
+
+use std::fs::{self, Permissions};
+use std::io::Write;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use reqwest::Method;
+
+use crate::keys::add;
+use crate::node::{ApiResponse, Node, items, run};
+use headcount_testkit::wait;
+
+async fn post(node: &Node, key: &str, count: u64) -> ApiResponse {
+    let request = node.request(Method::POST, "/items").bearer_auth(key);
+    ApiResponse::of(request.json(&items("asd", 0, count))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_without_a_key_give_way_to_one_with_a_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = add(dir.path(), "k", &["--scope=admin"]);
+    let node = Node::start_in(
+        dir.path(),
+        &["--connections-max=8", "--idle-timeout-ms=600s"],
+    );
+    let head = "GET /tenants HTTP/1.1\r\nHost: localhost\r\n";
+    let (known, _) = node.send_raw(
+        format!("{head}Authorization: Bearer {key}\r\n\r\n").as_bytes(),
+        "true}",
+    );
+    let stranger = |_| node.send_raw(format!("{head}\r\n").as_bytes(), "401").0;
+    let _strangers: Vec<_> = (0..7).map(stranger).collect();
+    wait::until("a connection for the key", async || {
+        let posted = post(&node, &key, 1).await;
+        (posted.status == 200).then_some(()).ok_or(posted.text)
+    })
+    .await;
+    known
+        .set_read_timeout(Some(Duration::from_millis(50)))
+        .expect("set");
+    assert!(
+        known.peek(&mut [0]).is_err(),
+        "the oldest connection has a key, and stays"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_bodies_that_never_end_stop_no_other_client() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [hostile, good] = ["hostile", "good"].map(|name| add(dir.path(), name, &["--scope=write"]));
+    let limits = [
+        "--bodies-bytes-max=4MiB",
+        "--body-bytes-max=1MiB",
+        "--body-timeout-ms=600s",
+    ];
+    let node = Node::start_in(dir.path(), &limits);
+    let head = "POST /items HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65500";
+    let most = format!(
+        "{head}\r\nAuthorization: Bearer {hostile}\r\n\r\n{}",
+        " ".repeat(65_000)
+    );
+    let mut held = Vec::new();
+    for _ in 0..80 {
+        let mut stream =
+            TcpStream::connect(node.url().trim_start_matches("http://")).expect("connected");
+        // Those beyond its share are refused.
+        drop(stream.write_all(most.as_bytes()));
+        held.push(stream);
+        let posted = post(&node, &good, 3_000).await;
+        assert_eq!(posted.status, 200, "{}", posted.text);
+    }
+}
+
+#[test]
+fn keys_that_everybody_can_change_are_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    add(dir.path(), "k", &["--scope=read"]);
+    fs::set_permissions(dir.path().join("KEYS"), Permissions::from_mode(0o666)).expect("set");
+    let refused = run(&[
+        "serve",
+        "--listen=127.0.0.1:0",
+        "--data-dir",
+        &dir.path().display().to_string(),
+    ]);
+    assert!(refused.stderr.contains("chmod o-w"), "{}", refused.stderr);
+}
