@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use reqwest::Method;
+use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use crate::node::{ApiResponse, Node, headcount, items, run};
@@ -22,6 +22,10 @@ pub(crate) fn add(dir: &Path, name: &str, args: &[&str]) -> String {
 }
 
 async fn ask(node: &Node, method: Method, path: &str, key: &str) -> ApiResponse {
+    ApiResponse::of(request(node, method, path, key)).await
+}
+
+fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder {
     let mut request = node.request(method.clone(), path);
     if method == Method::POST {
         request = request.json(&json!({"id": "5", "tenant": "eu-1"}));
@@ -29,12 +33,12 @@ async fn ask(node: &Node, method: Method, path: &str, key: &str) -> ApiResponse 
     if !key.is_empty() {
         request = request.bearer_auth(key);
     }
-    ApiResponse::of(request).await
+    request
 }
 
-/// What each route answers without a key, and with the keys of [`make_keys`]: `.` is 200, `k` is
-/// 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 17] = [
+/// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
+/// is 401, `s` is 403.
+const ANSWERS: [(&str, &str, &str); 22] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
     ("GET", "/items/eu-1/ids/5", "kkkks.s..s"),
@@ -52,6 +56,11 @@ const ANSWERS: [(&str, &str, &str); 17] = [
     ("GET", "/dashboard/main.js", ".........."),
     ("GET", "/dashboard/history", "kkkkss..ss"),
     ("GET", "/dashboard/session", "kkkk......"),
+    ("POST", "/dashboard/session", "kkkk......"),
+    ("DELETE", "/dashboard/session", ".........."),
+    ("GET", "/dashboard/live", "kkkkss..ss"),
+    ("GET", "/docs", ".........."),
+    ("POST", "/internal/v1/backup", "kkkkkkkkkk"),
 ];
 
 /// A key that nobody made, one that was revoked, and one that expires in a second; one for each
@@ -81,7 +90,7 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
     // The first key is there before the first start.
     let data_dir = dir.path().join("data");
     let keys = make_keys(&data_dir);
-    let node = Node::start_in(&data_dir, &[]);
+    let node = Node::start_in(&data_dir, &["--log", "trace"]);
     wait::until("an expired key", async || {
         let refused = ask(&node, Method::GET, "/tenants", &keys[2]).await;
         (refused.status == 401).then_some(()).ok_or(refused.text)
@@ -91,12 +100,13 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
         let method: Method = method.parse().expect("a method");
         let mut got = String::new();
         for key in [""].into_iter().chain(keys.iter().map(String::as_str)) {
-            let answer = ask(&node, method.clone(), path, key).await;
-            got.push(match answer.status.as_u16() {
-                200 => '.',
+            // Only the head, because events do not end.
+            let answer = request(&node, method.clone(), path, key).send().await;
+            got.push(match answer.expect("an answer").status().as_u16() {
+                200 | 204 => '.',
                 401 => 'k',
                 403 => 's',
-                other => panic!("{path}: {other} {}", answer.text),
+                other => panic!("{path}: {other}"),
             });
         }
         assert_eq!(got, expected, "{method} {path}");
@@ -106,6 +116,30 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
     assert_eq!(refused.header("www-authenticate"), "Bearer");
     let posted = ask(&node, Method::POST, "/items", &keys[3]).await;
     assert_eq!(posted.json["new"], Value::Null, "{}", posted.text);
+    let shown = node.log() + &ask(&node, Method::GET, "/metrics", &keys[5]).await.text;
+    assert!(
+        !keys.iter().any(|key| shown.contains(key)),
+        "a key is shown"
+    );
+}
+
+/// The fixed paths that the source files in `dir` give to a router. Paths between nodes are
+/// constants, and need no key but a signature.
+fn routes_in(dir: &Path) -> Vec<String> {
+    if let Ok(entries) = dir.read_dir() {
+        return entries
+            .flat_map(|entry| routes_in(&entry.expect("listed").path()))
+            .collect();
+    }
+    let text = std::fs::read_to_string(dir).expect("read");
+    let paths = text
+        .split(".route(")
+        .skip(1)
+        .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
+    paths
+        .filter(|path| !path.contains('{'))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// A new route needs a line above.
@@ -118,8 +152,11 @@ async fn the_answers_of_every_route_are_checked() {
             .replace("ids/5", "ids/{id}")
     });
     let routes = description["paths"].as_object().expect("paths");
+    let undescribed = routes_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/http/src"));
+    assert!(undescribed.contains(&"/dashboard/live".to_owned()));
     let missing: Vec<_> = routes
         .keys()
+        .chain(&undescribed)
         .filter(|route| !checked.contains(route))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");

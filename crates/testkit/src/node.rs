@@ -87,9 +87,12 @@ impl Node {
 
     fn start_by(mut command: Command, data_dir: &Path, flags: &[&str], dir: TempDir) -> Self {
         command
-            .args(["serve", "--log", "warn", "--data-dir"])
+            .args(["serve", "--data-dir"])
             .arg(data_dir)
             .args(flags);
+        if !flags.contains(&"--log") {
+            command.args(["--log", "warn"]);
+        }
         if !flags.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
         }
