@@ -1,6 +1,6 @@
-//! Decodes arbitrary bytes as tokens, announcements, identities of data directories, names, backups
-//! and generations: decoding never panics, and a decoded value is unchanged after it is encoded and
-//! decoded again.
+//! Decodes arbitrary bytes as tokens, announcements, identities of data directories, names,
+//! backups, generations and signatures: decoding never panics, and a decoded value is unchanged
+//! after it is encoded and decoded again.
 //!
 //! The first byte selects the kind of the rest. A kind with a checksum is also tried with the
 //! checksum corrected.
@@ -8,6 +8,7 @@
 #![no_main]
 
 use data_encoding::BASE64URL_NOPAD;
+use headcount_auth::{Asker, ClusterSecret, RequestHead, SCHEME, Verifier};
 use headcount_log_amqp::fuzzing::{announcement_again, generation_again};
 use headcount_model::{CounterName, TenantName, Token, check_item_id};
 use headcount_store::data_dir::Identity;
@@ -20,7 +21,7 @@ fuzz_target!(|input: &[u8]| {
         return;
     };
     let summed = [bytes, &crc32fast::hash(bytes).to_le_bytes()].concat();
-    match kind % 6 {
+    match kind % 7 {
         0 => {
             token(&String::from_utf8_lossy(bytes));
             token(&BASE64URL_NOPAD.encode(&summed));
@@ -38,6 +39,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
         3 => names(&String::from_utf8_lossy(bytes)),
+        6 => signatures(bytes),
         5 => backup(bytes, &summed),
         _ => {
             for bytes in [bytes, &summed] {
@@ -64,6 +66,32 @@ fn backup(bytes: &[u8], summed: &[u8]) {
         }
         let mut check = BackupCheck::default();
         let _ = check.push(bytes).and_then(|()| check.finish());
+    }
+}
+
+/// The headers between nodes. Without the secret none is accepted, also with the right challenge.
+fn signatures(bytes: &[u8]) {
+    let secret = ClusterSecret::new("the-secret-of-the-cluster").expect("valid");
+    let (node, asker) = (Verifier::new(secret.clone(), 7), Asker::new(secret, 1));
+    let request = RequestHead {
+        method: "GET",
+        target: "/",
+        counter: b"",
+        body: bytes,
+    };
+    let challenge = BASE64URL_NOPAD
+        .decode(&node.challenge().as_bytes()[SCHEME.len() + 1..])
+        .expect("a challenge");
+    let (before, after) = bytes.split_at(bytes.len().min(16));
+    let header = |bytes: &[u8]| format!("{SCHEME} {}", BASE64URL_NOPAD.encode(bytes)).into_bytes();
+    for given in [
+        bytes,
+        &header(bytes),
+        &header(&[before, &challenge, after].concat()),
+    ] {
+        assert!(node.verify(given, &request).is_err());
+        asker.learn(given, 2);
+        assert!(!asker.sign(&request).1.is_answered(given, 200, Some(given)));
     }
 }
 
