@@ -221,20 +221,24 @@ async fn ask(
 ) -> Option<Read> {
     let world = &cluster.world;
     let was_lenient = world.is_lenient();
-    let begun = world.ledger.lock().begin(read);
+    let mut begun = world.ledger.lock().begin(read);
     let answer = answer(world, node, &begun.read).await;
-    if node.life.is_over() || was_lenient || world.is_lenient() {
+    if node.life.is_over() {
         return None;
     }
     let (face, what) = (begun.read.face, &begun.read.what);
     let how = begun.read.consistency;
-    let Ok(answer) = answer.inspect_err(|error| {
+    let Ok(mut answer) = answer.inspect_err(|error| {
         world.tell(format_args!(
             "reader {client} at {face}: {how:?} {what:?}: {error}"
         ));
     }) else {
         return None;
     };
+    if was_lenient || world.is_lenient() {
+        // It may lack items, but has none that nobody posted.
+        (begun.read.consistency, answer.exact) = (checker::Consistency::Eventual, false);
+    }
     let shown = format!("{:?} exact={}", answer.shown, answer.exact);
     world.tell(format_args!(
         "reader {client} at {face}: {how:?} {what:?}: {shown}"

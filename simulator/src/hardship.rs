@@ -10,12 +10,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimCluster;
+use crate::losses::{another_has_all, has_batches_of, lose_shown_batch, may_lose_disk};
 use crate::machine::Death;
 use crate::operator;
 use crate::plan::Plan;
 use crate::{moves, surroundings, twins};
-use headcount_model::Partition;
-use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
 
 /// What can happen.
@@ -77,10 +76,12 @@ pub(crate) enum Hardship {
     BrokerNodeIsDown,
     /// Quorum queues lack a majority of their members for a while.
     QueueLacksMajority,
+    /// The only counter with a batch that a read has shown, and nobody has acknowledged, loses it.
+    ShownBatchIsLost,
 }
 
 impl Hardship {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::CounterDies,
         Self::PowerIsLost,
         Self::DiskFails,
@@ -108,6 +109,7 @@ impl Hardship {
         Self::BrokerNodeIsApart,
         Self::BrokerNodeIsDown,
         Self::QueueLacksMajority,
+        Self::ShownBatchIsLost,
     ];
 
     /// The hardship with this name.
@@ -145,6 +147,7 @@ impl Hardship {
                 | Self::DiskIsRestored
                 | Self::DiskRots
                 | Self::QueueIsPurged
+                | Self::ShownBatchIsLost
         )
     }
 }
@@ -191,6 +194,7 @@ async fn strike(
             restart(cluster, name, Death::Disk).await;
         }
         Hardship::DiskRots if may_lose_disk(cluster, name) => rot_disk(cluster, name).await,
+        Hardship::ShownBatchIsLost => lose_shown_batch(cluster, name, face).await,
         Hardship::DiskIsRestored => restore_disk(cluster, name).await,
         Hardship::CounterIsRemoved if may_lose_disk(cluster, name) => {
             operator::remove(cluster, name, faces).await;
@@ -242,43 +246,6 @@ async fn strike(
     }
 }
 
-/// Whether some other counter has everything that was acknowledged, so that this one may lose it.
-fn another_has_all(cluster: &SimCluster, name: &str) -> bool {
-    let names = cluster.names().into_iter();
-    let mut others = names.filter(|other| other != name);
-    others.any(|other| cluster.is_whole(&other))
-}
-
-/// Whether a counter may lose its disk: some other one has everything that was acknowledged, every
-/// batch, and no fewer items. Only an operator can give up a batch that no counter has. An exact
-/// answer may have shown an item that only this counter has, because its coordinator died before
-/// the other queues had the batch.
-fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
-    let items = |name: &str| Some(cluster.running(name)?.store.committed().items());
-    let names = cluster.names().into_iter();
-    let mut others = names.filter(|other| other != name);
-    let Some(own) = items(name) else { return false };
-    others.any(|other| {
-        items(&other) >= Some(own)
-            && has_batches_of(cluster, &other, name)
-            && cluster.is_whole(&other)
-    })
-}
-
-/// Whether a counter has applied every batch that another one has, if that runs.
-fn has_batches_of(cluster: &SimCluster, name: &str, other: &str) -> bool {
-    let Some(other) = cluster.running(other) else {
-        return true;
-    };
-    let Ok(theirs) = other.store.committed().position().whole() else {
-        return false;
-    };
-    cluster.running(name).is_some_and(|running| {
-        let ours = running.store.committed().position().whole();
-        ours.is_ok_and(|ours| ours.covers(&theirs.requirement(), Partition(0)))
-    })
-}
-
 async fn fill_disk(cluster: &SimCluster, name: &str) {
     let world = &cluster.world;
     let fault = Fault::Full(world.below(SPACE_BYTES_MAX));
@@ -323,7 +290,7 @@ async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
     cluster.start_counter(name);
     // A loss that others could prove is not noticed while they are down.
     let deadline = Instant::now() + NOTICED_MAX;
-    let has_batches = |other: &String| has_batches_of(cluster, name, other);
+    let has_batches = |other: &String| has_batches_of(cluster, name, other, None);
     let is_healed = || cluster.has_all(name) && cluster.names().iter().all(has_batches);
     while !is_healed() && Instant::now() < deadline && !world.is_over() {
         sleep(Duration::from_millis(200)).await;
@@ -338,7 +305,7 @@ async fn join_counter(cluster: &Arc<SimCluster>, faces: usize) {
     }
 }
 
-async fn restart(cluster: &Arc<SimCluster>, name: &str, death: Death) {
+pub(crate) async fn restart(cluster: &Arc<SimCluster>, name: &str, death: Death) {
     cluster.check_tasks();
     cluster.kill_counter(name, death);
     cluster.world.pause(BROKEN_MS).await;

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use crate::cluster::SimCluster;
 use crate::contents::check_counts;
 use crate::moves::Tenure;
+use crate::steps::Doubt;
 use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
 use headcount_counter::{Handover, LocalCounter};
@@ -61,6 +62,7 @@ pub(crate) struct RunningCounter {
     pub conflicts: Arc<Mutex<oneshot::Receiver<String>>>,
     pub presence: Arc<Presence>,
     pub handover: Handover<DiskReader>,
+    pub doubt: Arc<Mutex<Option<Doubt>>>,
 }
 
 /// The machine of a counter.
@@ -158,6 +160,7 @@ impl SimCluster {
             supervisor,
             conflicts: Arc::new(Mutex::new(node.conflicts)),
             presence: Arc::new(node.presence),
+            doubt: Arc::default(),
             handover,
         })
     }

@@ -18,6 +18,7 @@ mod contents;
 mod coverage;
 mod hardship;
 mod link;
+mod losses;
 mod machine;
 mod moves;
 mod operator;

@@ -148,7 +148,7 @@ impl World {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Accepts all answers, or judges them again.
+    /// Accepts answers that lack items, or judges them again.
     pub(crate) fn set_lenient(&self, is_lenient: bool) {
         self.is_lenient.store(is_lenient, Ordering::Relaxed);
     }

@@ -176,9 +176,11 @@ impl Channel {
         _: FieldTable,
     ) -> Result<()> {
         let declare = |broker: &mut Broker| {
-            broker.declare_exchange(name.as_str(), options.passive, options.durable)
-        };
-        self.0.call(declare).await
+            let is_new = !broker.has_exchange(name.as_str());
+broker.declare_exchange(name.as_str(), options.passive, options.durable)?;
+Ok(is_new) };
+if self.0.call(declare).await? { self.0.witness(Step::CreatesExchange(name.as_str())); }
+Ok(())
     }
 
     pub async fn exchange_delete(&self, name: ShortString, _: ExchangeDeleteOptions) -> Result<()> {
@@ -208,6 +210,7 @@ impl Channel {
         let kind = Some(kind).filter(|_| !options.passive);
         let declare = |broker: &mut Broker| broker.declare_queue(connection, name.as_str(), kind);
         let (messages, consumers) = self.0.call(declare).await?;
+if !options.passive { self.0.witness(Step::CreatesQueue(name.as_str())); }
         Ok(Queue {
             messages,
             consumers,

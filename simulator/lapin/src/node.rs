@@ -54,9 +54,11 @@ pub enum Step<'a> {
     Acknowledges(&'a [u8]),
     Consumes { queue: &'a str },
     DeletesExchange(&'a str),
+CreatesExchange(&'a str),
+CreatesQueue(&'a str),
 }
 
-/// Is told what each client is about to do at a node.
+/// Is told what each client is about to do at a node, and what it has created.
 pub type Witness = Arc<dyn Fn(&Node, &str, Step<'_>) + Send + Sync>;
 
 struct State {

@@ -1,0 +1,123 @@
+//! Which losses a cluster survives, and the loss of a batch that was shown and never acknowledged.
+//!
+//! Invariant: no item is lost that was acknowledged, or that an exact answer may have counted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::options::BasicPublishOptions;
+use lapin::{BasicProperties, Connection, ConnectionProperties};
+
+use crate::cluster::{BROKER, SimCluster};
+use crate::hardship::restart;
+use crate::machine::Death;
+use headcount_coordinator::{Consistency, ReadOptions};
+use headcount_log::wire;
+use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
+use headcount_rpc::CountsQuery;
+use headcount_store::StoreReader;
+
+/// The time for the batch to reach its queue, and for the read that shows it.
+const SHOWN_MAX: Duration = Duration::from_secs(1);
+
+/// Whether some other counter has everything that was acknowledged, so that this one may lose it.
+pub(crate) fn another_has_all(cluster: &SimCluster, name: &str) -> bool {
+    let names = cluster.names().into_iter();
+    let mut others = names.filter(|other| other != name);
+    others.any(|other| cluster.is_whole(&other))
+}
+
+/// Whether a counter may lose its disk: some other one has everything that was acknowledged, every
+/// batch, and no fewer items. Only an operator can give up a batch that no counter has. An exact
+/// answer may have shown an item that only this counter has, because its coordinator died before
+/// the other queues had the batch.
+pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
+    may_lose(cluster, name, None)
+}
+
+/// The same if the batches of `lost` need not survive.
+fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
+    let items = |name: &str| Some(cluster.running(name)?.store.committed().items());
+    let names = cluster.names().into_iter();
+    let mut others = names.filter(|other| other != name);
+    let Some(own) = items(name) else { return false };
+    others.any(|other| {
+        items(&other) >= Some(own)
+            && has_batches_of(cluster, &other, name, lost)
+            && cluster.is_whole(&other)
+    })
+}
+
+/// Whether a counter has applied every batch that another one has, if that runs, except for those
+/// of `lost`.
+pub(crate) fn has_batches_of(
+    cluster: &SimCluster,
+    name: &str,
+    other: &str,
+    lost: Option<Epoch>,
+) -> bool {
+    let Some(other) = cluster.running(other) else {
+        return true;
+    };
+    let Ok(theirs) = other.store.committed().position().whole() else {
+        return false;
+    };
+    let theirs = theirs.filtered(|(_, epoch), _| Some(epoch) != lost);
+    cluster.running(name).is_some_and(|running| {
+        let ours = running.store.committed().position().whole();
+        ours.is_ok_and(|ours| ours.covers(&theirs.requirement(), Partition(0)))
+    })
+}
+
+/// A coordinator dies when one queue has its first batch. Another one shows the batch, and the only
+/// counter that has it loses its disk. Reads must become exact again without an operator (schedule
+/// 11). The batch has only a duplicate, so no count may change.
+pub(crate) async fn lose_shown_batch(cluster: &Arc<SimCluster>, name: &str, face: usize) {
+    let epoch = Epoch(cluster.world.random());
+    let shown = tokio::time::timeout(SHOWN_MAX, show_batch(cluster, name, face, epoch)).await;
+    if shown.is_ok_and(|shown| shown.is_some()) && may_lose(cluster, name, Some(epoch)) {
+        cluster.note_loss(name);
+        restart(cluster, name, Death::Disk).await;
+    }
+}
+
+async fn show_batch(cluster: &SimCluster, name: &str, face: usize, epoch: Epoch) -> Option<()> {
+    let items = {
+        let ledger = cluster.world.ledger.lock();
+        let (tenant, id) = ledger.acknowledged_items().min()?;
+        TenantItems {
+            tenant: TenantName::new(tenant).ok()?,
+            hashes: [ItemHash::of_id(id)].into(),
+        }
+    };
+    let id = BatchId {
+        partition: Partition(0),
+        epoch,
+        sequence: 1,
+    };
+    let bytes = wire::encode(&Batch::new(id, 0, vec![items]));
+    let uri = format!("amqp://stray:x@{BROKER}/").parse().ok()?;
+    let connection = Connection::connect_uri(uri, ConnectionProperties::default())
+        .await
+        .ok()?;
+    let channel = connection.create_channel().await.ok()?;
+    cluster.world.tell(format_args!(
+        "only the queue of {name} gets a batch of {epoch}"
+    ));
+    let queue = format!("headcount.items.0.{name}");
+    let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
+    channel
+        .basic_publish("".into(), queue.into(), options, &bytes, properties)
+        .await
+        .ok()?;
+    let strong = ReadOptions {
+        consistency: Consistency::Strong,
+        after: None,
+        timeout: SHOWN_MAX,
+    };
+    let (node, nobody) = (cluster.coordinator(face)?, CountsQuery(Arc::new([])));
+    node.run(node.coordinator.read(&nobody, &strong))
+        .await
+        .ok()
+        .map(drop)
+}
