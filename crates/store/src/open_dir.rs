@@ -172,7 +172,27 @@ impl FileId {
     }
 }
 
+/// Bytes of a removed file that are freed at once. While a file system frees gigabytes, the sync of
+/// a commit can wait for hundreds of milliseconds.
+const FREED_BYTES: u64 = 16 << 20;
+
 impl RawFile for File {
+    fn free(&self) -> io::Result<()> {
+        let metadata = self.metadata()?;
+        // Somebody's hard link keeps the content.
+        let mut left = if metadata.nlink() == 0 {
+            metadata.len()
+        } else {
+            0
+        };
+        while left > FREED_BYTES {
+            left -= FREED_BYTES;
+            self.set_len(left)?;
+            self.sync_data()?;
+        }
+        Ok(())
+    }
+
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         FileExt::read_exact_at(self, bytes, offset)
     }

@@ -34,6 +34,10 @@ pub(crate) trait RawFile: Send + Sync {
     fn sync(&self) -> io::Result<()>;
     /// The length of the file, in bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Frees the space of the file gradually, if it has no name any more. Nobody may read it then.
+    fn free(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// The identity of the file.
     fn id(&self) -> io::Result<FileId>;
 }
@@ -307,6 +311,11 @@ impl DiskFile {
     pub(crate) fn len(&self) -> Result<u64, StoreError> {
         let len = self.raw.len();
         len.map_err(StoreError::io("read the length of", &self.path))
+    }
+
+    /// Calls [`RawFile::free`]. If that fails, closing the file frees the rest.
+    pub(crate) fn free(&self) {
+        let _ = self.raw.free();
     }
 
     /// The identity of the file.

@@ -304,6 +304,7 @@ impl Drop for Run {
             });
             if is_ours {
                 let _ = self.files.remove(&name);
+                self.file.free();
             }
         }
     }

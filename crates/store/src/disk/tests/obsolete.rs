@@ -50,3 +50,16 @@ fn only_the_background_removes_the_files_of_obsolete_runs() {
     step(&store.shared);
     assert_eq!(runs(&files).len(), 1);
 }
+
+#[test]
+fn only_a_file_without_any_name_is_freed() {
+    use crate::vfs::RawFile;
+
+    let named = tempfile::NamedTempFile::new().expect("a file");
+    let file = named.reopen().expect("opened");
+    file.set_len(40 << 20).expect("long");
+    let freed = || file.free().and_then(|()| file.len()).expect("freed") >> 20;
+    assert_eq!(freed(), 40);
+    drop(named);
+    assert_eq!(freed(), 8);
+}
