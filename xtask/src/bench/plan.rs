@@ -179,7 +179,7 @@ mod tests {
             .works
             .iter()
             .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=13).collect());
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=15).collect());
         let keys: Vec<String> = plan
             .runs(&[], Scale::Billion, false)
             .iter()
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn every_row_with_a_number_has_a_goal_and_measures_what_it_compares() {
         let plan = Plan::read().expect("a plan");
-        for row in (1..=9).chain(11..=13) {
+        for row in (1..=9).chain(11..=15) {
             assert!(plan.goals.iter().any(|goal| goal.row == row), "{row}");
         }
         for goal in &plan.goals {
