@@ -53,9 +53,9 @@ pub struct Options {
     #[arg(long, default_value_t = 1000)]
     batch: u64,
     /// Epochs that the store has before the first item, as after that many starts of coordinators
-#[arg(long, default_value_t = 0)]
-epochs: u64,
-/// Directory of the store; emptied first
+    #[arg(long, default_value_t = 0)]
+    epochs: u64,
+    /// Directory of the store; emptied first
     #[arg(long)]
     dir: PathBuf,
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
@@ -91,9 +91,9 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let memory_bytes = options.memory_mb << 20;
     if !options.reopen && options.epochs > 0 {
-Headcount::open(&options.dir, memory_bytes)?.add_epochs(options.epochs)?;
-}
-let started = Instant::now();
+        Headcount::open(&options.dir, memory_bytes)?.add_epochs(options.epochs)?;
+    }
+    let started = Instant::now();
     let mut store: Box<dyn Contender> = match options.store {
         StoreKind::Headcount => Box::new(Headcount::open(&options.dir, memory_bytes)?),
         StoreKind::Fjall => Box::new(Fjall::open(&options.dir, options.tenants, memory_bytes)?),

@@ -86,19 +86,29 @@ impl Headcount {
                 epoch: Epoch(since_epoch.as_nanos()),
                 sequence: 0,
             },
-        }) }
+        })
+    }
 
-/// Commits one batch of each of `epochs` new epochs, and closes the store.
-pub fn add_epochs(mut self, epochs: u64) -> Result<()> {
-for number in 1..=u128::from(epochs) {
-// An odd factor scatters them like random ones.
-let epoch = Epoch(number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
-self.store.record(BatchId { epoch, sequence: 1, ..self.id }, 0);
-if number % 1_000 == 0 { self.store.commit()?; }
-}
-self.store.commit()?;
-Ok(self.store.close()?)
-}
+    /// Commits one batch of each of `epochs` new epochs, and closes the store.
+    pub fn add_epochs(mut self, epochs: u64) -> Result<()> {
+        for number in 1..=u128::from(epochs) {
+            // An odd factor scatters them like random ones.
+            let epoch = Epoch(number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
+            self.store.record(
+                BatchId {
+                    epoch,
+                    sequence: 1,
+                    ..self.id
+                },
+                0,
+            );
+            if number % 1_000 == 0 {
+                self.store.commit()?;
+            }
+        }
+        self.store.commit()?;
+        Ok(self.store.close()?)
+    }
 }
 
 impl Contender for Headcount {

@@ -12,7 +12,7 @@ use headcount_model::TenantName;
 use super::hash::{STORED_SEEDS, name_hash};
 
 /// Number of tenants that are counted exactly.
-const EXACT_MAX: usize = 16_384;
+pub(crate) const EXACT_MAX: usize = 16_384;
 /// Number of hashes that are kept. One more shows that there are more.
 const KEPT: usize = EXACT_MAX + 1;
 

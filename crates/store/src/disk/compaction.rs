@@ -39,7 +39,7 @@ pub(super) const FANOUT: u64 = 4;
 /// each time that it has [`FANOUT`] of them.
 const TIER_KEYS: u64 = 1 << 18;
 /// Maximum number of inputs of a compaction.
-const MERGED_MAX: usize = 8;
+pub(super) const MERGED_MAX: usize = 8;
 /// Number of keys between two checks for smaller compactions and cancellation.
 const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
 

@@ -89,7 +89,7 @@
 //! key is rewritten log₄(n/m) times. A compaction streams: it needs memory for some blocks of each
 //! input, and for the index and filter of its output in addition to those of the inputs. Smaller
 //! compactions preempt larger ones. Readers hold references to the runs that they read; the last
-//! one removes the file of an obsolete run.
+//! one removes the file of an obsolete run, and frees its space in slices.
 //!
 //! # Cold epochs
 //!
@@ -146,6 +146,19 @@
 //! filters take [`DiskOptions::memory_bytes_max`], independent of the number of keys, and the names
 //! in memtables at most a quarter of that. In addition there are the indexes: 24 to 48 bytes per
 //! block of up to 340 keys.
+//!
+//! # Limits
+//!
+//! | what | limit of one store |
+//! |---|---|
+//! | ids | none but the disk: 96 bits of hash each, up to 18 bytes with filter and index |
+//! | tenants | none but the disk; their number is exact up to 16384, and estimated above |
+//! | epochs | none but the disk: 35 bytes each; above 8192, a flush moves them out of memory |
+//! | a segment of the journal | 64 MiB and one commit, which has at most 256 MiB |
+//! | runs | 64, then commits wait; one run may have all items |
+//! | open files | 160 |
+//! | disk during a compaction | its inputs once more: up to 8 runs, at worst the whole store |
+//! | disk while a snapshot enters | the items that the store lacks, twice |
 //!
 //! # Tests
 //!

@@ -11,6 +11,7 @@ mod examine;
 mod former;
 mod garbage;
 mod journal;
+mod limits;
 mod memory;
 mod obsolete;
 mod salvage;

@@ -1,0 +1,40 @@
+//! The table of limits in the README and in the documentation of the engine.
+//!
+//! Invariant: its numbers are those of the constants.
+
+use crate::disk::compaction::MERGED_MAX;
+use crate::disk::flush::RUNS_MAX;
+use crate::disk::record::PAYLOAD_BYTES_MAX;
+use crate::disk::{
+    COLD_EPOCH_BYTES, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,
+    SEGMENT_BYTES_MAX_DEFAULT,
+};
+use crate::distinct::EXACT_MAX;
+use headcount_model::ITEM_HASH_BYTES;
+
+#[test]
+fn the_documented_limits_are_those_of_the_code() {
+    let (segment_mib, commit_mib) = (SEGMENT_BYTES_MAX_DEFAULT >> 20, PAYLOAD_BYTES_MAX >> 20);
+    let hash_bits = 8 * ITEM_HASH_BYTES;
+    let table = format!(
+        "\
+| what | limit of one store |
+|---|---|
+| ids | none but the disk: {hash_bits} bits of hash each, up to {RUN_KEY_BYTES_MAX} bytes with \
+filter and index |
+| tenants | none but the disk; their number is exact up to {EXACT_MAX}, and estimated above |
+| epochs | none but the disk: {COLD_EPOCH_BYTES} bytes each; above {LIVE_EPOCHS_MAX_DEFAULT}, a \
+flush moves them out of memory |
+| a segment of the journal | {segment_mib} MiB and one commit, which has at most {commit_mib} \
+MiB |
+| runs | {RUNS_MAX}, then commits wait; one run may have all items |
+| open files | {FILES_MAX} |
+| disk during a compaction | its inputs once more: up to {MERGED_MAX} runs, at worst the whole \
+store |
+| disk while a snapshot enters | the items that the store lacks, twice |"
+    );
+    let module = include_str!("../mod.rs").replace("//! ", "");
+    for text in [include_str!("../../../../../README.md"), &module] {
+        assert!(text.contains(&table), "it should have:\n{table}");
+    }
+}
