@@ -21,11 +21,8 @@ impl SimCluster {
             return false;
         };
         let ledger = self.world.ledger.lock();
-        ledger.acknowledged_items().all(|(tenant, id)| {
-            let tenant = TenantName::new(tenant).ok();
-            let is_in = |tenant| running.store.contains(&tenant, &ItemHash::of_id(id));
-            tenant.is_some_and(|tenant| is_in(tenant).unwrap_or(false))
-        })
+        let mut items = ledger.acknowledged_items();
+        items.all(|(tenant, id)| has_item(&running.store, tenant, id) == Some(true))
     }
 
     /// Checks the items of all stores, and that counts are the sums of their keys.
@@ -50,6 +47,12 @@ impl SimCluster {
         });
         items.collect()
     }
+}
+
+/// Whether a store has an item. `None` if it cannot be read.
+pub(crate) fn has_item(store: &DiskReader, tenant: &str, id: &str) -> Option<bool> {
+    let tenant = TenantName::new(tenant).ok()?;
+    store.contains(&tenant, &ItemHash::of_id(id)).ok()
 }
 
 /// Checks that the counts of a store are the sums of its keys.

@@ -78,10 +78,12 @@ pub(crate) enum Hardship {
     QueueLacksMajority,
     /// The only counter with a batch that a read has shown, and nobody has acknowledged, loses it.
     ShownBatchIsLost,
+    /// An operator asks a counter for a backup, whatever else happens.
+    BackupIsTaken,
 }
 
 impl Hardship {
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::CounterDies,
         Self::PowerIsLost,
         Self::DiskFails,
@@ -110,6 +112,7 @@ impl Hardship {
         Self::BrokerNodeIsDown,
         Self::QueueLacksMajority,
         Self::ShownBatchIsLost,
+        Self::BackupIsTaken,
     ];
 
     /// The hardship with this name.
@@ -222,6 +225,7 @@ async fn strike(
             cluster.world.pause(BROKEN_MS).await;
             cluster.start_coordinator(face);
         }
+        Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
         Hardship::CounterJoins => join_counter(cluster, faces).await,
         Hardship::CounterIsReplaced => {
             let has_room = cluster.names_with_former().len() < COUNTERS_MAX;

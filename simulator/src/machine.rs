@@ -16,7 +16,7 @@ use crate::moves::Tenure;
 use crate::steps::Doubt;
 use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
-use headcount_counter::{Handover, LocalCounter};
+use headcount_counter::{Backups, Handover, LocalCounter};
 use headcount_log_amqp::{Announcement, Presence, Role};
 use headcount_model::{CounterName, Epoch, Partitioning};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -62,6 +62,7 @@ pub(crate) struct RunningCounter {
     pub conflicts: Arc<Mutex<oneshot::Receiver<String>>>,
     pub presence: Arc<Presence>,
     pub handover: Handover<DiskReader>,
+    pub backups: Arc<Backups<DiskReader>>,
     pub doubt: Arc<Mutex<Option<Doubt>>>,
 }
 
@@ -142,6 +143,8 @@ impl SimCluster {
             barrier_epochs: self.barrier_epochs(Epoch(self.world.random())),
             connect: self.connect(name),
         });
+        // The operator looks at the store instead of a copy of its files.
+        let backups = node.backups(Arc::new(|_, _| Ok(Box::new(std::iter::empty()))));
         let (handover, task) = (node.handover(), node.task);
         supervisor.spawn(Task::Counter, async {
             match task.run().await {
@@ -161,6 +164,7 @@ impl SimCluster {
             conflicts: Arc::new(Mutex::new(node.conflicts)),
             presence: Arc::new(node.presence),
             doubt: Arc::default(),
+            backups: Arc::new(backups),
             handover,
         })
     }

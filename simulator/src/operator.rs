@@ -1,13 +1,16 @@
-//! The operator of a cluster: follows `docs/operations.md` after a loss, and to remove a counter.
+//! The operator of a cluster: follows `docs/operations.md` after a loss, for a backup, and to
+//! remove a counter.
 //!
 //! Invariant: it accepts only what the coordinator's plan lists.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::SimCluster;
+use crate::contents::has_item;
+use crate::hardship::NOTICED_MAX;
 use crate::machine::Death;
 use crate::moves::Tenure;
 use headcount_log_amqp::remove_counter;
@@ -98,6 +101,37 @@ async fn accept(cluster: &SimCluster, face: usize) -> bool {
         plan.missing, plan.loss_ids
     ));
     false
+}
+
+/// Asks a counter for a backup. Unless it refuses, it has what was acknowledged before.
+pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
+    let (world, Some(running)) = (&cluster.world, cluster.running(name)) else {
+        return;
+    };
+    let owned = |(tenant, id): (&str, &str)| (tenant.to_owned(), id.to_owned());
+    let before: Vec<_> = world
+        .ledger
+        .lock()
+        .acknowledged_items()
+        .map(owned)
+        .collect();
+    world.tell(format_args!("operator: asks {name} for a backup"));
+    let prepared = running.supervisor.pause().clone().hold_up(async {
+        let prepared = running.backups.prepare().await;
+        running.life.check().await;
+        prepared
+    });
+    let prepared = timeout(NOTICED_MAX, prepared).await;
+    world.tell(format_args!("operator: backup of {name}: {prepared:?}"));
+    if !matches!(prepared, Ok(Ok(()))) {
+        return;
+    }
+    // A store that cannot be read makes no backup.
+    let lacks =
+        |(tenant, id): &(String, String)| has_item(&running.store, tenant, id) == Some(false);
+    if let Some((tenant, id)) = before.into_iter().filter(lacks).min() {
+        world.violated(format_args!("the backup of {name} lacks {tenant}/{id}"));
+    }
 }
 
 /// Restarts the coordinators, one after the other. From then on they name the present counters.

@@ -70,10 +70,11 @@ impl<R: StoreReader> Backups<R> {
         self
     }
 
-    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, BackupRefused> {
-        let one = Arc::clone(&self.one).try_acquire_owned();
-        let permit = one.map_err(|_| BackupRefused::Busy)?;
-        let taken_at_ms = now_ms();
+    /// Waits until the files of the store have everything that was acknowledged before.
+    ///
+    /// # Errors
+    /// The counter may lack something, or cannot write a checkpoint.
+    pub async fn prepare(&self) -> Result<(), BackupRefused> {
         tracing::info!(counter = self.counter.name(), "backup requested");
         self.check_complete().await?;
         let passed = (self.pass_barriers)().await;
@@ -89,7 +90,14 @@ impl<R: StoreReader> Backups<R> {
             ControlError::Ended => QueryError::Unreachable(error.to_string()).into(),
         })?;
         // The checkpoint has the losses that were noticed meanwhile.
-        self.check_complete().await?;
+        self.check_complete().await
+    }
+
+    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, BackupRefused> {
+        let one = Arc::clone(&self.one).try_acquire_owned();
+        let permit = one.map_err(|_| BackupRefused::Busy)?;
+        let taken_at_ms = now_ms();
+        self.prepare().await?;
         let copy = Arc::clone(&self.copy);
         let chunks = move || {
             let chunks = copy(&has, taken_at_ms)?;
@@ -108,7 +116,6 @@ impl<R: StoreReader> Backups<R> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),
             wait: PEER_TIMEOUT,
-
             ..ReadRequirement::default()
         };
         let peers = (self.peers)();
