@@ -273,3 +273,29 @@ async fn a_counter_without_a_connection_does_not_say_that_it_has_started() {
         relay.up();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_queue_is_not_declared_in_a_cluster_of_another_layout() {
+    let cluster = Cluster::new();
+    let log = cluster.coordinator(&["c1", "c2"]);
+    append(&log, 1, 1).await;
+    cluster.mark("partitions").await;
+    // Without the exchange, each check tries to declare before it reports.
+    cluster.delete_exchange(ITEMS).await;
+    cluster.delete_queue("c2").await;
+    let status = reports(&log, |status| status.missing == [name("c2")]).await;
+    assert_eq!(status.fatal, None);
+    assert!(!cluster.has_marker("lost.c2").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_queues_are_checked_while_one_cannot_be_reached() {
+    let cluster = Cluster::new();
+    let log = cluster.coordinator(&["c1", "c2"]);
+    reports(&log, |status| status.depths.len() == 2).await;
+    cluster.set_queue_state("c1", "crashed");
+    let status = reports(&log, |status| status.depths == [(name("c2"), 0)]).await;
+    cluster.set_queue_state("c1", "live");
+    assert!(status.missing.is_empty());
+    assert!(!cluster.has_marker("lost.c1").await);
+}

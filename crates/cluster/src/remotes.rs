@@ -141,3 +141,33 @@ pub(crate) fn detect_conflicts(
     });
     meeting
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_log_amqp::Sighting;
+
+    #[test]
+    fn a_counter_with_an_invalid_url_is_ignored_and_not_tried_again() {
+        let attempts = Arc::new(Mutex::new(0));
+        let counted = Arc::clone(&attempts);
+        let remotes = Remotes::new(Arc::new(move |_, _| {
+            *counted.lock() += 1;
+            Err("invalid URL".to_owned())
+        }));
+        let sighting = Sighting {
+            announcement: Arc::new(Announcement {
+                role: Role::Counter,
+                name: "c1".to_owned(),
+                ..Announcement::default()
+            }),
+            seen_at: Instant::now(),
+        };
+        let nodes = Nodes::from([("c1".to_owned(), sighting)]);
+        for _ in 0..2 {
+            assert!(remotes.update(&nodes).added.is_empty());
+        }
+        assert!(remotes.others("c2").is_empty());
+        assert_eq!(*attempts.lock(), 1);
+    }
+}

@@ -321,3 +321,11 @@ async fn a_counter_that_stays_silent_is_not_waited_for_again() {
     world.counters[0].set(Mode::Answers);
     assert_eq!(views().await, [None, None]);
 }
+
+#[tokio::test]
+async fn a_barrier_that_the_log_refuses_for_good_ends_the_coordinator() {
+    let world = World::new(1);
+    world.log.0.lock().refuses = true;
+    assert!(world.coordinator.start(SOON).await.is_err());
+    assert_eq!(fatal(&world).await, Fatal::Refused("too large".into()));
+}

@@ -225,3 +225,23 @@ fn a_full_store_with_too_many_runs_goes_on_once_there_is_room() {
     assert_eq!(store.full(), None);
     commit(&mut store).expect("committed");
 }
+
+#[test]
+fn a_store_without_room_for_its_last_flush_closes_and_loses_nothing() {
+    let disk = SimFiles::new();
+    let files = Arc::new(disk.clone());
+    let opened =
+        DiskStore::recover_files(files, None, SHAPE, sample::options(), Background::Waiters);
+    let mut store = opened.expect("opened");
+    sample::count(&mut store, 0).expect("committed");
+    let shared = Arc::clone(&store.shared);
+    shared.release_reserve().expect("released");
+    disk.leave_space(0, true);
+    store.close().expect("the store closes without room");
+    assert!(shared.version().frozen.is_none());
+    assert!(shared.version().runs.is_empty(), "nothing was flushed");
+    drop(shared);
+    disk.lift_capacity();
+    let store = sample::open(&disk).expect("opened");
+    assert_eq!(store.reader().committed().items(), 1);
+}
