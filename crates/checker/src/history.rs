@@ -33,6 +33,8 @@ pub enum Event<'a> {
         answer: Cow<'a, Answer>,
         violation: Option<String>,
     },
+    /// A post or a read was answered with 503 and this problem.
+    Unavailable(Cow<'a, str>),
 }
 
 /// Gets every event in order.
@@ -42,6 +44,11 @@ impl Ledger {
     /// Passes all further events to `listener`.
     pub fn listen(&mut self, listener: Listener) {
         self.listener = Some(listener);
+    }
+
+    /// Records an answer with the status 503. It proves nothing about any item.
+    pub fn note_unavailable(&mut self, problem: &str) {
+        self.tell(Event::Unavailable(problem.into()));
     }
 
     pub(super) fn tell(&mut self, event: Event<'_>) {
@@ -75,6 +82,7 @@ impl Replay {
         match event {
             Event::Attempted(item) => self.ledger.attempt(&item),
             Event::Refused(items) => self.ledger.refuse(&items),
+            Event::Unavailable(_) => {}
             Event::Started { face, life } => self.ledger.start(face, life),
             Event::Acknowledged { face, items, token } => {
                 self.ledger.acknowledge(face, &items, &token);

@@ -20,6 +20,8 @@ pub(crate) struct Fault {
     pub end_ms: u64,
     /// The longest interruptions from the start of this fault to that of the next.
     pub without: Times,
+    /// The number of posts and reads that were answered with 503 in the same time.
+    pub unavailable: u64,
 }
 
 /// A time in milliseconds for each kind of success: an acknowledged post, an exact read, and an
@@ -129,6 +131,7 @@ impl Analysis {
                     begin_ms: ms,
                     end_ms: ms,
                     without: Times::default(),
+                    unavailable: 0,
                 });
             }
             Entry::FaultEnds => self.faults.last_mut().expect("it began").end_ms = ms,
@@ -174,6 +177,11 @@ impl Analysis {
                 self.seconds[second].exact_reads += 1;
             }
             Event::Judged { .. } => self.other_reads += 1,
+            Event::Unavailable(_) if self.over_ms == 0 => {
+                if let Some(fault) = self.faults.last_mut() {
+                    fault.unavailable += 1;
+                }
+            }
             _ => {}
         }
     }

@@ -107,7 +107,7 @@ impl Kind {
             Self::DataDeleted => "`kill -9`, and a start without data",
             Self::QueuePurged => "with what it holds for a counter that is down",
             Self::QueueDeleted => "while its counter consumes it",
-            Self::Upgraded => "SIGTERM, and a start of the new release; before all other faults",
+            Self::Upgraded => "SIGTERM, and a start of the new release; after the last, the seal",
         }
     }
 

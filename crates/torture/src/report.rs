@@ -142,16 +142,18 @@ fn faults(analysis: &Analysis) -> String {
                     read, and without an exact strong read\nby any client, from the start of a \
                     fault to the start of the next. They include the fault itself.\n\n| fault | \
                     what is done | count | no write | no exact read | no strong read \
-                    |\n|---|---|---|---|---|---|\n"
+                    | answers with 503 |\n|---|---|---|---|---|---|---|\n"
             .to_owned();
     let kinds = analysis.kinds();
     for (kind, (count, without)) in &kinds {
         let (name, description) = (kind.name(), kind.description());
         let (write, read) = (seconds(without.write_ms), seconds(without.read_ms));
         let strong = seconds(without.strong_read_ms);
+        let of_kind = analysis.faults.iter().filter(|fault| fault.kind == *kind);
+        let unavailable: u64 = of_kind.map(|fault| fault.unavailable).sum();
         let _ = writeln!(
             text,
-            "| {name} | {description} | {count} | {write} | {read} | {strong} |"
+            "| {name} | {description} | {count} | {write} | {read} | {strong} | {unavailable} |"
         );
     }
     let is_left_out = |kind: &Kind| analysis.start.left_out.iter().any(|(left, _)| left == kind);
@@ -179,6 +181,7 @@ mod tests {
 
     fn analysis() -> Analysis {
         let fault = |kind, begin_ms| Fault {
+            unavailable: 7,
             kind,
             begin_ms,
             end_ms: begin_ms + 900,
@@ -210,7 +213,7 @@ mod tests {
         for part in [
             "Nothing was lost or doubled",
             "| queue purged | with what it holds for a counter that is down | 1 | 1.2 s | 0.0 s |",
-            "| 2.0 s |",
+            "| 2.0 s | 7 |",
             "Left out: clock wrong, because it is not installed.",
             "(torture-3.10.8.svg)",
         ] {

@@ -31,7 +31,7 @@ pub async fn ask(
     limit: Duration,
 ) -> Option<Done> {
     let begun = ledger.lock().begin(read);
-    let answer = answer_to(http, url, &begun.read, limit).await?;
+    let answer = answer_to(http, url, ledger, &begun.read, limit).await?;
     let judged = ledger.lock().judge(&begun, &answer);
     let is_news = judged.unwrap_or_else(|violation| {
         let Read { face, life, .. } = begun.read;
@@ -45,12 +45,19 @@ pub async fn ask(
     })
 }
 
-async fn answer_to(http: &Client, url: &str, read: &Read, limit: Duration) -> Option<Answer> {
+async fn answer_to(
+    http: &Client,
+    url: &str,
+    ledger: &Mutex<Ledger>,
+    read: &Read,
+    limit: Duration,
+) -> Option<Answer> {
     let path = api::path(read);
     let sent = http.get(format!("{url}{path}")).timeout(limit);
     let answer = node::ApiResponse::try_of(sent).await.ok()?;
     if answer.status != StatusCode::OK {
         assert_eq!(answer.status, 503, "{path}: {}", answer.text);
+        ledger.lock().note_unavailable(&answer.text);
         return None;
     }
     let parsed = api::parse(&answer.json, &read.what);

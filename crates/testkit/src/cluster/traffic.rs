@@ -152,6 +152,7 @@ impl World {
                 answer.text
             );
             assert!(!answer.header("retry-after").is_empty(), "{}", answer.text);
+            self.ledger.lock().note_unavailable(&answer.text);
             return false;
         }
         let token = answer.json["token"].as_str().expect("a token");
