@@ -8,6 +8,8 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use rustix::process::{Resource, getrlimit, setrlimit};
+
 use headcount_net::SocketAddress;
 use headcount_runtime::clock::now_ms;
 use tracing_subscriber::EnvFilter;
@@ -23,6 +25,7 @@ const EXIT_USAGE: u8 = 2;
 /// Runs the program with the given command line, whose first argument is the program's name.
 /// Returns its exit status.
 pub fn run(args: ArgsOs) -> ExitCode {
+    forbid_core_dumps();
     let (format, command) = cli::parse(args);
     let command = match command {
         Ok(command) => command,
@@ -40,6 +43,16 @@ pub fn run(args: ArgsOs) -> ExitCode {
         }
         Err(error) => failed(error, format, 1),
     }
+}
+
+/// Has the system write no memory image when the process crashes: it would have secrets and names
+/// of tenants. An operator can allow it again for a process with `prlimit --core`.
+fn forbid_core_dumps() {
+    let mut limit = getrlimit(Resource::Core);
+    // No image fits into one byte. With 0, Linux would still pipe it to a collector.
+    limit.current = Some(1);
+    // If this fails, the limit of the system stays.
+    let _ = setrlimit(Resource::Core, limit);
 }
 
 async fn execute(command: Command, format: ErrorFormat) -> ExitCode {

@@ -51,15 +51,6 @@ async fn keep_up(metrics: PrometheusHandle) -> Infallible {
     }
 }
 
-/// Has the system write no memory image when the process crashes: it would have secrets and names
-/// of tenants. An operator can allow it again for a process with `prlimit --core`.
-fn forbid_core_dumps() {
-    let mut limit = getrlimit(Resource::Core);
-    limit.current = Some(0);
-    // If this fails, the limit of the system stays.
-    let _ = setrlimit(Resource::Core, limit);
-}
-
 /// Raises the limit on open files as far as the system allows, and returns it.
 pub(super) fn raise_files_limit() -> usize {
     let mut files = getrlimit(Resource::Nofile);
@@ -116,7 +107,6 @@ pub(super) async fn open_endpoints(
     stores: usize,
     supervisor: &Supervisor,
 ) -> Result<Endpoints, NodeError> {
-    forbid_core_dumps();
     let limits = limit_connections(config.server(), stores)?;
     let certificate = open_certificate(&config.tls, supervisor)?;
     let open_audit_log = || {

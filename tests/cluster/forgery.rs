@@ -189,7 +189,10 @@ async fn no_secret_is_shown_anywhere() {
             .lines()
             .find(|line| line.starts_with("Max core file size"));
         assert!(
-            image.is_some_and(|line| line.split_whitespace().nth(4) == Some("0")),
+            image.is_some_and(|line| {
+                let words: Vec<_> = line.split_whitespace().collect();
+                matches!(words[4..], ["1", ..] | ["0", "0", ..])
+            }),
             "{limits}"
         );
         assert!(member.process.log().contains("DEBUG"), "it logs everything");
