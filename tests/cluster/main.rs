@@ -28,6 +28,7 @@ mod full_disk;
 mod healing;
 mod lagging;
 mod limits;
+mod locked;
 mod loss_acceptance;
 mod operator;
 mod panics;

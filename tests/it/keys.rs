@@ -123,8 +123,22 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
     );
 }
 
-/// The fixed paths that the source files in `dir` give to a router. Paths between nodes are
-/// constants, and need no key but a signature.
+/// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
+/// `tests/cluster/locked.rs` has those between nodes.
+const CHECKED_OTHERWISE: [&str; 10] = [
+    "/docs/{*path}",
+    "/dashboard/{name}",
+    "BACKUP_PATH",
+    "CONTAINS_PATH",
+    "COUNTS_PATH",
+    "GROWTH_PATH",
+    "LIST_PATH",
+    "LOSS_PATH",
+    "SNAPSHOT_PATH",
+    "STATUS_PATH",
+];
+
+/// The paths, or their constants, that the source files in `dir` give to a router.
 fn routes_in(dir: &Path) -> Vec<String> {
     if let Ok(entries) = dir.read_dir() {
         return entries
@@ -135,9 +149,9 @@ fn routes_in(dir: &Path) -> Vec<String> {
     let paths = text
         .split(".route(")
         .skip(1)
-        .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
+        .filter_map(|rest| Some(rest.split([',', ')']).next()?.trim().trim_matches('"')));
     paths
-        .filter(|path| !path.contains('{'))
+        .filter(|path| !path.is_empty() && !CHECKED_OTHERWISE.contains(path))
         .map(str::to_owned)
         .collect()
 }
@@ -243,6 +257,9 @@ async fn a_key_that_uses_more_than_it_may_is_told_to_wait() {
     refused.assert_problem(429, "limited");
     let wait_s: u64 = refused.header("retry-after").parse().expect("seconds");
     assert!((40..=50).contains(&wait_s), "{wait_s}");
+    let nonsense = node.request(Method::POST, "/items").bearer_auth(&few);
+    let not_parsed = ApiResponse::of(nonsense.json("nonsense")).await;
+    not_parsed.assert_problem(429, "limited");
     let count = ask(&node, Method::GET, "/items/a/count", &few).await;
     assert_eq!(count.json["count"], 5_000, "reads are not limited");
     let mut answers = Vec::new();

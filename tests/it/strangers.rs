@@ -11,7 +11,7 @@ use std::time::Duration;
 use reqwest::Method;
 
 use crate::keys::add;
-use crate::node::{ApiResponse, Node, items, run};
+use crate::node::{ApiResponse, Node, free_address, items, run};
 use headcount_testkit::wait;
 
 async fn post(node: &Node, key: &str, count: u64) -> ApiResponse {
@@ -87,4 +87,68 @@ fn keys_that_everybody_can_change_are_refused() {
         &dir.path().display().to_string(),
     ]);
     assert!(refused.stderr.contains("chmod o-w"), "{}", refused.stderr);
+}
+
+/// A request whose body never arrives.
+const ENDLESS: &str = "POST /items HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n";
+
+fn send(address: &str, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address.trim_start_matches("http://")).expect("connected");
+    stream.write_all(request.as_bytes()).expect("sent");
+    stream
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_cannot_keep_the_connections_for_probes() {
+    let probes = free_address().to_string();
+    let node = Node::start(&["--connections-max=2", "--probe-listen", &probes]);
+    for url in [node.url(), &format!("http://{probes}")] {
+        let _held: Vec<_> = (0..60)
+            .map(|_| send(url, &format!("{ENDLESS}\r\n")))
+            .collect();
+        // Each of them could otherwise stay for half a minute.
+        let probe = reqwest::Client::new().get(format!("{url}/healthz"));
+        let answer = ApiResponse::of(probe.timeout(Duration::from_secs(20))).await;
+        assert_eq!(answer.status, 200, "{url}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_key_keeps_no_connection() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = add(dir.path(), "stolen", &["--scope=write"]);
+    let node = Node::start_in(dir.path(), &[]);
+    assert_eq!(post(&node, &key, 1).await.status, 200);
+    assert_eq!(node.get("/healthz").await.header("connection"), "");
+    run(&[
+        "key",
+        "revoke",
+        "stolen",
+        "--data-dir",
+        &dir.path().display().to_string(),
+    ]);
+    wait::until("the end of the connection", async || {
+        let probe = node.get("/healthz").await;
+        (probe.header("connection") == "close")
+            .then_some(())
+            .ok_or(probe.text)
+    })
+    .await;
+}
+
+#[test]
+fn a_request_that_is_cut_is_audited() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data_dir, audit) = (dir.path().join("data"), dir.path().join("audit"));
+    let key = add(&data_dir, "ops", &["--scope=admin"]);
+    let audit_file = format!("--audit-file={}", audit.display());
+    let mut node = Node::start_in(&data_dir, &[&audit_file, "--drain-timeout-ms=100"]);
+    let head = format!("{ENDLESS}Authorization: Bearer {key}\r\nExpect: 100-continue\r\n\r\n");
+    let _held = node.send_raw(head.as_bytes(), "100 Continue");
+    node.terminate();
+    let line = fs::read_to_string(audit).expect("read");
+    assert!(
+        line.contains("key ops") && line.contains(r#""status":null"#),
+        "{line}"
+    );
 }

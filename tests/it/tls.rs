@@ -83,3 +83,34 @@ fn a_certificate_that_cannot_be_used_is_refused_at_the_start() {
         "{told}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_a_certificate_is_not_logged_even_if_it_is_damaged() {
+    let certificate = Certificate::new();
+    let flags = certificate.flags();
+    let flags = flags.each_ref().map(String::as_str);
+    let node = Node::start(&[&flags[..], &["--log", "trace"]].concat());
+    assert_eq!(status(&certificate.client(), node.url()).await, Ok(200));
+    let key = fs::read_to_string(certificate.key()).expect("read");
+    // As after a shell has joined its lines, and lost the last one.
+    let damaged = key
+        .split("-----END")
+        .next()
+        .expect("a key")
+        .replace('\n', " ");
+    fs::write(certificate.key(), damaged).expect("written");
+    wait::until("the fault in the log", async || {
+        let log = node.log();
+        log.contains("certificate not reloaded")
+            .then_some(())
+            .ok_or(log)
+    })
+    .await;
+    let refused = run(&[&["serve", "--listen=127.0.0.1:0"], &flags[..]].concat());
+    let shown = node.log() + &refused.stderr;
+    let secret = key.lines().nth(2).expect("a line");
+    let bytes = format!("{:?}", secret.as_bytes());
+    for form in [secret, bytes.trim_matches(['[', ']'])] {
+        assert!(!shown.contains(form), "{shown}");
+    }
+}

@@ -10,7 +10,8 @@
 //!  "status":200}
 //! ```
 //!
-//! `who` is `key NAME`, or `operator` for a command that has the cluster's secret.
+//! `who` is `key NAME`, or `operator` for a command that has the cluster's secret. `status` is null
+//! if the connection was cut before the answer: the request may have had its effect.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,16 +19,43 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use serde::Serialize;
 
+use super::caller::Caller;
 use headcount_runtime::clock::now_ms;
 
-/// Who sent a request that is audited, and to which path.
-#[derive(Debug, Clone)]
+/// A request that is audited. Its line is written when it is dropped, answered or not.
 pub(super) struct Audited {
-    pub who: String,
-    pub path: String,
+    caller: Caller,
+    who: String,
+    method: Method,
+    path: String,
+    status: Option<u16>,
+}
+
+impl Audited {
+    pub(super) fn new(caller: &Caller, who: String, method: &Method, path: String) -> Self {
+        Self {
+            caller: caller.clone(),
+            who,
+            method: method.clone(),
+            path,
+            status: None,
+        }
+    }
+
+    pub(super) fn answered(mut self, status: StatusCode) {
+        self.status = Some(status.as_u16());
+    }
+}
+
+impl Drop for Audited {
+    fn drop(&mut self) {
+        if let Some(log) = self.caller.audit_log() {
+            log.note(self);
+        }
+    }
 }
 
 /// Where the lines go.
@@ -41,7 +69,7 @@ struct Line<'l> {
     from: Option<IpAddr>,
     method: &'l str,
     path: &'l str,
-    status: u16,
+    status: Option<u16>,
 }
 
 impl AuditLog {
@@ -60,22 +88,15 @@ impl AuditLog {
         self.0.is_some()
     }
 
-    /// Notes a request of a client at `from` that was answered with `status`.
-    pub(super) fn note(
-        &self,
-        audited: &Audited,
-        from: Option<IpAddr>,
-        method: &Method,
-        status: u16,
-    ) {
+    fn note(&self, audited: &Audited) {
         let Some(path) = &self.0 else { return };
         let line = Line {
             time_ms: now_ms(),
             who: &audited.who,
-            from,
-            method: method.as_str(),
+            from: audited.caller.address(),
+            method: audited.method.as_str(),
             path: &audited.path,
-            status,
+            status: audited.status,
         };
         let written = serde_json::to_vec(&line).map_err(io::Error::from);
         let written = written.and_then(|mut line| {
@@ -108,7 +129,7 @@ mod tests {
             from: Some([10, 0, 0, 7].into()),
             method: "GET",
             path: "/counts?tenant=a\n\"b",
-            status: 200,
+            status: Some(200),
         };
         let text = serde_json::to_string(&line).expect("JSON");
         assert_eq!(text.lines().count(), 1);

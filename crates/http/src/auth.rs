@@ -104,17 +104,14 @@ pub(crate) async fn check(
     next: Next,
 ) -> Result<Response, Problem> {
     let exchange = guard.check(&request)?;
-    if let Some(caller) = request.extensions().get::<Caller>() {
-        caller.set_known();
-    }
-    let path = request.uri().path();
-    let audited = OPERATORS_PATHS.contains(&path).then(|| Audited {
-        who: "operator".to_owned(),
-        path: path.to_owned(),
-    });
-    let mut response = next.run(request).await;
+    let caller = request.extensions().get::<Caller>();
+    let caller = caller.inspect(|caller| caller.set_known());
+    let (method, path) = (request.method(), request.uri().path());
+    let operator = caller.filter(|_| OPERATORS_PATHS.contains(&path));
+    let audited = operator.map(|it| Audited::new(it, "operator".into(), method, path.into()));
+    let response = next.run(request).await;
     if let Some(audited) = audited {
-        response.extensions_mut().insert(audited);
+        audited.answered(response.status());
     }
     match exchange {
         // Only those are believed.

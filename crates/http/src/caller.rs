@@ -17,17 +17,19 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderValue, StatusCode, Version};
 use futures_util::FutureExt;
 use tokio::io::Interest;
 use tokio::time::sleep;
 
 use super::access::{Foreign, HTTP, HTTPS};
-use super::audit::Audited;
+use super::audit::AuditLog;
 use super::connection::{Bytes, Connection, ConnectionOptions, Terms};
 use super::error::Problem;
+use super::grant::Grant;
 use super::heads::Heads;
 use headcount_coordinator::{Read, ReadError, ReadOptions};
+use headcount_keys::Keys;
 use headcount_net::Stream;
 
 /// Maximum wait of a read after its client has closed its side. A client that has closed its socket
@@ -102,7 +104,26 @@ impl Caller {
         }
     }
 
-    /// Whether that has happened.
+    /// Notes what a request of it was granted, if anything. Once the key by which it is known is
+    /// not valid any more, a request without a key ends the connection.
+    pub(crate) fn note_grant(&self, grant: Option<&Grant>, keys: &Keys) {
+        let Some(connection) = &self.0 else { return };
+        match (
+            grant.filter(|it| it.key().is_some()),
+            connection.grant.get(),
+        ) {
+            (Some(grant), None) => {
+                connection.grant.get_or_init(|| grant.clone());
+                self.set_known();
+            }
+            (None, Some(first)) if !first.is_valid(keys) => {
+                connection.is_revoked.store(true, Ordering::Relaxed);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a request of it had a valid API key, or was signed.
     pub(crate) fn is_known(&self) -> bool {
         self.0
             .as_ref()
@@ -120,19 +141,9 @@ impl Caller {
         self.0.as_ref()?.options.address
     }
 
-    /// Whether there is an audit log.
-    pub(crate) fn is_audited(&self) -> bool {
-        self.0
-            .as_ref()
-            .is_some_and(|connection| connection.terms.audit.is_on())
-    }
-
-    /// Notes a request of it in the audit log.
-    pub(crate) fn audit(&self, audited: &Audited, method: &Method, status: StatusCode) {
-        if let Some(connection) = &self.0 {
-            let audit = &connection.terms.audit;
-            audit.note(audited, self.address(), method, status.as_u16());
-        }
+    /// The audit log, if there is one.
+    pub(crate) fn audit_log(&self) -> Option<&AuditLog> {
+        Some(&self.0.as_ref()?.terms.audit).filter(|log| log.is_on())
     }
 
     /// How long a response with this status waits, if it does.
@@ -148,12 +159,13 @@ impl Caller {
     }
 
     /// Whether its connection should be closed after the next response: the node was told to stop,
-    /// the connection is for one probe, or buffers take too much memory.
+    /// the connection is for one probe, its key was revoked, or buffers take too much memory.
     pub(crate) fn ends(&self) -> bool {
         self.0.as_ref().is_some_and(|connection| {
             connection.terms.supervisor.is_leaving()
                 || connection.options.only_probes
                 || connection.terms.only_probes
+                || connection.is_revoked.load(Ordering::Relaxed)
                 || connection.holds_too_much()
         })
     }

@@ -17,6 +17,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::access::AccessLimits;
 use super::audit::AuditLog;
+use super::grant::Grant;
 use super::rejections::Rejections;
 use super::tls::Certificate;
 use headcount_net::{ReadHalf, Stream, WriteHalf};
@@ -87,6 +88,10 @@ pub(super) struct Connection {
     pub lingers: AtomicBool,
     /// Whether a request has had a valid API key, or was signed.
     pub is_known: AtomicBool,
+    /// What its first request with a key was granted.
+    pub grant: OnceLock<Grant>,
+    /// Whether that key was found to be revoked or expired.
+    pub is_revoked: AtomicBool,
     /// Whether a request is being answered.
     pub answering: AtomicBool,
     /// Whether bytes have arrived since `answering` changed last.
@@ -150,6 +155,8 @@ impl Connection {
             host: OnceLock::new(),
             lingers: AtomicBool::new(false),
             is_known: AtomicBool::new(false),
+            grant: OnceLock::new(),
+            is_revoked: AtomicBool::new(false),
             answering: AtomicBool::new(false),
             has_begun: AtomicBool::new(has_begun),
             write_waits: AtomicBool::new(false),

@@ -116,12 +116,12 @@ impl Routes {
         }
     }
 
-    /// Whether clients need API keys.
-    pub(super) fn need_keys(&self) -> bool {
+    /// Whether clients show who they are: by API keys, or at a counter by signatures.
+    pub(super) fn know_clients(&self) -> bool {
         self.inner
             .fast_path
             .as_ref()
-            .is_some_and(|fast_path| fast_path.app.keys.are_needed())
+            .is_none_or(|fast_path| fast_path.app.keys.are_needed())
     }
 
     /// Records what the dashboard shows, until the last request is answered.
@@ -164,16 +164,20 @@ impl Routes {
                 let asking = (&mut parts, &mut body);
                 traced(span, || self.let_in(asking, foreign, &caller, &mut info)).await
             }
-            Err(problem) => self.refuse(problem, &info.method),
+            Err(problem) => {
+                if let Some(fast_path) = &self.inner.fast_path {
+                    caller.note_grant(None, &fast_path.app.keys);
+                }
+                self.refuse(problem, &info.method)
+            }
         };
         if let Some(left) = body.filter(|left| !left.is_end_stream()) {
             // Boxed because it is rare: unboxed, it would enlarge the future of every request.
             let settled = unread::settle(left, waits_to_continue, &mut response, &caller);
             Box::pin(settled).await;
         }
-        let by_operator = || response.extensions_mut().remove().map(Box::new);
-        if let Some(audited) = info.audited.take().or_else(by_operator) {
-            caller.audit(&audited, &info.method, response.status());
+        if let Some(audited) = info.audited.take() {
+            audited.answered(response.status());
         }
         self.inner.error_log.finish(&mut response, info);
         if let Some(delay) = caller.delay(response.status()) {
@@ -298,11 +302,9 @@ impl Routes {
         match &self.inner.fast_path {
             // The operator decides who reaches the listener for probes.
             Some(fast_path) if !caller.probes() => {
-                let grant = Grant::of(&fast_path.app.keys, parts, caller.address())?;
-                if grant.key().is_some() {
-                    caller.set_known();
-                }
-                Ok(grant)
+                let grant = Grant::of(&fast_path.app.keys, parts, caller.address());
+                caller.note_grant(grant.as_ref().ok(), &fast_path.app.keys);
+                grant
             }
             _ => Ok(Grant::default()),
         }
@@ -345,10 +347,10 @@ impl Routes {
 
 /// What the audit log will have about a request.
 fn audited(grant: &Grant, parts: &Parts, caller: &Caller) -> Option<Box<Audited>> {
-    let name = grant.admin().filter(|_| caller.is_audited())?;
+    let name = grant.admin().filter(|_| caller.audit_log().is_some())?;
     let who = format!("key {name}");
     let path = parts.uri.to_string();
-    Some(Box::new(Audited { who, path }))
+    Some(Box::new(Audited::new(caller, who, &parts.method, path)))
 }
 
 impl FastPath {

@@ -234,6 +234,8 @@ pub(super) async fn post<B>(
 where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin,
 {
+    // A key that is over its limit must not cost the parsing of a body.
+    grant.take_items(0)?;
     let client = grant.client();
     let (items, permit) = receive_items(app, (client, partial), &mut headers, body).await?;
     grant.check_all(items.tenants.iter().map(|items| &items.tenant))?;

@@ -45,6 +45,7 @@ mod permits;
 mod rejections;
 mod room;
 mod server;
+mod serving;
 mod tenants;
 mod timer;
 mod tls;

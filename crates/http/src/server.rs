@@ -13,25 +13,19 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use tokio::io::{AsyncRead, AsyncWrite};
+use hyper_util::server::graceful::GracefulShutdown;
 use tokio::task::{AbortHandle, Id, JoinSet};
-use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio::time::Instant;
 
 use super::access::AccessLimits;
 use super::audit::AuditLog;
 use super::caller::Caller;
-use super::connection::{Bytes, ConnectionOptions, Terms};
+use super::connection::{ConnectionOptions, Terms};
 use super::permits::{Accepted, ConnectionPermit, ConnectionPermits};
 use super::rejections::Rejections;
 use super::room::network;
-use super::timer::{ConnectionTimer, FIRST_HEAD_TIMEOUT};
+use super::serving::Serving;
 use super::tls::Certificate;
-use super::unparsed::WithProblems;
 use super::{Routes, caller};
 use headcount_net::{Listener, SocketAddress};
 use headcount_runtime::supervisor::Supervisor;
@@ -52,15 +46,12 @@ pub struct ServerLimits {
 
 /// Connections that are reserved for probes when `connections_max` is reached. Each serves one
 /// probe; any other request on it is rejected. Further connections wait in the backlog of the
-/// operating system.
+/// operating system. While all are taken, the oldest one is closed after half a second.
 pub const PROBE_CONNECTIONS: usize = 16;
 
 /// Timeout for reading the head of a request on a connection that is reserved for probes. It is
 /// short because other probes may need the connection.
 const PROBE_HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum size of the buffers of a connection, in bytes. A path with its query may have 64 KiB.
-const BUFFER_BYTES_MAX: usize = 96 * 1024;
 
 /// Pause after the system failed to accept a connection for lack of file descriptors or memory.
 const ACCEPT_RETRY: Duration = Duration::from_millis(250);
@@ -135,11 +126,16 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
     };
     let mut open = Open::new(routes, terms, limits);
     loop {
+        let overdue = open.overdue_probe();
         let accepted = tokio::select! {
             accepted = open.permits.accept(&listener, limits) => accepted,
             // Removes connections as they end, so that the set does not grow.
             Some(ended) = open.connections.join_next_with_id() => {
                 open.forget(ended);
+                continue;
+            }
+            probe = overdue => {
+                open.evict_probe(probe);
                 continue;
             }
             () = &mut stop => break,
@@ -154,43 +150,6 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
     }
     drop(listener);
     open.drain().await
-}
-
-/// What serves one connection.
-struct Serving {
-    routes: Routes,
-    caller: Caller,
-    watcher: Watcher,
-    idle_timeout: Duration,
-}
-
-impl Serving {
-    async fn run<S>(self, bytes: S) -> hyper::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    {
-        let (routes, caller) = (self.routes, self.caller.clone());
-        let answer = move |request| routes.clone().answer(request, caller.clone());
-        let bytes = WithProblems::new(bytes, self.caller);
-        let connection = http1::Builder::new()
-            .timer(ConnectionTimer::default())
-            .header_read_timeout(self.idle_timeout)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            // A client may close its side after its request and still wait for the response;
-            // `Caller` detects a client that is gone.
-            .half_close(true)
-            .serve_connection(TokioIo::new(bytes), service_fn(answer));
-        self.watcher.watch(connection).await
-    }
-
-    /// Serves a connection after its TLS handshake, which must be as fast as a first request.
-    async fn run_encrypted(self, acceptor: TlsAcceptor, bytes: Bytes) -> Result<(), String> {
-        let limit = FIRST_HEAD_TIMEOUT.min(self.idle_timeout);
-        let accepted = timeout(limit, acceptor.accept(bytes)).await;
-        let accepted = accepted.map_err(|_| "no TLS handshake in time".to_owned())?;
-        let bytes = accepted.map_err(|error| format!("TLS handshake: {error}"))?;
-        self.run(bytes).await.map_err(|error| error.to_string())
-    }
 }
 
 /// An open connection.
@@ -213,6 +172,8 @@ struct Open {
     callers: HashMap<Id, Served>,
     /// The connections that may not have shown a key yet, by their numbers.
     strangers: BTreeMap<u64, Id>,
+    /// The connections with permits for probes, by their numbers.
+    probes: BTreeMap<u64, (Instant, AbortHandle)>,
     /// The number of the last connection.
     accepted: u64,
     /// The number of connections from each address.
@@ -227,6 +188,7 @@ impl Open {
             limits,
             permits: ConnectionPermits::new(limits),
             strangers: BTreeMap::new(),
+            probes: BTreeMap::new(),
             accepted: 0,
             graceful: GracefulShutdown::new(),
             connections: JoinSet::new(),
@@ -251,7 +213,7 @@ impl Open {
             }
             *count += 1;
         }
-        if permit.only_probes && !self.terms.only_probes && self.routes.need_keys() {
+        if permit.only_probes && (self.terms.only_probes || self.routes.know_clients()) {
             self.evict_stranger(&mut permit);
         }
         let options = ConnectionOptions {
@@ -288,7 +250,9 @@ impl Open {
     fn remember(&mut self, caller: Caller, task: AbortHandle, permit: ConnectionPermit) {
         self.accepted += 1;
         let (number, since) = (self.accepted, Instant::now());
-        if !permit.only_probes {
+        if permit.only_probes {
+            self.probes.insert(number, (since, task.clone()));
+        } else {
             self.strangers.insert(number, task.id());
         }
         self.callers.insert(
@@ -322,6 +286,29 @@ impl Open {
         }
     }
 
+    /// Waits until the oldest connection for probes has had its time, if all of them are taken:
+    /// without a free one, no connection is accepted, and so no stranger is evicted.
+    fn overdue_probe(&self) -> impl Future<Output = u64> + use<> {
+        let oldest = self
+            .probes
+            .first_key_value()
+            .filter(|_| self.probes.len() >= PROBE_CONNECTIONS);
+        let oldest = oldest.map(|(number, (since, _))| (*number, *since));
+        async move {
+            let Some((number, since)) = oldest else {
+                return std::future::pending().await;
+            };
+            tokio::time::sleep_until(since + KEY_GRACE).await;
+            number
+        }
+    }
+
+    fn evict_probe(&mut self, number: u64) {
+        if let Some((_, task)) = self.probes.remove(&number) {
+            task.abort();
+        }
+    }
+
     fn forget(&mut self, ended: Result<(Id, ()), tokio::task::JoinError>) {
         let id = match ended {
             Ok((id, ())) => id,
@@ -336,6 +323,7 @@ impl Open {
             return;
         };
         self.strangers.remove(&ended.number);
+        self.probes.remove(&ended.number);
         let address = ended.caller.address().map(network);
         if let Some(Entry::Occupied(mut count)) = address.map(|it| self.addresses.entry(it)) {
             *count.get_mut() -= 1;

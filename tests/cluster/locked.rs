@@ -1,0 +1,91 @@
+//! A cluster whose coordinator needs API keys, and whose counters need the secret.
+//!
+//! Invariant: a stranger gets nothing but probes from any node, and keeps no node from another.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use reqwest::{Client, Method};
+
+use crate::cluster::{Cluster, Setup};
+use crate::node::{ApiResponse, items, run};
+use crate::wait;
+
+const COUNTERS: [&str; 2] = ["c1", "c2"];
+
+/// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
+const INTERNAL: [(Method, &str, bool); 11] = [
+    (Method::POST, "counts", true),
+    (Method::POST, "contains", true),
+    (Method::POST, "list", true),
+    (Method::GET, "status", true),
+    (Method::GET, "growth", true),
+    (Method::GET, "snapshot", true),
+    (Method::POST, "backup", true),
+    (Method::GET, "backup", false),
+    (Method::POST, "backup", false),
+    (Method::GET, "loss", false),
+    (Method::POST, "loss", false),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coordinator_of_partitions_needs_keys_and_no_key_is_the_secret() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = format!("--keys-file={}", dir.path().join("keys").display());
+    let add = |args: &[&str]| run(&[&["key", "add", &file], args].concat()).stdout;
+    let admin = add(&["admin", "--scope=admin"]);
+    let eu = add(&["eu", "--scope=read", "--scope=write", "--prefix=eu-"]);
+    let mut cluster = Cluster::prepare(Setup::new().counters(&COUNTERS).partitions(2, 2));
+    cluster.start_coordinator_through(&[0], &COUNTERS, &[&file]);
+    cluster.start_counters();
+    let url = cluster.coordinator(0).process.url();
+    let (counter, http) = (cluster.counter("c1").process.url(), Client::new());
+    let post = async |key: &str, tenant| {
+        let request = http.post(format!("{url}/items")).bearer_auth(key.trim());
+        ApiResponse::of(request.json(&items(tenant, 0, 50))).await
+    };
+    assert_eq!(post("hck_0", "eu-1").await.status, 401);
+    assert_eq!(post(&eu, "us").await.status, 403);
+    let listed = wait::until("an exact listing", async || {
+        let posted = [
+            post(&admin, "us").await.status,
+            post(&eu, "eu-1").await.status,
+        ];
+        let page = ApiResponse::of(http.get(format!("{url}/tenants")).bearer_auth(eu.trim())).await;
+        let is_done = posted == [200, 200] && page.json["exact"] == true;
+        is_done.then_some(page.json).ok_or(page.text)
+    })
+    .await;
+    assert_eq!(
+        listed["tenants"],
+        serde_json::json!([{"tenant": "eu-1", "count": 50}])
+    );
+    for (method, path, is_of_counter) in INTERNAL {
+        let node = if is_of_counter { &counter } else { &url };
+        let request = || http.request(method.clone(), format!("{node}/internal/v1/{path}"));
+        for request in [request(), request().bearer_auth(admin.trim())] {
+            assert_eq!(
+                ApiResponse::of(request).await.status,
+                401,
+                "{method} {path}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_of_strangers_to_a_counter_give_way_to_a_coordinator() {
+    let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
+    let flags = ["--connections-max=8", "--idle-timeout-ms=600s"];
+    let url = cluster.start_counter("c1", &flags).process.url();
+    let stranger = |_| {
+        let mut stream = TcpStream::connect(url.trim_start_matches("http://")).expect("connected");
+        let probe = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        stream.write_all(probe).expect("sent");
+        stream
+    };
+    let _strangers: Vec<_> = (0..8).map(stranger).collect();
+    cluster.start_coordinators();
+    cluster.post_surely(0, &items("asd", 0, 10)).await;
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 10);
+}
