@@ -22,9 +22,10 @@ use headcount_testkit::waiting::reads;
 /// Clients of each kind at once.
 const CLIENTS: usize = 1_000;
 /// How long each kind goes on.
-const ATTACK: Duration = Duration::from_secs(15);
-/// The most memory that they may take altogether.
-const GROWTH_MAX: u64 = 600 << 20;
+const ATTACK: Duration = Duration::from_secs(12);
+/// The most memory that a kind may take, and what bodies may take in addition.
+const GROWTH_MAX: u64 = 200 << 20;
+const BODIES_MAX: u64 = 256 << 20;
 /// The variables that tell the process of the hostile clients what to do.
 const ADDRESS: &str = "HEADCOUNT_TEST_HOSTILE_ADDRESS";
 const KIND: &str = "HEADCOUNT_TEST_HOSTILE_KIND";
@@ -43,7 +44,7 @@ async fn hold(mut stream: TcpStream, bytes: Vec<u8>) -> std::io::Result<()> {
     Ok(())
 }
 
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 10] = [
     ("are not there", |_| Box::pin(std::future::pending())),
     ("connect and are silent", |stream| {
         Box::pin(hold(stream, Vec::new()))
@@ -65,6 +66,11 @@ const KINDS: [Kind; 9] = [
             "GET /healthz HTTP/1.1\r\nHost: x\r\nX-Long: {}",
             "x".repeat(80_000)
         );
+        Box::pin(hold(stream, head.into_bytes()))
+    }),
+    ("send a huge head and stay", |stream| {
+        let long = "x".repeat(380_000);
+        let head = format!("GET /healthz HTTP/1.1\r\nHost: x\r\nX-Long: {long}\r\n\r\n");
         Box::pin(hold(stream, head.into_bytes()))
     }),
     ("take no answer", |stream| {
@@ -124,8 +130,9 @@ struct Good<'n> {
 
 impl Good<'_> {
     /// Posts and reads for a while, beside clients who `what`. Returns how long each request took,
-    /// in ascending order.
-    async fn goes_on(&mut self, what: &str) -> Vec<Duration> {
+    /// in ascending order, and the most resident memory of the service in bytes.
+    async fn goes_on(&mut self, what: &str) -> (Vec<Duration>, u64) {
+        let mut resident_max = 0;
         let url = self.node.url();
         let (mut took, until) = (Vec::new(), Instant::now() + ATTACK);
         while Instant::now() < until {
@@ -147,23 +154,33 @@ impl Good<'_> {
             let expected = json!({"tenant": "good", "count": self.posted, "exact": true});
             assert_eq!(answer, expected, "{what}");
             took.push(begun.elapsed());
+            resident_max = resident_max.max(self.node.resident_bytes());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         took.sort_unstable();
-        took
+        (took, resident_max)
+    }
+}
+
+/// A process of hostile clients, which ends when this is dropped.
+struct Hostile(Child);
+
+impl Drop for Hostile {
+    fn drop(&mut self) {
+        reaper::kill(&mut self.0);
     }
 }
 
 /// The clients of one kind, in a process of their own. Its lowest priority leaves the processors
 /// to the service and the good client, as if the others had machines of their own.
-fn start_hostile(address: SocketAddr, kind: usize) -> Child {
+fn start_hostile(address: SocketAddr, kind: usize) -> Hostile {
     let mut command = Command::new("nice");
     command.args(["-n", "19"]);
     command.arg(std::env::current_exe().expect("this program"));
     command.args(["--exact", "--ignored", "hostile::hostile_clients"]);
     command.env(ADDRESS, address.to_string());
     command.env(KIND, kind.to_string());
-    reaper::spawn(command.stdout(Stdio::null()))
+    Hostile(reaper::spawn(command.stdout(Stdio::null())))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,9 +207,22 @@ async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
         maximum: most,
     };
     setrlimit(Resource::Nofile, limit).expect("open files for all clients");
+    println!("| clients who | requests | half of them within | 99 of 100 within | memory |");
+    println!("|---|---|---|---|---|");
+    let mut failed = Vec::new();
+    for (kind, (name, _)) in KINDS.into_iter().enumerate() {
+        // A task, so that each kind has its verdict.
+        if tokio::spawn(withstand(kind, name)).await.is_err() {
+            failed.push(name);
+        }
+    }
+    assert!(failed.is_empty(), "beside clients who {failed:?}");
+}
+
+/// Starts a service, and checks it beside one kind of hostile clients.
+async fn withstand(kind: usize, name: &str) {
     let node = Node::start(&[]);
     let address = node.url().trim_start_matches("http://").parse();
-    let address: SocketAddr = address.expect("an address");
     let http = client_builder().local_address(GOOD).build();
     let mut good = Good {
         http: http.expect("a client"),
@@ -200,21 +230,21 @@ async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
         posted: 0,
     };
     let before = node.resident_bytes();
-    println!("| clients who | requests | half of them within | 99 of 100 within | memory |");
-    println!("|---|---|---|---|---|");
-    for (kind, (name, _)) in KINDS.into_iter().enumerate() {
-        let mut hostile = start_hostile(address, kind);
-        let took = good.goes_on(name).await;
-        reaper::kill(&mut hostile);
-        let within = |part: f64| took[(took.len() as f64 * part) as usize].as_secs_f64() * 1e3;
-        let grown = node.resident_bytes().saturating_sub(before);
-        println!(
-            "| {name} | {} | {:.1} ms | {:.1} ms | {} MiB more |",
-            took.len(),
-            within(0.5),
-            within(0.99),
-            grown >> 20
-        );
-        assert!(grown < GROWTH_MAX, "{name}: {grown} bytes more");
-    }
+    let _hostile = start_hostile(address.expect("an address"), kind);
+    let (took, resident_max) = good.goes_on(name).await;
+    let within = |part: f64| took[(took.len() as f64 * part) as usize].as_secs_f64() * 1e3;
+    let grown = resident_max.saturating_sub(before);
+    println!(
+        "| {name} | {} | {:.1} ms | {:.1} ms | {} MiB more |",
+        took.len(),
+        within(0.5),
+        within(0.99),
+        grown >> 20
+    );
+    let of_bodies = if name.ends_with("body") {
+        BODIES_MAX
+    } else {
+        0
+    };
+    assert!(grown < GROWTH_MAX + of_bodies, "{name}: {grown} bytes more");
 }
