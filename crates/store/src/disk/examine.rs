@@ -14,12 +14,13 @@ use super::block::DecodedKeys;
 use super::filter::{self, FilterPart, Fingerprint};
 use super::manifest::Manifest;
 use super::run::Run;
+use super::salvage::read_intact;
 use crate::hash::{STORED_SEEDS, name_hash};
 use crate::vfs::Files;
 use headcount_model::{ItemHash, TenantName};
 
-/// The number of damaged places that are described. A rotten disk can have millions.
-const DESCRIBED_MAX: usize = 100;
+/// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
+const DESCRIBED_MAX: usize = 100_000;
 
 const MISPLACED: &str = "the keys of a block are not where the index says";
 const DENIED: &str = "the filter does not know a key of this block, which could count twice";
@@ -33,7 +34,7 @@ pub struct Examination {
     pub items_lost: u64,
     /// The number of damaged places.
     pub damaged: u64,
-    /// Descriptions of the first hundred of them.
+    /// Descriptions of the first 100,000 of them.
     pub places: Vec<String>,
 }
 
@@ -84,7 +85,14 @@ pub(super) fn examine_files(
         let items_before = found.items;
         match Run::open(Arc::clone(files), entry.number, entry.keys) {
             Ok(run) => found.examine_run(&run, part_bytes),
-            Err(error) => found.note(error),
+            Err(error) => {
+                found.note(error);
+                // Blocks have checksums of their own. An error here is the one that was just noted.
+                let _ = read_intact(&**files, entry.number, |_, hashes| {
+                    found.items += hashes.len() as u64;
+                    Ok(())
+                });
+            }
         }
         let intact = found.items - items_before;
         found.items_lost += entry.keys.saturating_sub(intact);

@@ -23,7 +23,7 @@ use super::run::{self, block_at};
 use super::run_writer::RunWriter;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
 use crate::vfs::Files;
-use headcount_model::{EpochPosition, KEYS_FILE, Position, Sequences};
+use headcount_model::{EpochPosition, ItemHash, KEYS_FILE, Position, Sequences, TenantName};
 
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 1 << 20;
@@ -80,7 +80,10 @@ pub(super) fn salvage_files(
     for entry in &manifest.runs {
         let filter = filters.make(entry.keys);
         let mut writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
-        copy_blocks(&**from, entry.number, &mut writer, &mut committed)?;
+        read_intact(&**from, entry.number, |tenant, hashes| {
+            committed.add_ingested(tenant, hashes.len() as u64);
+            writer.push(tenant, hashes)
+        })?;
         let run = writer.finish()?;
         match run.keys {
             0 => to.remove_file(&run::name(entry.number))?,
@@ -175,13 +178,15 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Position) -> Result<
     reader.check_tail()
 }
 
-/// Writes the keys of the intact blocks of a run.
-fn copy_blocks(
+/// Passes the keys of the intact blocks of a run to `take`. A missing run has none.
+pub(super) fn read_intact(
     from: &dyn Files,
     run: u64,
-    writer: &mut RunWriter,
-    committed: &mut CommittedState,
+    mut take: impl FnMut(&TenantName, &[ItemHash]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
+    if !from.has(&run::name(run))? {
+        return Ok(());
+    }
     let file = from.open_file(&run::name(run))?;
     let places = file.len()? / BLOCK_BYTES as u64;
     let (mut bytes, mut keys) = (vec![0; BLOCK_BYTES], DecodedKeys::default());
@@ -197,8 +202,7 @@ fn copy_blocks(
             continue;
         }
         for (tenant, hashes) in keys.groups() {
-            writer.push(tenant, hashes)?;
-            committed.add_ingested(tenant, hashes.len() as u64);
+            take(tenant, hashes)?;
         }
         last = keys.last();
     }

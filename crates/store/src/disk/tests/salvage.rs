@@ -20,6 +20,8 @@ fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let made = SimFiles::new();
     let to: Arc<dyn Files> = Arc::new(made.clone());
     let salvaged = salvage_files(&from, &to, &options()).expect("salvaged");
+    let told = examine_files(&from, 1 << 20).expect("read").items_lost;
+    assert_eq!(told, salvaged.items_lost, "an examination tells the cost");
     assert_eq!(examine_files(&to, 1 << 20).expect("read").damaged, 0);
     (salvaged, open(&made).expect("opened"))
 }
@@ -81,7 +83,11 @@ fn damage_beside_the_items_costs_none() {
     for family in ["run-", "checkpoint-"] {
         damage(&files, family, 8);
     }
-    let (salvaged, store) = salvage(&files);
+    assert_only_the_position_is_lost(&files);
+}
+
+fn assert_only_the_position_is_lost(files: &SimFiles) {
+    let (salvaged, store) = salvage(files);
     assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
     assert!(salvaged.position_lost.is_some());
     let committed = store.reader().committed().clone();
@@ -109,10 +115,16 @@ fn damaged_cold_epochs_cost_no_item() {
     let files = sampled();
     damage(&files, "epochs-", 100);
     assert!(open(&files).is_err());
+    assert_only_the_position_is_lost(&files);
+}
+
+#[test]
+fn a_missing_run_costs_its_items_only() {
+    let files = sampled();
+    let mut names = files.list().expect("listed").into_iter();
+    let run = names.find(|name| name.starts_with("run-")).expect("a run");
+    files.remove(&run).expect("removed");
     let (salvaged, store) = salvage(&files);
-    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
-    assert!(salvaged.position_lost.is_some());
-    let committed = store.reader().committed().clone();
-    assert!(committed.complete() && committed.position().live().holes() == 0);
-    assert_eq!(recounted(&store.reader()), ITEMS);
+    assert!(salvaged.items_lost > 0);
+    assert_eq!(recounted(&store.reader()), ITEMS - salvaged.items_lost);
 }
