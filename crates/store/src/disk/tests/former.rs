@@ -5,24 +5,25 @@
 use std::fs;
 use std::sync::Arc;
 
-use super::super::DiskStore;
 use super::super::shared::Background;
 use super::super::sim_disk::{Fault, Random, SimFiles};
-use super::sample::options;
+use super::super::{DiskOptions, DiskStore};
+use super::sample::{ITEMS, count, options};
 use crate::verify::recount;
 use crate::vfs::Files;
 use crate::{Store, StoreError, StoreReader, StoreShape};
 use headcount_model::Partitioning;
 
-const FIXTURE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../tests/fixtures/124013a/folder"
-);
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 
-/// The files of a killed store.
+/// The files of a killed store that must be converted.
 fn former() -> SimFiles {
+    fixture("124013a")
+}
+
+fn fixture(release: &str) -> SimFiles {
     let files = SimFiles::new();
-    for entry in fs::read_dir(FIXTURE).expect("a fixture") {
+    for entry in fs::read_dir(format!("{FIXTURES}/{release}/folder")).expect("a fixture") {
         let path = entry.expect("a file").path();
         let name = path.file_name().expect("a name").to_string_lossy();
         let file = files.create(&name).expect("made");
@@ -35,11 +36,15 @@ fn former() -> SimFiles {
 }
 
 fn open(files: &SimFiles) -> Result<DiskStore, StoreError> {
+    open_with(files, options())
+}
+
+fn open_with(files: &SimFiles, options: DiskOptions) -> Result<DiskStore, StoreError> {
     let shape = StoreShape {
         partitioning: Partitioning::SINGLE,
     };
     let files = Arc::new(files.clone());
-    DiskStore::recover_files(files, None, shape, options(), Background::Waiters)
+    DiskStore::recover_files(files, None, shape, options, Background::Waiters)
 }
 
 #[test]
@@ -70,4 +75,29 @@ fn a_store_without_its_journal_is_not_converted() {
     }
     let refused = open(&files).err().expect("commits are missing");
     assert!(refused.to_string().contains("journal-"), "{refused}");
+}
+
+#[test]
+fn a_store_with_names_in_runs_and_cold_epochs_knows_its_items() {
+    let mut store = open(&fixture("440f09e")).expect("opened");
+    let position = store.reader().committed().position().clone();
+    assert!(position.cold().is_some());
+    assert_eq!(position.whole().expect("read").len(), 11);
+    for item in 0..=ITEMS {
+        count(&mut store, item).expect("counted");
+    }
+    let report = recount(&store.reader()).expect("recounted");
+    assert_eq!((report.items, report.differences), (ITEMS + 1, vec![]));
+}
+
+#[test]
+fn a_conversion_moves_epochs_out_of_memory() {
+    let none_live = DiskOptions {
+        live_epochs_max: 0,
+        ..options()
+    };
+    let store = open_with(&former(), none_live).expect("converted");
+    let position = store.reader().committed().position().clone();
+    assert!(position.cold().is_some());
+    assert_eq!(position.whole().expect("read").len(), 2);
 }
