@@ -20,7 +20,9 @@ mod distinct;
 mod error;
 mod growth_sample;
 mod hash;
+mod hash_index;
 mod hold;
+mod huge_pages;
 mod key;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;

@@ -4,16 +4,17 @@
 //! the number of its keys in the same memtable.
 
 use std::collections::BinaryHeap;
-
-use hashbrown::HashTable;
+use std::ops::Range;
 
 use headcount_model::{Partition, Partitioning, TenantName};
 
-use super::hash::{STORED_SEEDS, name_hash, random};
+use super::hash::{name_hash, random};
+use super::hash_index::HashIndex;
 use super::{TenantCounts, WriteBatch};
 
-/// Memory of a tenant in bytes: its name, its place in a table that is half full, its count.
-pub(crate) const TENANT_BYTES: usize = 24 + 2 * 9 + 8;
+/// Memory of a tenant in bytes: its name, its count, its slots in an index that is half full, and
+/// a share of what doubling leaves unused.
+pub(crate) const TENANT_BYTES: usize = 24 + 8 + 10 + 8;
 /// Maximum length in bytes of a name that needs no allocation.
 const INLINE_BYTES: usize = 23;
 
@@ -21,31 +22,13 @@ const INLINE_BYTES: usize = 23;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantNumber(pub u32);
 
-/// A tenant in the table. Thanks to the hash, the table grows without reading names.
-struct Place {
-    hash: u32,
-    number: TenantNumber,
-}
-
-impl Place {
-    fn of(name: &str, seeds: (u64, u64), number: TenantNumber) -> Self {
-        let hash = name_hash(name, seeds) as u32;
-        Self { hash, number }
-    }
-
-    /// The hash for the table, which uses the least and the greatest bits.
-    fn spread(&self) -> u64 {
-        u64::from(self.hash).wrapping_mul(STORED_SEEDS.0)
-    }
-}
-
 /// See the module documentation.
 pub(crate) struct Tenants {
     partitioning: Partitioning,
     names: Vec<TenantName>,
     /// Numbers by the hash of the name. A table with room for all tenants that a memtable can have
     /// would mostly be empty, and would not fit into the processor's caches.
-    numbers: HashTable<Place>,
+    numbers: HashIndex,
     /// Random, so that clients cannot choose names that collide.
     seeds: (u64, u64),
     /// Counts by tenant and partition: a tenant's counts start at its number times the number of
@@ -66,7 +49,8 @@ impl Tenants {
         Self {
             partitioning,
             names: Vec::new(),
-            numbers: HashTable::with_capacity(capacity),
+            // With room, nearly every guess is right.
+            numbers: HashIndex::new(2 * capacity, []),
             seeds: (random(), random()),
             counts: Vec::new(),
             long_names_bytes: 0,
@@ -95,12 +79,15 @@ impl Tenants {
 
     /// Returns a tenant's number, or `None` if it has no keys here.
     pub(crate) fn number(&self, tenant: &str) -> Option<TenantNumber> {
-        let asked = Place::of(tenant, self.seeds, TenantNumber(0));
-        let is_it = |place: &Place| {
-            place.hash == asked.hash && self.names[place.number.0 as usize].as_str() == tenant
-        };
-        let found = self.numbers.find(asked.spread(), is_it);
-        found.map(|place| place.number)
+        self.find(name_hash(tenant, self.seeds), tenant)
+    }
+
+    #[inline]
+    fn find(&self, hash: u64, tenant: &str) -> Option<TenantNumber> {
+        let found = self
+            .numbers
+            .find(hash, |at| self.names[at].as_str() == tenant);
+        found.map(|at| TenantNumber(at as u32))
     }
 
     /// Finds several tenants. `numbers` gets one for each name, or `unknown`.
@@ -109,24 +96,34 @@ impl Tenants {
     /// misses at the same time.
     pub(crate) fn numbers<'n>(
         &self,
-        names: impl Iterator<Item = &'n str> + Clone,
+        names: impl Iterator<Item = &'n TenantName> + Clone,
         unknown: TenantNumber,
         numbers: &mut Vec<TenantNumber>,
     ) {
-        let likely = |name| {
-            let asked = Place::of(name, self.seeds, unknown);
-            let is_likely = |place: &Place| place.hash == asked.hash;
-            let found = self.numbers.find(asked.spread(), is_likely);
-            found.map_or(unknown, |place| place.number)
-        };
+        let hash = |name: &TenantName| name_hash(name.as_str(), self.seeds);
+        let hashes: Vec<u64> = names.clone().map(hash).collect();
+        self.numbers.touch(hashes.iter().copied());
         numbers.clear();
-        numbers.extend(names.clone().map(likely));
-        for (number, name) in numbers.iter_mut().zip(names) {
-            let likely = self.names.get(number.0 as usize);
-            // Another name can have the same hash.
-            if likely.is_some_and(|likely| likely.as_str() != name) {
-                *number = self.number(name).unwrap_or(unknown);
+        numbers.extend(
+            hashes
+                .iter()
+                .map(|hash| TenantNumber(self.numbers.guess(*hash))),
+        );
+        self.touch_names(numbers);
+        for ((number, name), hash) in numbers.iter_mut().zip(names).zip(hashes) {
+            if self.names.get(number.0 as usize) != Some(name) {
+                *number = self.find(hash, name.as_str()).unwrap_or(unknown);
             }
+        }
+    }
+
+    /// Loads names into the processor's cache, without a branch for numbers that no tenant has.
+    fn touch_names(&self, numbers: &[TenantNumber]) {
+        if let Some(last) = self.names.len().checked_sub(1) {
+            let names = numbers
+                .iter()
+                .map(|it| &self.names[last.min(it.0 as usize)]);
+            std::hint::black_box(names.map(|name| name.as_str().len()).sum::<usize>());
         }
     }
 
@@ -137,7 +134,8 @@ impl Tenants {
         }
     }
 
-    fn counts_of(&self, number: TenantNumber) -> &[u64] {
+    /// The counts of a tenant, by partition.
+    pub(crate) fn counts_of(&self, number: TenantNumber) -> &[u64] {
         let partitions = usize::from(self.partitioning.count());
         let start = number.0 as usize * partitions;
         &self.counts[start..start + partitions]
@@ -145,9 +143,7 @@ impl Tenants {
 
     /// Adds the tenants and the counts of a commit.
     pub(crate) fn apply(&mut self, staged: &WriteBatch) {
-        for name in staged.tenants() {
-            self.add(name.clone());
-        }
+        self.extend(staged.tenants());
         for (number, partition, added) in staged.added() {
             self.count(number, partition, added);
         }
@@ -156,14 +152,22 @@ impl Tenants {
     /// Adds a tenant, which must be absent. Returns its number.
     pub(crate) fn add(&mut self, name: TenantName) -> TenantNumber {
         let number = TenantNumber(self.names.len() as u32);
-        let place = Place::of(name.as_str(), self.seeds, number);
-        self.numbers
-            .insert_unique(place.spread(), place, Place::spread);
-        self.long_names_bytes += long_name_bytes(&name);
-        self.names.push(name);
-        let partitions = usize::from(self.partitioning.count());
-        self.counts.resize(self.counts.len() + partitions, 0);
+        self.extend(&[name]);
         number
+    }
+
+    /// Adds tenants, which must be absent and differ from each other.
+    fn extend(&mut self, names: &[TenantName]) {
+        let hash = |name: &TenantName| name_hash(name.as_str(), self.seeds);
+        let (first, end) = (self.names.len(), self.names.len() + names.len());
+        if end > self.numbers.capacity() {
+            self.numbers = HashIndex::new(2 * end, self.names.iter().map(hash));
+        }
+        self.numbers.extend(first, names.iter().map(hash));
+        self.long_names_bytes += names.iter().map(long_name_bytes).sum::<usize>();
+        self.names.extend_from_slice(names);
+        self.counts
+            .resize(end * usize::from(self.partitioning.count()), 0);
     }
 
     /// Adds to a tenant's count.
@@ -186,22 +190,34 @@ impl Tenants {
 
     /// Lists up to `limit` tenants in ascending byte order, beginning with the first for which
     /// `is_before` is false.
+    #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<TenantCounts> {
-        // Commits wait meanwhile, and a sort of all names would take ten times as long.
         let mut least = BinaryHeap::new();
-        for (name, number) in self.names.iter().zip(0..) {
+        self.keep_least(0..self.len(), is_before, (&mut least, limit));
+        let listed = least.into_sorted_vec().into_iter();
+        listed
+            .map(|(name, number)| (name, self.counts_of(number).to_vec()))
+            .collect()
+    }
+
+    /// Adds those tenants with these numbers to `least` for which `is_before` is false, and keeps
+    /// the least `limit`. A sort of all names would take ten times as long.
+    pub(crate) fn keep_least(
+        &self,
+        numbers: Range<usize>,
+        is_before: impl Fn(&str) -> bool,
+        (least, limit): (&mut BinaryHeap<(TenantName, TenantNumber)>, usize),
+    ) {
+        for (name, number) in self.names[numbers.clone()].iter().zip(numbers) {
             let greatest = least.peek().filter(|_| least.len() >= limit);
-            let is_beyond = greatest.is_some_and(|(greatest, _)| name >= *greatest);
+            let is_beyond = greatest.is_some_and(|(greatest, _)| name >= greatest);
             if !is_beyond && !is_before(name.as_str()) {
-                least.push((name, TenantNumber(number)));
+                least.push((name.clone(), TenantNumber(number as u32)));
                 if least.len() > limit {
                     least.pop();
                 }
             }
         }
-        let listed = least.into_sorted_vec().into_iter();
-        let listed = listed.map(|(name, number)| (name.clone(), self.counts_of(number).to_vec()));
-        listed.collect()
     }
 }
 
@@ -238,9 +254,7 @@ impl TenantsCopy {
 impl From<TenantsCopy> for Tenants {
     fn from(copy: TenantsCopy) -> Self {
         let mut tenants = Self::with_capacity(copy.names.len(), copy.partitioning);
-        for name in copy.names {
-            tenants.add(name);
-        }
+        tenants.extend(&copy.names);
         tenants.counts = copy.counts;
         tenants
     }

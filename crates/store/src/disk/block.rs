@@ -104,8 +104,15 @@ impl BlockBuilder {
     }
 }
 
+/// A hash as a big-endian number, which two instructions compare instead of a call.
+#[inline]
+pub(super) fn number(hash: ItemHash) -> u128 {
+    let [high @ .., a, b, c, d] = hash.0;
+    u128::from(u64::from_be_bytes(high)) << 32 | u128::from(u32::from_be_bytes([a, b, c, d]))
+}
+
 /// The number of bytes with which both begin.
-fn common(one: &[u8], other: &[u8]) -> usize {
+pub(super) fn common(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
 
@@ -141,6 +148,7 @@ impl<'b> Groups<'b> {
     }
 
     /// Returns the next group, `Some(None)` at the end, and `None` if the bytes cannot be decoded.
+    #[inline(always)]
     fn next(&mut self) -> Option<Option<Group<'b>>> {
         if self.left == 0 {
             return Some(None);
@@ -170,7 +178,7 @@ pub(super) struct Place {
 /// Finds the place of a key. `None` if the bytes cannot be decoded.
 pub(super) fn find(bytes: &[u8], tenant: &TenantName, hash: &ItemHash) -> Option<Place> {
     let (before, hashes) = hashes_of(bytes, tenant)?;
-    let found = hashes.binary_search(&hash.0);
+    let found = hashes.binary_search_by_key(&number(*hash), |other| number(ItemHash(*other)));
     Some(Place {
         before: before + found.unwrap_or_else(|before| before) as u64,
         is_there: found.is_ok(),

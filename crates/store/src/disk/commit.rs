@@ -45,9 +45,7 @@ impl DiskStore {
             let version = self.shared.version();
             let mut committed = self.shared.committed.write();
             let mut memtable = version.memtable.write();
-            for key in &self.staged_list {
-                memtable.keys.insert_absent(*key);
-            }
+            memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
             for (key, part) in self.continued.drain(..) {
                 committed.position.revive(key, part);
@@ -81,7 +79,7 @@ impl DiskStore {
             let version = self.shared.version();
             let memtable = version.memtable.read();
             let keys = memtable.keys.len();
-            keys > 0 && keys + self.staged_list.len() > options.memtable_keys_max()
+            keys > 0 && keys + self.staged_keys.len() > options.memtable_keys_max()
                 || memtable.tenants.bytes() > options.tenants_bytes_max()
                 || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
         };
@@ -92,7 +90,7 @@ impl DiskStore {
         // another process, and that no commit is acknowledged that the next start would not find.
         self.shared.look_before_append()?;
         self.journal
-            .append(self.commit + 1, &self.staged, &self.staged_list)?;
+            .append(self.commit + 1, &self.staged, self.staged_keys.as_slice())?;
         self.look()
     }
 
@@ -101,8 +99,6 @@ impl DiskStore {
         self.staged_position = Position::default();
         self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
-        self.staged_list.clear();
-        self.staged_list.shrink_to(STAGED_KEYS_KEPT);
     }
 
     /// Hands the memtable to the flush thread and continues with an empty one and a new segment.
@@ -149,11 +145,10 @@ impl DiskStore {
 
     /// Gives the staged keys the numbers of the new memtable, which has no tenants yet.
     fn renumber_staged(&mut self, frozen: &Memtable) {
-        self.staged.renumber(&frozen.tenants, &mut self.staged_list);
+        let mut keys = self.staged_keys.as_slice().to_vec();
+        self.staged.renumber(&frozen.tenants, &mut keys);
         self.staged_keys.clear(STAGED_KEYS_KEPT);
-        for key in &self.staged_list {
-            self.staged_keys.insert(*key);
-        }
+        self.staged_keys.insert_absent(&keys);
     }
 
     /// Flushes the commits in the journal, so that the next opening has nothing to recover, and

@@ -14,8 +14,8 @@
 //! result is bit for bit the filter that the same keys produce at half the size. So a filter
 //! shrinks without access to its keys.
 
-use super::huge_pages::Pages;
 use crate::hash::{STORED_SEEDS, fold};
+use crate::huge_pages::Pages;
 use headcount_model::ItemHash;
 
 /// Filter bits per key, if memory allows.
@@ -29,7 +29,7 @@ const BLOCKS_STEP: u64 = 16;
 const LANE_BITS: usize = 5;
 /// Number of keys that are looked up together: more than the number of cache misses that a
 /// processor has outstanding at a time.
-pub(super) const ASKED_AT_ONCE: usize = 64;
+const ASKED_AT_ONCE: usize = 256;
 
 /// A filter in memory, in its stored form: each word is little-endian.
 pub(super) struct Filter {
@@ -51,12 +51,23 @@ impl Fingerprint {
         Self(fold(begin ^ tenant ^ STORED_SEEDS.0, end ^ STORED_SEEDS.1))
     }
 
-    /// The position of the bit that is set in the given word of the block.
+    /// The bits that are set in the given pair of words of the block.
     #[inline]
-    fn bit(self, word: usize) -> u32 {
-        (self.0 >> (word * LANE_BITS)) as u32 & 31
+    fn bits(self, pair: usize) -> u64 {
+        PAIRS[(self.0 >> (pair * 2 * LANE_BITS)) as usize % PAIRS.len()]
     }
 }
+
+/// The bits of two adjacent words, by the two fields of a fingerprint that select them. The table
+/// takes half as many instructions as shifts.
+static PAIRS: [u64; 1 << (2 * LANE_BITS)] = {
+    let (mut pairs, mut fields) = ([0; _], 0);
+    while fields < pairs.len() {
+        pairs[fields] = 1 << (fields % 32) | 1 << (32 + fields / 32);
+        fields += 1;
+    }
+    pairs
+};
 
 /// Size in bytes of a filter for `keys` keys, if memory allows.
 pub(super) fn full_bytes(keys: u64) -> u64 {
@@ -133,9 +144,8 @@ impl Filter {
         for fingerprint in fingerprints {
             let at = Self::block_of(*fingerprint, blocks.len());
             if let Some(block) = blocks.get_mut(at) {
-                let words = block.as_chunks_mut::<4>().0;
-                for (word, bytes) in words.iter_mut().enumerate() {
-                    let bits = u32::from_le_bytes(*bytes) | 1 << fingerprint.bit(word);
+                for (pair, bytes) in block.as_chunks_mut().0.iter_mut().enumerate() {
+                    let bits = u64::from_le_bytes(*bytes) | fingerprint.bits(pair);
                     *bytes = bits.to_le_bytes();
                 }
             }
@@ -145,18 +155,22 @@ impl Filter {
     /// Whether the key may have been added.
     #[cfg(test)]
     pub(super) fn may_contain(&self, fingerprint: Fingerprint) -> bool {
-        let mut may = [false];
+        let mut may = Vec::new();
         self.ask(&[fingerprint], &mut may);
-        may[0]
+        !may.is_empty()
     }
 
-    /// Sets in `may`, for each of at most [`ASKED_AT_ONCE`] keys, whether it may have been added.
-    pub(super) fn ask(&self, fingerprints: &[Fingerprint], may: &mut [bool]) {
-        self.touch(fingerprints);
+    /// Appends to `may` the indexes of those keys that may have been added.
+    pub(super) fn ask(&self, fingerprints: &[Fingerprint], may: &mut Vec<usize>) {
         let blocks = self.blocks();
-        for (fingerprint, may) in fingerprints.iter().zip(may) {
-            let block = blocks.get(Self::block_of(*fingerprint, blocks.len()));
-            *may = block.is_none_or(|block| has_all(block, *fingerprint));
+        for (part, fingerprints) in fingerprints.chunks(ASKED_AT_ONCE).enumerate() {
+            self.touch(fingerprints);
+            for (at, fingerprint) in (part * ASKED_AT_ONCE..).zip(fingerprints) {
+                let block = blocks.get(Self::block_of(*fingerprint, blocks.len()));
+                if block.is_none_or(|block| has_all(block, *fingerprint)) {
+                    may.push(at);
+                }
+            }
         }
     }
 
@@ -200,11 +214,11 @@ pub(super) fn folds(from: u64, to: u64) -> u32 {
 /// Whether a key's block has all bits of the key set.
 #[inline]
 fn has_all(block: &[u8; BLOCK_BYTES], fingerprint: Fingerprint) -> bool {
-    let words = block.as_chunks::<4>().0.iter().enumerate();
-    let all = words.fold(1, |all, (word, bytes)| {
-        all & (u32::from_le_bytes(*bytes) >> fingerprint.bit(word))
+    let pairs = block.as_chunks().0.iter().enumerate();
+    let missing = pairs.fold(0, |missing, (pair, bytes)| {
+        missing | fingerprint.bits(pair) & !u64::from_le_bytes(*bytes)
     });
-    all == 1
+    missing == 0
 }
 
 #[cfg(test)]

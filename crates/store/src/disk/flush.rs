@@ -11,7 +11,6 @@ use std::time::Instant;
 use super::super::{KEY_BYTES, StoreError};
 use super::journal;
 use super::manifest::RunEntry;
-use super::memtable::SortedKeys;
 use super::meters::timed;
 use super::run::Run;
 use super::run_writer::RunWriter;
@@ -204,15 +203,14 @@ fn retire_segment(shared: &Shared, segment: u64) -> Result<(), StoreError> {
 }
 
 fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>, StoreError> {
-    let (tenants, keys) = flush.memtable.read().copy();
-    if keys.is_empty() {
+    let keys = flush.memtable.read().sorted();
+    if keys.hashes.is_empty() {
         return Ok(None);
     }
-    let keys = SortedKeys::new(tenants, keys);
-    let filter = shared.filters.make(keys.len() as u64);
+    let filter = shared.filters.make(keys.hashes.len() as u64);
     let mut writer = RunWriter::create(Arc::clone(&shared.files), number, filter)?;
     for (tenant, hashes) in keys.groups() {
-        writer.push(tenant, &hashes)?;
+        writer.push(tenant, hashes)?;
     }
     writer.finish().map(Some)
 }

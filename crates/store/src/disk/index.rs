@@ -11,6 +11,8 @@
 //! if it is that of the block before), the name, the hash, the number of keys in the block (u16).
 
 use super::super::KEY_BYTES;
+use super::block::number;
+use super::name_heads::NameHeads;
 use crate::bytes::Cursor;
 use crate::tenants::long_name_bytes;
 use headcount_model::{ItemHash, TenantName};
@@ -29,6 +31,8 @@ struct Begin {
 pub(super) struct Index {
     /// The names at which blocks begin, ascending, each once.
     tenants: Vec<TenantName>,
+    /// Their heads, except for that of the first name, which is too short for a common prefix.
+    heads: NameHeads,
     /// The first block that begins at each of them.
     firsts: Vec<u32>,
     /// Bytes of the names that need an allocation.
@@ -111,15 +115,18 @@ impl Index {
     /// The number of the last block that begins at this key or before: no other block can contain
     /// the key.
     pub(super) fn block_of(&self, tenant: &TenantName, hash: &ItemHash) -> Option<u64> {
-        let tenants = self.tenants.partition_point(|first| first <= tenant);
-        let at = tenants.checked_sub(1)?;
-        let end = self.first_of(tenants);
+        let (_, others) = self
+            .tenants
+            .split_first()
+            .filter(|(least, _)| *least <= tenant)?;
+        let at = self.heads.up_to(others, tenant);
+        let end = self.first_of(at + 1);
         if self.tenants[at] != *tenant {
             return end.checked_sub(1).map(|block| block as u64);
         }
         let first = self.first_of(at);
         let of_tenant = self.begins.get(first..end)?;
-        let blocks = first + of_tenant.partition_point(|begin| begin.hash <= *hash);
+        let blocks = first + of_tenant.partition_point(|begin| number(begin.hash) <= number(*hash));
         blocks.checked_sub(1).map(|block| block as u64)
     }
 
@@ -141,11 +148,13 @@ impl Index {
     /// Memory that the index takes, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let tenants = self.tenants.len() * (size_of::<TenantName>() + 4) + self.long_names_bytes;
-        (tenants + self.begins.len() * size_of::<Begin>()) as u64
+        (tenants + self.heads.bytes() + self.begins.len() * size_of::<Begin>()) as u64
     }
 
-    /// Releases the memory that doubling left unused.
-    pub(super) fn shrink(&mut self) {
+    /// Prepares for lookups after the last block, and releases the memory that doubling left
+    /// unused.
+    pub(super) fn finish(&mut self) {
+        self.heads = NameHeads::of(self.tenants.get(1..).unwrap_or_default());
         self.tenants.shrink_to_fit();
         self.firsts.shrink_to_fit();
         self.begins.shrink_to_fit();
@@ -184,7 +193,7 @@ impl Index {
             index.push(&tenant, hash);
             index.add_keys(usize::from(cursor.u16()?));
         }
-        index.shrink();
+        index.finish();
         Some(index)
     }
 }

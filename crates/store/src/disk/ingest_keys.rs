@@ -8,11 +8,11 @@ use std::sync::Arc;
 use super::super::{KEY_BYTES, Key, StoreError};
 use super::filters::RunFilter;
 use super::lookup::AskedTenant;
-use super::memtable::{SortedKeys, by_tenant};
 use super::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use super::run::{self, Run};
 use super::run_writer::RunWriter;
 use super::shared::Shared;
+use super::sorting::sort_keys;
 use crate::TenantNumber;
 use headcount_model::{ItemHash, TenantName};
 
@@ -50,7 +50,13 @@ impl KeyBuffer {
 
     /// The keys by tenant, in their order.
     pub(super) fn groups(&self) -> impl Iterator<Item = (&TenantName, Vec<ItemHash>)> {
-        by_tenant(&self.tenants, &self.keys)
+        let groups = self
+            .keys
+            .chunk_by(|one, next| one.tenant() == next.tenant());
+        groups.filter_map(|keys| {
+            let tenant = self.tenants.get(keys.first()?.tenant().0 as usize)?;
+            Some((tenant, keys.iter().map(Key::hash).collect()))
+        })
     }
 
     /// Memory that it takes, as a number of keys.
@@ -109,11 +115,11 @@ impl IngestKeys {
         if keys.is_empty() {
             return Ok(());
         }
-        let mut keys = SortedKeys::new(tenants, keys);
-        keys.dedup();
+        let sorted = sort_keys(&tenants, &keys);
+        drop((tenants, keys));
         let run = write(shared, |writer| {
-            let mut groups = keys.groups();
-            groups.try_for_each(|(tenant, hashes)| writer.push(tenant, &hashes))
+            let mut groups = sorted.groups();
+            groups.try_for_each(|(tenant, hashes)| writer.push(tenant, hashes))
         })?;
         self.add(shared, run);
         if self.runs.len() >= RUNS_MAX {

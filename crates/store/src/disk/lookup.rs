@@ -8,7 +8,7 @@
 
 use super::super::{Key, StoreError};
 use super::block;
-use super::filter::{ASKED_AT_ONCE, Fingerprint};
+use super::filter::Fingerprint;
 use super::run::Run;
 use crate::hash::{STORED_SEEDS, name_hash};
 use headcount_model::TenantName;
@@ -42,6 +42,8 @@ type Asked<'a> = (&'a [AskedTenant<'a>], &'a [Key]);
 #[derive(Default)]
 pub(super) struct Lookups {
     fingerprints: Vec<Fingerprint>,
+    /// The indexes of the keys that the filter lets pass.
+    passed: Vec<usize>,
     candidates: Vec<Candidate>,
     /// Those whose blocks the disk has to read.
     uncached: Vec<Candidate>,
@@ -80,21 +82,16 @@ impl Lookups {
     /// Finds the keys that `run` may contain, in the order of its blocks.
     fn find_candidates(&mut self, run: &Run, (tenants, keys): Asked<'_>) {
         self.candidates.clear();
-        let filter = run.filter.read();
-        let mut may = [true; ASKED_AT_ONCE];
-        let mut from = 0;
-        for fingerprints in self.fingerprints.chunks(ASKED_AT_ONCE) {
-            if let Some(filter) = &*filter {
-                filter.ask(fingerprints, &mut may);
-            }
-            for at in (from..from + fingerprints.len()).filter(|at| may[at - from]) {
-                let (tenant, hash) = (tenant_of(tenants, &keys[at]).name, keys[at].hash());
-                let block = run.index.block_of(tenant, &hash);
-                self.candidates.extend(block.map(|block| (block, at)));
-            }
-            from += fingerprints.len();
+        self.passed.clear();
+        match &*run.filter.read() {
+            Some(filter) => filter.ask(&self.fingerprints, &mut self.passed),
+            None => self.passed.extend(0..keys.len()),
         }
-        drop(filter);
+        for &at in &self.passed {
+            let (tenant, hash) = (tenant_of(tenants, &keys[at]).name, keys[at].hash());
+            let block = run.index.block_of(tenant, &hash);
+            self.candidates.extend(block.map(|block| (block, at)));
+        }
         self.candidates.sort_unstable();
     }
 
@@ -138,11 +135,10 @@ fn note_known(
 }
 
 /// Removes the values at the ascending `indexes`.
-fn remove<T>(values: &mut Vec<T>, indexes: &[usize]) {
-    let (mut at, mut indexes) = (0, indexes.iter().peekable());
-    values.retain(|_| {
-        let is_removed = indexes.next_if_eq(&&at).is_some();
-        at += 1;
-        !is_removed
-    });
+fn remove<T: Copy>(values: &mut Vec<T>, indexes: &[usize]) {
+    for (removed, at) in indexes.iter().enumerate() {
+        let end = indexes.get(removed + 1).copied().unwrap_or(values.len());
+        values.copy_within(at + 1..end, at - removed);
+    }
+    values.truncate(values.len() - indexes.len());
 }

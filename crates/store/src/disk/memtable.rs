@@ -3,15 +3,19 @@
 //! Invariant: within its capacity a set of keys never grows, so no insertion pauses to move
 //! existing keys.
 
-use hashbrown::HashTable;
-
-use super::super::{KEY_BYTES, Key, TenantNumber};
+use super::super::{KEY_BYTES, Key};
+use super::block::DecodedKeys;
+use super::sorting::sort_keys;
 use crate::hash::{fold, random};
+use crate::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::tenants::Tenants;
 use headcount_model::{ItemHash, Partitioning, TenantName};
 
-/// Bytes per slot of the hash table: the key and one control byte.
-pub(super) const SLOT_BYTES: usize = KEY_BYTES + 1;
+/// Bytes per slot of the index, which has seven keys for eight slots.
+pub(super) const SLOT_BYTES: usize = hash_index::SLOT_BYTES + KEY_BYTES * 7 / 8;
+
+/// A set that is cleared keeps its memory unless it has room for this many times its keys.
+const SPARSE: usize = 16;
 
 /// Hashes a key. `seeds` prevent clients from choosing ids that collide.
 #[inline]
@@ -59,83 +63,16 @@ impl Memtable {
         is_new
     }
 
-    /// Copies tenants and keys. [`SortedKeys::new`] sorts them, which takes much longer.
-    pub(super) fn copy(&self) -> (Vec<TenantName>, Vec<Key>) {
-        (self.tenants.names().to_vec(), self.keys.to_vec())
+    /// Its keys, in the order of a run.
+    pub(super) fn sorted(&self) -> DecodedKeys {
+        sort_keys(self.tenants.names(), self.keys.as_slice())
     }
 }
 
-/// Keys in ascending order of the names of their tenants, then of their hashes.
-pub(super) struct SortedKeys {
-    /// The tenants, ascending.
-    tenants: Vec<TenantName>,
-    /// The keys. Their numbers are places in `tenants`.
-    keys: Vec<Key>,
-}
-
-impl SortedKeys {
-    /// Sorts keys. Their numbers are places in `tenants`, which may repeat a name.
-    pub(super) fn new(tenants: Vec<TenantName>, mut keys: Vec<Key>) -> Self {
-        let mut named: Vec<(TenantName, usize)> = tenants.into_iter().zip(0..).collect();
-        named.sort_unstable();
-        let mut places = vec![TenantNumber(0); named.len()];
-        let mut tenants: Vec<TenantName> = Vec::with_capacity(named.len());
-        for (name, number) in named {
-            if tenants.last() != Some(&name) {
-                tenants.push(name);
-            }
-            places[number] = TenantNumber((tenants.len() - 1) as u32);
-        }
-        for key in &mut keys {
-            *key = key.with(places[key.tenant().0 as usize]);
-        }
-        keys.sort_unstable();
-        Self { tenants, keys }
-    }
-
-    /// The number of keys.
-    pub(super) fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    /// The key at a place.
-    pub(super) fn get(&self, at: usize) -> Option<(&TenantName, ItemHash)> {
-        let key = self.keys.get(at)?;
-        Some((self.tenants.get(key.tenant().0 as usize)?, key.hash()))
-    }
-
-    /// The hash of the key at a place, if the key before it has the same tenant.
-    pub(super) fn next_of_tenant(&self, at: usize) -> Option<ItemHash> {
-        let (before, key) = (self.keys.get(at.checked_sub(1)?)?, self.keys.get(at)?);
-        (before.tenant() == key.tenant()).then(|| key.hash())
-    }
-
-    /// Removes repeated keys.
-    pub(super) fn dedup(&mut self) {
-        self.keys.dedup();
-    }
-
-    /// The keys by tenant.
-    pub(super) fn groups(&self) -> impl Iterator<Item = (&TenantName, Vec<ItemHash>)> {
-        by_tenant(&self.tenants, &self.keys)
-    }
-}
-
-/// Groups keys by tenant, in their order. Their numbers are places in `tenants`.
-pub(super) fn by_tenant<'k>(
-    tenants: &'k [TenantName],
-    keys: &'k [Key],
-) -> impl Iterator<Item = (&'k TenantName, Vec<ItemHash>)> {
-    let groups = keys.chunk_by(|one, next| one.tenant() == next.tenant());
-    groups.filter_map(|keys| {
-        let tenant = tenants.get(keys.first()?.tenant().0 as usize)?;
-        Some((tenant, keys.iter().map(Key::hash).collect()))
-    })
-}
-
-/// A set of keys.
+/// A set of keys, in the order in which they were added.
 pub(super) struct KeySet {
-    keys: HashTable<Key>,
+    keys: Vec<Key>,
+    index: HashIndex,
     seeds: (u64, u64),
 }
 
@@ -143,26 +80,47 @@ impl KeySet {
     /// Makes a set that holds `capacity` keys before it grows.
     pub(super) fn with_capacity(capacity: usize) -> Self {
         Self {
-            keys: HashTable::with_capacity(capacity),
+            keys: Vec::with_capacity(capacity),
+            index: HashIndex::new(capacity, []),
             seeds: (random(), random()),
         }
     }
 
+    /// Loads what the lookups of these keys need into the processor's cache.
     #[inline]
-    pub(super) fn contains(&self, key: &Key) -> bool {
-        self.keys
-            .find(mix(key, self.seeds), |other| other == key)
-            .is_some()
+    pub(super) fn touch(&self, keys: impl Iterator<Item = Key>) {
+        self.index.touch(keys.map(|key| mix(&key, self.seeds)));
     }
 
-    /// Adds `key`, which must be absent.
+    /// Removes those from `keys` that the set has, under the numbers that `numbered` gives them.
     #[inline]
-    pub(super) fn insert_absent(&mut self, key: Key) {
-        debug_assert!(!self.contains(&key), "{key:?} is inserted again");
-        let seeds = self.seeds;
-        let hash = mix(&key, seeds);
-        self.keys
-            .insert_unique(hash, key, |other| mix(other, seeds));
+    pub(super) fn remove_from(&self, keys: &mut Vec<Key>, numbered: impl Fn(&Key) -> Key) {
+        let mut kept = 0;
+        for first in (0..keys.len()).step_by(TOUCHED_AT_ONCE) {
+            let part = first..keys.len().min(first + TOUCHED_AT_ONCE);
+            self.touch(keys[part.clone()].iter().map(&numbered));
+            for at in part {
+                let key = keys[at];
+                keys[kept] = key;
+                kept += usize::from(!self.contains(&numbered(&key)));
+            }
+        }
+        keys.truncate(kept);
+    }
+
+    #[inline(always)]
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        let is_at = |place: usize| self.keys[place] == *key;
+        self.index.find(mix(key, self.seeds), is_at).is_some()
+    }
+
+    /// Adds keys, which must be absent and differ from each other.
+    pub(super) fn insert_absent(&mut self, keys: &[Key]) {
+        debug_assert!(!keys.iter().any(|key| self.contains(key)), "inserted again");
+        self.reserve(keys.len());
+        let hashes = keys.iter().map(|key| mix(key, self.seeds));
+        self.index.extend(self.keys.len(), hashes);
+        self.keys.extend_from_slice(keys);
     }
 
     /// Adds `key`. Returns whether it was absent.
@@ -170,19 +128,28 @@ impl KeySet {
     // the compiler's choice depends on unrelated changes.
     #[inline(always)]
     pub(super) fn insert(&mut self, key: Key) -> bool {
-        let seeds = self.seeds;
-        let entry = self.keys.entry(
-            mix(&key, seeds),
-            |other| *other == key,
-            |other| mix(other, seeds),
-        );
-        match entry {
-            hashbrown::hash_table::Entry::Occupied(_) => false,
-            hashbrown::hash_table::Entry::Vacant(place) => {
-                place.insert(key);
-                true
-            }
+        if self.contains(&key) {
+            return false;
         }
+        self.reserve(1);
+        self.index.insert(mix(&key, self.seeds), self.keys.len());
+        self.keys.push(key);
+        true
+    }
+
+    /// Makes room for `more` keys.
+    #[inline]
+    pub(super) fn reserve(&mut self, more: usize) {
+        let needed = self.keys.len() + more;
+        if needed > self.index.capacity() {
+            self.grow(2 * needed);
+        }
+    }
+
+    #[cold]
+    fn grow(&mut self, capacity: usize) {
+        let hashes = self.keys.iter().map(|key| mix(key, self.seeds));
+        self.index = HashIndex::new(capacity, hashes);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -191,20 +158,22 @@ impl KeySet {
 
     /// Memory of the set in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.keys.allocation_size()
+        self.keys.capacity() * KEY_BYTES + self.index.bytes()
     }
 
-    /// Returns all keys, in any order.
-    pub(super) fn to_vec(&self) -> Vec<Key> {
-        self.keys.iter().copied().collect()
+    pub(super) fn as_slice(&self) -> &[Key] {
+        &self.keys
     }
 
-    /// Removes all keys. Keeps memory for at most `capacity_kept` keys.
+    /// Removes all keys, in a time that is linear in their number. Keeps memory for about
+    /// `capacity_kept` keys at most.
     pub(super) fn clear(&mut self, capacity_kept: usize) {
-        self.keys.clear();
-        // A table has room for up to twice the keys that it was made for.
-        if self.keys.capacity() > 2 * capacity_kept {
-            self.keys = HashTable::with_capacity(capacity_kept);
+        let (keys, capacity) = (self.keys.len(), self.index.capacity());
+        if keys > capacity_kept || capacity > SPARSE * (keys + SPARSE) {
+            *self = Self::with_capacity(keys.min(capacity_kept));
+        } else {
+            self.keys.clear();
+            self.index.clear();
         }
     }
 }
@@ -227,11 +196,11 @@ mod tests {
                 prop_assert_eq!(set.contains(&key), model.contains(&key));
                 prop_assert_eq!(set.insert(key), model.insert(key));
             }
-            let mut keys = set.to_vec();
+            let mut keys = set.as_slice().to_vec();
             keys.sort_unstable();
             prop_assert_eq!(keys, model.into_iter().collect::<Vec<_>>());
-            set.clear(4);
-            prop_assert_eq!(set.len(), 0);
+            set.clear(20);
+            prop_assert!((0..32).all(|byte| set.insert(Key([byte; KEY_BYTES]))));
         }
     }
 }

@@ -12,19 +12,22 @@ use std::collections::binary_heap::PeekMut;
 use std::sync::Arc;
 
 use super::super::StoreError;
-use super::block::{BLOCK_BYTES, DecodedKeys};
-use super::memtable::SortedKeys;
+use super::block::{BLOCK_BYTES, DecodedKeys, number};
 use super::run::Run;
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName};
+use headcount_model::{ItemHash, TenantName};
 
 /// Number of blocks of a run per read.
 const BLOCKS_AHEAD: u64 = 16;
 /// Maximum number of keys that are returned at once.
 pub(super) const KEYS_AT_ONCE: usize = 1 << 12;
 
-/// Reads the keys of a run from first to last, with a few blocks in memory at a time.
-pub(super) struct RunStream {
-    run: Arc<Run>,
+const DISORDER: &str = "a key near this block is out of order, or in another run too";
+
+/// An ascending source of keys: a run, of which a few blocks are in memory at a time, or keys that
+/// are all in memory.
+#[derive(Default)]
+pub(super) struct Source {
+    run: Option<Arc<Run>>,
     next_block: u64,
     bytes: Vec<u8>,
     keys: DecodedKeys,
@@ -33,7 +36,23 @@ pub(super) struct RunStream {
     group: usize,
 }
 
-impl RunStream {
+impl Source {
+    /// Makes a source of all keys of a run.
+    pub(super) fn run(run: Arc<Run>) -> Self {
+        Self {
+            run: Some(run),
+            ..Self::default()
+        }
+    }
+
+    /// Makes a source of sorted keys.
+    pub(super) fn memory(keys: DecodedKeys) -> Self {
+        Self {
+            keys,
+            ..Self::default()
+        }
+    }
+
     /// The next key.
     fn peek(&mut self) -> Result<Option<(&TenantName, ItemHash)>, StoreError> {
         if self.at == self.keys.hashes.len() && !self.load()? {
@@ -48,85 +67,40 @@ impl RunStream {
 
     /// Loads the next blocks. Returns `false` at the end.
     fn load(&mut self) -> Result<bool, StoreError> {
-        let count = BLOCKS_AHEAD.min(self.run.blocks() - self.next_block);
+        let Some(run) = &self.run else {
+            return Ok(false);
+        };
+        let count = BLOCKS_AHEAD.min(run.blocks() - self.next_block);
         if count == 0 {
             return Ok(false);
         }
         self.keys.clear();
         (self.at, self.group) = (0, 0);
-        self.run
-            .read_blocks(self.next_block, count, &mut self.bytes)?;
+        run.read_blocks(self.next_block, count, &mut self.bytes)?;
         for (number, bytes) in (self.next_block..).zip(self.bytes.chunks(BLOCK_BYTES)) {
             let decoded = self.keys.append(bytes);
-            decoded.ok_or_else(|| self.run.bad_block(number))?;
+            decoded.ok_or_else(|| run.bad_block(number))?;
         }
         self.next_block += count;
         Ok(!self.keys.hashes.is_empty())
     }
 
-    /// Makes the error for a key that is not greater than the one before it.
-    fn disorder(&self) -> StoreError {
-        self.run.bad_block(self.next_block.saturating_sub(1))
-    }
-}
-
-/// An ascending source of keys.
-pub(super) enum Source {
-    Run(RunStream),
-    /// Keys in memory, and the place of the next one.
-    Memory(SortedKeys, usize),
-}
-
-impl Source {
-    /// Makes a source of all keys of a run.
-    pub(super) fn run(run: Arc<Run>) -> Self {
-        Self::Run(RunStream {
-            run,
-            next_block: 0,
-            bytes: Vec::new(),
-            keys: DecodedKeys::default(),
-            at: 0,
-            group: 0,
-        })
-    }
-
-    fn peek(&mut self) -> Result<Option<(&TenantName, ItemHash)>, StoreError> {
-        match self {
-            Self::Run(stream) => stream.peek(),
-            Self::Memory(keys, at) => Ok(keys.get(*at)),
-        }
-    }
-
     /// Takes the present key. Returns the next one, if that shows it to be of the same tenant
     /// without a comparison of names.
     fn advance(&mut self) -> Option<ItemHash> {
-        match self {
-            Self::Run(stream) => {
-                stream.at += 1;
-                let (_, end) = stream.keys.ends.get(stream.group)?;
-                (stream.at < *end).then(|| stream.keys.hashes[stream.at])
-            }
-            Self::Memory(keys, at) => {
-                *at += 1;
-                keys.next_of_tenant(*at)
-            }
-        }
+        self.at += 1;
+        let (_, end) = self.keys.ends.get(self.group)?;
+        (self.at < *end).then(|| self.keys.hashes[self.at])
     }
 
+    /// Makes the error for a key that is not greater than the one before it.
     fn disorder(&self) -> StoreError {
-        match self {
-            Self::Run(stream) => stream.disorder(),
+        match &self.run {
+            Some(run) => run.wrong_block(self.next_block.saturating_sub(1), DISORDER),
             // Keys in memory are never in a run too: only a bug leads here.
-            Self::Memory(..) => StoreError::Poisoned,
+            None => StoreError::Poisoned,
         }
     }
-}
-
-/// A hash as a big-endian number, which two instructions compare instead of a call.
-fn number(hash: ItemHash) -> u128 {
-    let mut bytes = [0; 16];
-    bytes[16 - ITEM_HASH_BYTES..].copy_from_slice(&hash.0);
-    u128::from_be_bytes(bytes)
 }
 
 fn hash_of(number: u128) -> ItemHash {
@@ -256,6 +230,7 @@ mod tests {
     use super::super::run_writer::RunWriter;
     use super::super::sim_disk::SimFiles;
     use super::*;
+    use crate::disk::sorting::sort_keys;
     use crate::{Key, TenantNumber};
 
     type Keys = Vec<(TenantName, ItemHash)>;
@@ -274,8 +249,7 @@ mod tests {
             let at = names.binary_search(tenant).expect("there");
             Key::new(TenantNumber(at as u32), hash)
         });
-        let keys = keys.collect();
-        Source::Memory(SortedKeys::new(names, keys), 0)
+        Source::memory(sort_keys(&names, &keys.collect::<Vec<_>>()))
     }
 
     fn drain(mut merged: MergeIter) -> Result<Keys, StoreError> {

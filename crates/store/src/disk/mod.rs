@@ -88,8 +88,8 @@
 //! keys, there are at most about 3·log₄(n/m) runs (plus the inputs of running compactions), and a
 //! key is rewritten log₄(n/m) times. A compaction streams: it needs memory for some blocks of each
 //! input, and for the index and filter of its output in addition to those of the inputs. Smaller
-//! compactions preempt larger ones. Readers hold references to the runs that they read; the last
-//! one removes the file of an obsolete run, and frees its space in slices.
+//! compactions preempt larger ones. Readers hold references to the runs that they read; after the
+//! last one, the compaction thread removes an obsolete run, and frees its space in slices.
 //!
 //! # Cold epochs
 //!
@@ -109,6 +109,9 @@
 //! is empty at that moment and no commit gets a number, so recovery does not know about ingests:
 //! before the manifest the store is the old one with all commits, after it the combined one. The
 //! next opening removes files that no manifest contains.
+//!
+//! An ingest runs on the writer's thread, so commits wait while it writes, merges or removes its
+//! runs. Posts do not: only counters of a cluster ingest, and their queues take the batches.
 //!
 //! The finish blocks commits, but not readers. It takes about as long as a compaction of the ingest
 //! runs, plus lookups for their keys. In a store that catches up, nearly all keys are known and
@@ -144,7 +147,7 @@
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
 //! A compaction needs the disk space of its inputs a second time until it ends. Memtables and
 //! filters take [`DiskOptions::memory_bytes_max`], independent of the number of keys, and the names
-//! in memtables at most a quarter of that. In addition there are the indexes: 24 to 48 bytes per
+//! in memtables at most a quarter of that. In addition there are the indexes: 24 to 60 bytes per
 //! block of up to 340 keys.
 //!
 //! # Limits
@@ -152,7 +155,7 @@
 //! | what | limit of one store |
 //! |---|---|
 //! | ids | none but the disk: 96 bits of hash each, up to 18 bytes with filter and index |
-//! | tenants | none but the disk; their number is exact up to 16384, and estimated above |
+//! | tenants | none but the disk: a name in each run; their number is exact up to 16384 |
 //! | epochs | none but the disk: 35 bytes each; above 8192, a flush moves them out of memory |
 //! | a segment of the journal | 64 MiB and one commit, which has at most 256 MiB |
 //! | runs | 64, then commits wait; one run may have all items |
@@ -188,7 +191,6 @@ mod frames;
 #[path = "tests/fuzzing.rs"]
 pub mod fuzzing;
 mod generation;
-mod huge_pages;
 mod index;
 mod ingest;
 mod ingest_keys;
@@ -196,8 +198,10 @@ mod journal;
 mod lookup;
 mod manifest;
 mod memtable;
+mod memtable_view;
 mod merge_iter;
 mod meters;
+mod name_heads;
 mod older_counts;
 mod reader;
 mod record;
@@ -208,6 +212,7 @@ mod salvage;
 mod shared;
 #[cfg(any(test, fuzzing, feature = "test-util"))]
 pub mod sim_disk;
+mod sorting;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -228,7 +233,8 @@ use std::time::Duration;
 pub struct DiskOptions {
     /// Memory limit in bytes. Up to half is for keys that are not in a run yet: two memtables, each
     /// with at most the keys of one segment, and a sorted copy during a flush. An open ingest needs
-    /// as much as such a copy in addition to the limit. The rest is for the filters of the runs.
+    /// as much as a memtable and its copy in addition to the limit. The rest is for the filters of
+    /// the runs.
     pub memory_bytes_max: usize,
     /// Size in bytes at which a journal segment ends even if its memtable is not full.
     pub segment_bytes_max: u64,
@@ -285,8 +291,8 @@ const MEMTABLE_SLOTS_MIN: usize = 16;
 /// Minimum memory for the tenants of a memtable, in bytes: a thousand with short names.
 const TENANTS_BYTES_MIN: usize = 64 * 1024;
 
-/// Bytes per slot: one slot in each of two memtables, and its key in the sorted copy.
-const MEMTABLES_SLOT_BYTES: usize = 2 * memtable::SLOT_BYTES + super::KEY_BYTES * 7 / 8;
+/// Bytes per slot: one slot in each of two memtables, and its hash in the sorted copy.
+const MEMTABLES_SLOT_BYTES: usize = 2 * memtable::SLOT_BYTES + headcount_model::ITEM_HASH_BYTES;
 
 impl DiskOptions {
     /// Number of keys of a full memtable. A single commit with more keys gets its own memtable that

@@ -17,10 +17,11 @@ use super::super::{
 use super::DiskOptions;
 use super::counts::{LoadedBlock, TenantsIter};
 use super::lookup::{AskedTenant, Lookups};
-use super::memtable::SortedKeys;
+use super::memtable_view::MemtableView;
 use super::merge_iter::{MergeIter, Source};
 use super::recovery::recover_for_reading;
 use super::shared::{Background, Shared, Version};
+use super::sorting::sort_keys;
 use crate::tenants::{TenantsCopy, add_up};
 use headcount_model::{
     Growth, ItemHash, ItemHashes, KeptGeneration, Partitioning, TenantItems, TenantName,
@@ -141,15 +142,15 @@ impl StoreReader for DiskReader {
     ) -> Reading<Vec<TenantCounts>> {
         let version = self.shared.version();
         let in_memory = [Some(&version.memtable), version.frozen.as_ref()];
-        let in_memory = in_memory.into_iter().flatten();
-        let in_memory = in_memory.map(|memtable| {
-            let memtable = memtable.read();
-            memtable
-                .tenants
-                .list(|name| range.begins_after(name), range.limit)
-        });
-        let (in_memory, range) = (in_memory.collect(), range.clone());
-        self.read_older(version, move |shared, version| {
+        let views: Vec<_> = in_memory
+            .into_iter()
+            .flatten()
+            .map(MemtableView::of)
+            .collect();
+        let is_slow = !version.runs.is_empty() || views.iter().any(MemtableView::has_many_tenants);
+        let range = range.clone();
+        self.read(is_slow, move |shared| {
+            let in_memory = views.iter().map(|view| view.list(&range)).collect();
             let is_before = |name: &str| range.begins_after(name);
             let runs = &version.runs;
             let mut all = TenantsIter::new(in_memory, runs, shared.partitioning, is_before)?;
@@ -173,20 +174,18 @@ impl StoreReader for DiskReader {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        let (committed, version, keys, tenants) = {
+        let (committed, version, view, tenants) = {
             let committed = self.shared.committed.read();
             let version = self.shared.version();
-            // Commits wait for the copy of the memtable, a few milliseconds if it is full, but not
-            // for the sort.
-            let memtable = version.memtable.read();
-            let (keys, tenants) = (memtable.keys.to_vec(), memtable.tenants.copy());
-            (committed.clone(), Arc::clone(&version), keys, tenants)
+            // Commits wait for the copy of the memtable's tenants only.
+            let view = MemtableView::of(&version.memtable);
+            let tenants = version.memtable.read().tenants.copy();
+            (committed.clone(), version, view, tenants)
         };
-        let memtable = (tenants.names().to_vec(), keys);
-        let frozen = version.frozen.as_ref().map(|frozen| frozen.read().copy());
+        let memtable = sort_keys(tenants.names(), &view.keys());
+        let frozen = version.frozen.as_ref().map(|frozen| frozen.read().sorted());
         let in_memory = [Some(memtable), frozen].into_iter().flatten();
-        let in_memory = in_memory.map(|(tenants, keys)| SortedKeys::new(tenants, keys));
-        let mut sources: Vec<Source> = in_memory.map(|keys| Source::Memory(keys, 0)).collect();
+        let mut sources: Vec<Source> = in_memory.map(Source::memory).collect();
         sources.extend(version.runs.iter().cloned().map(Source::run));
         let merged =
             MergeIter::new(sources).inspect_err(|error| self.shared.fail(error.clone()))?;
@@ -267,14 +266,14 @@ impl DiskReader {
         })
     }
 
-    /// Reads now, or later if that needs the disk. An error poisons the store.
+    /// Reads now, or later if that is slow, as with the disk. An error poisons the store.
     fn read<T: Send + 'static>(
         &self,
-        needs_disk: bool,
+        is_slow: bool,
         read: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
     ) -> Reading<T> {
         // Another thread would make a simulation depend on its timing.
-        let is_later = needs_disk && self.shared.background == Background::Threads;
+        let is_later = is_slow && self.shared.background == Background::Threads;
         let shared = Arc::clone(&self.shared);
         let read = move || read(&shared).inspect_err(|error| shared.fail(error.clone()));
         match is_later {

@@ -15,7 +15,7 @@ use super::filters::Filters;
 use super::former;
 use super::journal::{self, Journal, SegmentReader};
 use super::manifest::{self, Manifest};
-use super::memtable::{Memtable, SortedKeys};
+use super::memtable::Memtable;
 use super::run::Run;
 use super::shared::{Flush, Version};
 use crate::hold::Hold;
@@ -315,6 +315,7 @@ impl Replay {
             keys: known,
             tenants,
         } = &mut self.memtable;
+        known.touch(keys.iter().copied());
         let mut groups = keys.chunk_by(|one, next| one.tenant() == next.tenant());
         groups.all(|keys| {
             let name = keys
@@ -337,9 +338,8 @@ impl Replay {
             self.frozen = Some(full);
             return;
         };
-        let (tenants, keys) = full.copy();
-        for (tenant, hashes) in SortedKeys::new(tenants, keys).groups() {
-            for hash in &hashes {
+        for (tenant, hashes) in full.sorted().groups() {
+            for hash in hashes {
                 frozen.insert(tenant, hash);
             }
         }

@@ -126,7 +126,7 @@ impl RunWriter {
         self.flush()?;
         debug_assert_eq!(Some(self.written), foot.file_bytes());
         self.file.sync()?;
-        self.index.shrink();
+        self.index.finish();
         Ok(Run::new(
             self.files,
             self.file,

@@ -34,10 +34,10 @@ impl DiskStore {
         let memtable = version.memtable.read();
         self.number(&memtable.tenants, &tenants, &mut fresh)?;
         let staged_keys = &mut self.staged_keys;
+        staged_keys.reserve(fresh.len());
         fresh.retain(|key| staged_keys.insert(*key));
         self.staged.count_keys(&memtable.tenants, &fresh);
         drop(memtable);
-        self.staged_list.extend_from_slice(&fresh);
         let added = fresh.len() as u64;
         self.fresh = fresh;
         Ok(added)
@@ -110,10 +110,8 @@ fn remove_in(
     tenants: &[AskedTenant<'_>],
     (keys, numbers): (&mut Vec<Key>, &mut Vec<TenantNumber>),
 ) {
-    let names = tenants.iter().map(|tenant| tenant.name.as_str());
+    let names = tenants.iter().map(|tenant| tenant.name);
     memtable.tenants.numbers(names, UNKNOWN, numbers);
-    keys.retain(|key| {
-        let key = key.with(numbers[key.tenant().0 as usize]);
-        !memtable.keys.contains(&key)
-    });
+    let numbered = |key: &Key| key.with(numbers[key.tenant().0 as usize]);
+    memtable.keys.remove_from(keys, numbered);
 }

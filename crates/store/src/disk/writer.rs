@@ -40,8 +40,6 @@ pub struct DiskStore {
     pub(super) commit: u64,
     pub(super) staged: WriteBatch,
     pub(super) staged_keys: KeySet,
-    /// The staged keys in order of arrival.
-    pub(super) staged_list: Vec<Key>,
     /// The epochs of the staged batches, with everything that was applied of them.
     pub(super) staged_position: Position,
     /// Those of them that the last commit has, as it has them. Any may be cold at the next commit.
@@ -114,7 +112,6 @@ impl DiskStore {
             commit,
             staged: WriteBatch::default(),
             staged_keys: KeySet::with_capacity(0),
-            staged_list: Vec::new(),
             staged_position: Position::default(),
             continued: Vec::new(),
             epochs_added,
@@ -254,8 +251,13 @@ impl Store for DiskStore {
                 return Ok(());
             }
             // A store that commits as long as there is room must not become full by a backup.
-            let keys = store.shared.version().memtable.read().keys.len() as u64;
-            if store.shared.is_full() || !store.shared.has_space(store.shared.flush_bytes(keys))? {
+            let bytes = {
+                let version = store.shared.version();
+                let memtable = version.memtable.read();
+                let of_keys = store.shared.flush_bytes(memtable.keys.len() as u64);
+                of_keys.saturating_add(memtable.tenants.bytes() as u64)
+            };
+            if store.shared.is_full() || !store.shared.has_space(bytes)? {
                 let full = std::io::ErrorKind::StorageFull.into();
                 let dir = store.shared.files.dir_path();
                 return Err(StoreError::writing("write a checkpoint in", dir)(full));

@@ -22,7 +22,7 @@ fn the_documented_limits_are_those_of_the_code() {
 |---|---|
 | ids | none but the disk: {hash_bits} bits of hash each, up to {RUN_KEY_BYTES_MAX} bytes with \
 filter and index |
-| tenants | none but the disk; their number is exact up to {EXACT_MAX}, and estimated above |
+| tenants | none but the disk: a name in each run; their number is exact up to {EXACT_MAX} |
 | epochs | none but the disk: {COLD_EPOCH_BYTES} bytes each; above {LIVE_EPOCHS_MAX_DEFAULT}, a \
 flush moves them out of memory |
 | a segment of the journal | {segment_mib} MiB and one commit, which has at most {commit_mib} \

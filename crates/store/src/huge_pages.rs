@@ -2,7 +2,7 @@
 //!
 //! Invariant: the block is initially zero and never moves or grows.
 //!
-//! With pages of 4 KiB, nearly every random read in a few hundred megabytes misses the TLB of the
+//! With pages of 4 KiB, nearly every random read in a few dozen megabytes misses the TLB of the
 //! processor, and waits for the page walk before it waits for the memory. Therefore large blocks
 //! request huge pages.
 
@@ -11,20 +11,23 @@ use std::ops::{Deref, DerefMut};
 
 use memmap2::MmapMut;
 
-/// Size in bytes from which on huge pages are requested: a few huge pages.
-const LARGE_BYTES_MIN: usize = 8 << 20;
+/// Size in bytes from which on a block has pages of its own, and thus begins at a cache line.
+const LARGE_BYTES_MIN: usize = 256 << 10;
+/// Size of a huge page in bytes. Linux aligns a mapping to it if its length is a multiple.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// See the module documentation.
-pub(super) enum Pages {
+pub(crate) enum Pages {
     Small(Box<[u8]>),
-    Large(MmapMut),
+    /// A mapping, and how many of its bytes are used.
+    Large(MmapMut, usize),
 }
 
 impl Pages {
     /// Allocates a block of zeros.
-    pub(super) fn zeroed(bytes: usize) -> Self {
+    pub(crate) fn zeroed(bytes: usize) -> Self {
         match large(bytes) {
-            Ok(Some(pages)) => Self::Large(pages),
+            Ok(Some(pages)) => Self::Large(pages, bytes),
             // Without huge pages reads are slower, but correct.
             Ok(None) | Err(_) => Self::Small(vec![0; bytes].into_boxed_slice()),
         }
@@ -35,28 +38,38 @@ fn large(bytes: usize) -> io::Result<Option<MmapMut>> {
     if bytes < LARGE_BYTES_MIN {
         return Ok(None);
     }
-    let pages = MmapMut::map_anon(bytes)?;
+    let pages = MmapMut::map_anon(bytes.next_multiple_of(HUGE_PAGE_BYTES))?;
+    // The rest stays in small pages, so that the unused ones take no memory.
     #[cfg(target_os = "linux")]
-    pages.advise(memmap2::Advice::HugePage)?;
+    {
+        pages.advise(memmap2::Advice::NoHugePage)?;
+        pages.advise_range(
+            memmap2::Advice::HugePage,
+            0,
+            bytes - bytes % HUGE_PAGE_BYTES,
+        )?;
+    }
     Ok(Some(pages))
 }
 
 impl Deref for Pages {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match self {
             Self::Small(bytes) => bytes,
-            Self::Large(bytes) => bytes,
+            Self::Large(pages, bytes) => &pages[..*bytes],
         }
     }
 }
 
 impl DerefMut for Pages {
+    #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         match self {
             Self::Small(bytes) => bytes,
-            Self::Large(bytes) => bytes,
+            Self::Large(pages, bytes) => &mut pages[..*bytes],
         }
     }
 }
@@ -67,7 +80,12 @@ mod tests {
 
     #[test]
     fn small_and_large_blocks_start_as_zeros_and_keep_what_is_written() {
-        for bytes in [1, LARGE_BYTES_MIN - 1, LARGE_BYTES_MIN + 1] {
+        for bytes in [
+            1,
+            LARGE_BYTES_MIN - 1,
+            LARGE_BYTES_MIN + 1,
+            HUGE_PAGE_BYTES + 1,
+        ] {
             let mut pages = Pages::zeroed(bytes);
             assert_eq!(pages.len(), bytes);
             assert!(pages.iter().all(|byte| *byte == 0));
