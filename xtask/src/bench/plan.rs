@@ -179,7 +179,7 @@ mod tests {
             .works
             .iter()
             .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=15).collect());
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=18).collect());
         let keys: Vec<String> = plan
             .runs(&[], Scale::Billion, false)
             .iter()

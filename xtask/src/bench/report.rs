@@ -40,11 +40,31 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
                 keys.push(&run.key);
             }
         }
+        // Values of an option are in the order of numbers.
+        keys.sort_by_key(|key| key[prefix.len()..].parse::<u64>().ok());
         if let Some(table) = table(results, &keys) {
             text += &format!("\n### {}\n\n{table}", work.title);
+            if let Some(varied) = &work.vary {
+                text += &plot(results, varied, &keys);
+            }
         }
     }
     text
+}
+
+/// The time for an item against what a work varies, as a chart that Markdown viewers draw.
+fn plot(results: &Results, varied: &str, keys: &[&str]) -> String {
+    let points = keys.iter().filter_map(|key| {
+        let rate = summary(&results.series(&format!("{key} items_per_s")))?;
+        Some((key.rsplit('/').next()?, (1e9 / rate.median).round() as u64))
+    });
+    let (values, times_ns): (Vec<&str>, Vec<u64>) = points.unzip();
+    let most = times_ns.iter().max().unwrap_or(&0);
+    format!(
+        "\n```mermaid\nxychart-beta\n    x-axis {:?} {values:?}\n    \
+         y-axis \"ns for each item\" 0 --> {most}\n    line {times_ns:?}\n```\n",
+        varied.trim_start_matches('-')
+    )
 }
 
 /// Each work against the same of an earlier commit, if that was measured.
@@ -131,7 +151,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 15] = [
+const COLUMNS: [(&str, &[&str]); 17] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -144,6 +164,8 @@ const COLUMNS: [(&str, &[&str]); 15] = [
     ("p99 µs during compaction", &["commit_merging_us/p99"]),
     ("p99.9 µs during compaction", &["commit_merging_us/p999"]),
     ("max µs of reads meanwhile", &["meanwhile_us/max"]),
+    ("disk B for each id", &["disk_bytes_per_id"]),
+    ("rewrites of each id", &["rewritten_per_id"]),
     ("not exact", &["not_exact"]),
     ("refused", &["refused"]),
     ("in doubt", &["in_doubt"]),
@@ -174,7 +196,15 @@ fn table(results: &Results, keys: &[&str]) -> Option<String> {
     for key in keys {
         text += &format!("| {} |", key.rsplit('/').next().unwrap_or(key));
         for (_, fields) in &columns {
-            let written = cell(key, fields).map(|summary| spread(summary, grouped));
+            let is_fraction = fields.iter().any(|field| field.ends_with("_per_id"));
+            let write = |value| {
+                if is_fraction {
+                    format!("{value:.1}")
+                } else {
+                    grouped(value)
+                }
+            };
+            let written = cell(key, fields).map(|summary| spread(summary, write));
             text += &format!(" {} |", written.unwrap_or_default());
         }
         text += "\n";
