@@ -30,7 +30,7 @@ const BODIES_MAX: u64 = 256 << 20;
 const ADDRESS: &str = "HEADCOUNT_TEST_HOSTILE_ADDRESS";
 const KIND: &str = "HEADCOUNT_TEST_HOSTILE_KIND";
 /// The address of the good client. The others have 127.0.0.1.
-const GOOD: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+pub(crate) const GOOD: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
 type Attack = Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>>;
 

@@ -1,17 +1,18 @@
-//! What one client, with a key or without, can take from a locked service.
+//! What one client, with a key or without, can take from a service.
 //!
-//! Invariant: another client with a key is still served.
+//! Invariant: another client is still served.
 
 use std::fs::{self, Permissions};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use reqwest::Method;
 
+use crate::hostile::GOOD;
 use crate::keys::add;
-use crate::node::{ApiResponse, Node, free_address, items, run};
+use crate::node::{ApiResponse, Node, client_builder, free_address, items, run};
 use headcount_testkit::wait;
 
 async fn post(node: &Node, key: &str, count: u64) -> ApiResponse {
@@ -65,11 +66,7 @@ async fn small_bodies_that_never_end_stop_no_other_client() {
     );
     let mut held = Vec::new();
     for _ in 0..80 {
-        let mut stream =
-            TcpStream::connect(node.url().trim_start_matches("http://")).expect("connected");
-        // Those beyond its share are refused.
-        drop(stream.write_all(most.as_bytes()));
-        held.push(stream);
+        held.push(send(node.url(), &most));
         let posted = post(&node, &good, 3_000).await;
         assert_eq!(posted.status, 200, "{}", posted.text);
     }
@@ -94,7 +91,8 @@ const ENDLESS: &str = "POST /items HTTP/1.1\r\nHost: localhost\r\nContent-Length
 
 fn send(address: &str, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address.trim_start_matches("http://")).expect("connected");
-    stream.write_all(request.as_bytes()).expect("sent");
+    // It may be refused before its end.
+    drop(stream.write_all(request.as_bytes()));
     stream
 }
 
@@ -151,4 +149,54 @@ fn a_request_that_is_cut_is_audited() {
         line.contains("key ops") && line.contains(r#""status":null"#),
         "{line}"
     );
+}
+
+#[test]
+fn a_silent_connection_is_closed_long_before_an_idle_one() {
+    let node = Node::start(&["--idle-timeout-ms=600000"]);
+    let mut silent = send(node.url(), "");
+    silent
+        .set_read_timeout(Some(Duration::from_secs(30)))
+        .expect("set");
+    silent.read_to_end(&mut Vec::new()).expect("closed");
+}
+
+#[test]
+fn connections_keep_no_memory_for_huge_heads() {
+    let node = Node::start(&["--idle-timeout-ms=600000"]);
+    let (before, long) = (node.resident_bytes(), "x".repeat(380_000));
+    let head = format!("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX-Long: {long}\r\n\r\n");
+    let stay = |_| {
+        let mut stream = send(node.url(), &head);
+        // An answer, or the end of the connection.
+        drop(stream.read(&mut [0]));
+        stream
+    };
+    let _held: Vec<_> = (0..400).map(stay).collect();
+    let grown = node.resident_bytes().saturating_sub(before);
+    assert!(grown < 80 << 20, "{grown} bytes more");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_bodies_that_never_end_stop_no_other_address() {
+    let node = Node::start(&[
+        "--bodies-bytes-max=4194304",
+        "--body-bytes-max=1048576",
+        "--body-timeout-ms=600000",
+    ]);
+    let head = "POST /items HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+    let most = format!(
+        "{head}\r\nContent-Length: 100100\r\n\r\n{}",
+        " ".repeat(100_000)
+    );
+    let good = client_builder()
+        .local_address(GOOD)
+        .build()
+        .expect("a client");
+    let (mut held, body) = (Vec::new(), items("asd", 0, 5_000));
+    for _ in 0..50 {
+        held.push(send(node.url(), &most));
+        let posted = ApiResponse::of(good.post(format!("{}/items", node.url())).json(&body)).await;
+        assert_eq!(posted.status, 200, "{}", posted.text);
+    }
 }
