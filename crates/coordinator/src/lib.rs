@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use self::admission::Admission;
@@ -92,6 +92,10 @@ impl CoordinatorOptions {
 /// and loss plans.
 const OTHER_BARRIERS_MAX: usize = 16;
 
+/// Time in which a coordinator of a healthy cluster hears of its counters, which announce
+/// themselves each second, and makes its startup read. Meanwhile reads wait for that.
+const STARTUP: Duration = Duration::from_secs(3);
+
 /// Handle of a coordinator; cheap to clone. Its batchers end when the last handle is dropped.
 #[derive(Clone)]
 pub struct Coordinator {
@@ -113,6 +117,10 @@ struct Inner {
     neighbours: Mutex<Neighbours>,
     preferred: PreferredCounter,
     session: SessionRequirement,
+    /// When [`STARTUP`] is over.
+    startup_ends_at: Instant,
+    /// Tells that the startup read has succeeded.
+    started: Notify,
     strong_reads: Semaphore,
     /// The last loss plan.
     planned: Mutex<Planned>,
@@ -175,6 +183,8 @@ impl Coordinator {
                 neighbours: Mutex::default(),
                 preferred: PreferredCounter::default(),
                 session: SessionRequirement::new(epoch),
+                startup_ends_at: Instant::now() + STARTUP,
+                started: Notify::new(),
                 strong_reads: Semaphore::new(options.strong_reads_max.min(Semaphore::MAX_PERMITS)),
                 planned: Mutex::default(),
                 shutdown,
@@ -195,7 +205,20 @@ impl Coordinator {
             .everything_acknowledged(Instant::now() + timeout)
             .await?;
         self.inner.session.set_floor(everything);
+        self.inner.started.notify_waiters();
         Ok(())
+    }
+
+    /// Waits for the startup read, at most until `deadline` or the end of [`STARTUP`]. An eventual
+    /// read waits only if there is no counter to ask.
+    async fn wait_for_start(&self, consistency: Consistency, deadline: Instant) {
+        let (inner, started) = (&self.inner, self.inner.started.notified());
+        let has_counter = inner.members.member_set().iter().next().is_some();
+        if self.is_started() || consistency == Consistency::Eventual && has_counter {
+            return;
+        }
+        // After that, the read answers with what there is.
+        let _ = tokio::time::timeout_at(deadline.min(inner.startup_ends_at), started).await;
     }
 
     /// Whether the startup read has succeeded.

@@ -140,7 +140,9 @@ fn faults(analysis: &Analysis) -> String {
     let mut text =
         "\n## Faults\n\nThe longest times without an acknowledged post, without an exact \
                     read, and without an exact strong read\nby any client, from the start of a \
-                    fault to the start of the next. They include the fault itself.\n\n| fault | \
+                    fault to the start of the next. They include the fault itself.\nAnswers with \
+                    503 are those to posts, and to reads with a timeout of two seconds.\n\n\
+                    | fault | \
                     what is done | count | no write | no exact read | no strong read \
                     | answers with 503 |\n|---|---|---|---|---|---|---|\n"
             .to_owned();

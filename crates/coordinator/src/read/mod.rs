@@ -113,9 +113,18 @@ impl Coordinator {
     where
         dyn Replica: Answers<Q>,
     {
-        let mut deadline = Instant::now() + options.timeout;
+        let now = Instant::now();
+        let mut deadline = now + options.timeout;
+        let is_early = now < self.inner.startup_ends_at && !self.is_started();
+        if is_early {
+            // Boxed because it is rare.
+            Box::pin(self.wait_for_start(options.consistency, deadline)).await;
+        }
         let session = &self.inner.session;
-        let requirement = self.requirement(options, deadline).await?;
+        let mut requirement = self.requirement(options, deadline).await?;
+        if is_early {
+            requirement.wait = requirement.wait.min(deadline - Instant::now());
+        }
         if options.consistency == Consistency::Strong {
             // Its barrier may have taken all the time, and the counters need some for their
             // answers.

@@ -329,3 +329,25 @@ async fn a_barrier_that_the_log_refuses_for_good_ends_the_coordinator() {
     assert!(world.coordinator.start(SOON).await.is_err());
     assert_eq!(fatal(&world).await, Fatal::Refused("too large".into()));
 }
+
+#[tokio::test]
+async fn only_in_its_first_seconds_reads_wait_for_the_start_of_a_coordinator() {
+    let options = crate::ReadOptions {
+        consistency: Consistency::Session,
+        after: None,
+        timeout: 2 * SOON,
+    };
+    let query = headcount_rpc::CountsQuery(Arc::default());
+    let world = World::new(1);
+    world.coordinator.remove_member("c0");
+    let heard = async {
+        let counter = Arc::new(world.counters[0].clone());
+        world.coordinator.set_member("c0", counter, true);
+        world.start().await;
+    };
+    let (read, ()) = tokio::join!(biased; world.coordinator.read(&query, &options), heard);
+    assert_eq!(read.map(|read| read.exact), Ok(true));
+    let never = World::named(&["c0"], 0).coordinator;
+    let read = tokio::time::timeout(SOON, never.read(&query, &options)).await;
+    assert_eq!(read, Ok(Err(ReadError::NoCounter)));
+}

@@ -57,7 +57,10 @@ async fn answer_to(
     let answer = node::ApiResponse::try_of(sent).await.ok()?;
     if answer.status != StatusCode::OK {
         assert_eq!(answer.status, 503, "{path}: {}", answer.text);
-        ledger.lock().note_unavailable(&answer.text);
+        // Shorter timeouts are drawn so that some reads fail.
+        if read.timeout_ms >= super::CERTAIN_MS {
+            ledger.lock().note_unavailable(&answer.text);
+        }
         return None;
     }
     let parsed = api::parse(&answer.json, &read.what);
