@@ -220,11 +220,7 @@ async fn strike(
         | Hardship::CounterRunsTwice
         | Hardship::QueueIsDeleted
         | Hardship::QueueIsPurged => {}
-        Hardship::CoordinatorDies => {
-            cluster.kill_coordinator(face, cluster.world.happens(50));
-            cluster.world.pause(BROKEN_MS).await;
-            cluster.start_coordinator(face);
-        }
+        Hardship::CoordinatorDies => restart_coordinator(cluster, face).await,
         Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
         Hardship::CounterJoins => join_counter(cluster, faces).await,
         Hardship::CounterIsReplaced => {
@@ -248,6 +244,12 @@ async fn strike(
         Hardship::LinkIsCut => surroundings::cut_link(cluster, name, face).await,
         Hardship::NetworkIsSlow => surroundings::slow_down(cluster).await,
     }
+}
+
+async fn restart_coordinator(cluster: &SimCluster, face: usize) {
+    cluster.kill_coordinator(face, cluster.world.happens(50));
+    cluster.world.pause(BROKEN_MS).await;
+    cluster.start_coordinator(face);
 }
 
 async fn fill_disk(cluster: &SimCluster, name: &str) {
