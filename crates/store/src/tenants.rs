@@ -79,7 +79,12 @@ impl Tenants {
 
     /// Returns a tenant's number, or `None` if it has no keys here.
     pub(crate) fn number(&self, tenant: &str) -> Option<TenantNumber> {
-        self.find(name_hash(tenant, self.seeds), tenant)
+        let hash = name_hash(tenant, self.seeds);
+        let guess = self.numbers.guess(hash);
+        match self.names.get(guess as usize) {
+            Some(name) if name.as_str() == tenant => Some(TenantNumber(guess)),
+            _ => self.find(hash, tenant),
+        }
     }
 
     #[inline]
