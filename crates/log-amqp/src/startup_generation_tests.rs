@@ -296,3 +296,14 @@ fn only_who_has_said_what_is_lost_creates_a_queue() {
         }
     }
 }
+
+#[test]
+fn a_loss_of_the_item_queue_leaves_the_generation_as_it_is() {
+    let facts = Facts {
+        lost: true,
+        ..running(OWN)
+    };
+    let lost = decision(facts, PLACED);
+    assert!(matches!(lost, Decision::Lose { .. }), "{lost:?}");
+    assert_eq!(lost.keeps(&facts), Keeps::Own);
+}
