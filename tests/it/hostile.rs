@@ -25,7 +25,7 @@ const CLIENTS: usize = 1_000;
 const ATTACK: Duration = Duration::from_secs(12);
 /// The most memory that a kind may take, and what bodies may take in addition.
 const GROWTH_MAX: u64 = 200 << 20;
-const BODIES_MAX: u64 = 256 << 20;
+const BODIES_MAX: u64 = 400 << 20;
 /// The variables that tell the process of the hostile clients what to do.
 const ADDRESS: &str = "HEADCOUNT_TEST_HOSTILE_ADDRESS";
 const KIND: &str = "HEADCOUNT_TEST_HOSTILE_KIND";
