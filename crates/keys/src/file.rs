@@ -222,7 +222,7 @@ impl KeyFile {
         if are_too_many || text.len() as u64 > FILE_BYTES_MAX {
             return Err(KeyFileError::Full);
         }
-        let next = path.with_extension("tmp");
+        let next = beside(&path, "tmp");
         let written = write_like(&path, parent, &next, &text);
         let replaced = written.and_then(|()| fs::rename(&next, &path));
         replaced.map_err(|error| self.io(error))?;
@@ -294,17 +294,23 @@ fn give(made: &File, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The path of a file that belongs to the one at `path`, and to no other. Hidden files do not
+/// hinder the first start of a service.
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(format!(".{name}.{suffix}"))
+}
+
 /// Waits until no other process changes the file at `path`, until the returned file is closed.
 ///
 /// A service holds a lock on its data directory itself, and a lock on the file with the keys would
-/// end at its replacement. Hidden files do not hinder the first start of a service.
+/// end at its replacement.
 fn lock(parent: &Path, path: &Path) -> io::Result<File> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let mut options = File::options();
     let options = options.write(true).create(true).truncate(false).mode(0o600);
     // Root must not be led to another file.
     let options = options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
-    let lock = options.open(parent.join(format!(".{name}.lock")))?;
+    let lock = options.open(beside(path, "lock"))?;
     give(&lock, parent)?;
     flock(&lock, FlockOperation::LockExclusive)?;
     Ok(lock)

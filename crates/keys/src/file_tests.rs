@@ -38,6 +38,20 @@ fn keys_are_added_and_revoked_by_name() {
     assert_eq!(file.read().expect("read"), Some(vec![two]));
 }
 
+#[test]
+fn a_change_leaves_files_with_similar_names_alone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = ["tmp", "prod", "stage"].map(|name| {
+        let file = KeyFile::new(dir.path().join(format!("keys.{name}")));
+        let key = key(name);
+        file.add(key.clone()).expect("added");
+        (file, key)
+    });
+    for (file, key) in files {
+        assert_eq!(file.read().expect("read"), Some(vec![key]));
+    }
+}
+
 /// A service with another user continues to read the file, by whatever path.
 #[test]
 fn a_change_keeps_who_can_read_the_file_and_links_to_it() {
