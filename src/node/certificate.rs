@@ -36,6 +36,10 @@ pub(super) fn open_certificate(
     let present = read(&files).map_err(fault)?;
     let certificate = Certificate::new(&present[0], &present[1]);
     let certificate = certificate.map_err(|error| fault(error.to_string()))?;
+    // A machine may start with a wrong clock.
+    if let Err(error) = Certificate::check_period(&present[0]) {
+        tracing::warn!(%error, "certificate is not valid at this time; clients will refuse it");
+    }
     supervisor.spawn(
         Task::Certificate,
         follow(files, present, certificate.clone()),
@@ -52,8 +56,8 @@ fn read(files: &[PathBuf; 2]) -> Result<Pair, String> {
     Ok([content(&files[0])?, content(&files[1])?])
 }
 
-/// Applies each change of the files after `applied`. What can't be used is tried again when it has
-/// changed.
+/// Applies each change of the files after `applied`. What can't be used is tried again, and
+/// reported once.
 async fn follow(files: [PathBuf; 2], mut applied: Pair, certificate: Certificate) -> Infallible {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let mut failed = None;

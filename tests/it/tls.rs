@@ -54,6 +54,25 @@ async fn a_certificate_is_replaced_without_a_restart() {
     assert_eq!(status(&certificate.client(), url).await, Ok(200));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_of_another_time_replaces_none() {
+    let mut certificate = Certificate::new();
+    let node = start(&certificate);
+    let clients = [certificate.client(), certificate.client()];
+    let others = [(2000..2001, "has expired"), (2900..2901, "not valid yet")];
+    for ((years, fault), client) in others.into_iter().zip(clients) {
+        certificate.renew_for(years);
+        wait::until("the fault in the log", async || {
+            let log = node.log();
+            log.contains(fault).then_some(()).ok_or(log)
+        })
+        .await;
+        assert_eq!(status(&client, node.url()).await, Ok(200));
+    }
+    let log = start(&certificate).log();
+    assert!(log.contains("not valid at this time"), "{log}");
+}
+
 #[test]
 fn a_certificate_that_cannot_be_used_is_refused_at_the_start() {
     let (certificate, other) = (Certificate::new(), Certificate::new());

@@ -7,9 +7,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use rustls::ServerConfig;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
@@ -29,6 +31,12 @@ pub enum CertificateError {
     /// Certificate and key can't be used, or do not belong together.
     #[error("certificate and key can't be used together: {0}")]
     Unusable(String),
+    /// Its period of validity has ended.
+    #[error("the certificate has expired")]
+    Expired,
+    /// Its period of validity has not begun.
+    #[error("the certificate is not valid yet")]
+    NotYetValid,
 }
 
 impl Certificate {
@@ -43,11 +51,38 @@ impl Certificate {
     /// Replaces it for new connections.
     ///
     /// # Errors
-    /// The new one can't be used; then the present one stays.
+    /// The new one can't be used, or not at this time; then the present one stays.
     pub fn replace(&self, chain: &[u8], key: &[u8]) -> Result<(), CertificateError> {
         let next = config(chain, key)?;
+        Self::check_period(chain)?;
         *self.0.write() = next;
         Ok(())
+    }
+
+    /// Checks that the present time is within the period of validity of a chain's first
+    /// certificate.
+    ///
+    /// # Errors
+    /// [`CertificateError::Expired`] or [`CertificateError::NotYetValid`].
+    pub fn check_period(chain: &[u8]) -> Result<(), CertificateError> {
+        use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+        use rustls::Error::InvalidCertificate;
+
+        let Ok(first) = CertificateDer::from_pem_slice(chain) else {
+            return Ok(());
+        };
+        // Without authorities this always fails, but the period is checked before the issuer.
+        let verified = ParsedCertificate::try_from(&first).and_then(|first| {
+            let (nobody, now) = (RootCertStore::empty(), UnixTime::now());
+            verify_server_cert_signed_by_trust_anchor(&first, &nobody, &[], now, &[])
+        });
+        match verified {
+            Err(InvalidCertificate(ExpiredContext { .. })) => Err(CertificateError::Expired),
+            Err(InvalidCertificate(NotValidYetContext { .. })) => {
+                Err(CertificateError::NotYetValid)
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {

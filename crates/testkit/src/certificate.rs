@@ -2,6 +2,7 @@
 //!
 //! Invariant: only clients that are given the certificate trust it.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -36,9 +37,17 @@ impl Certificate {
 
     /// Replaces the certificate and its key.
     pub fn renew(&mut self) {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("made");
-        self.pem = made.cert.pem();
-        write_private(self.key(), made.signing_key.serialize_pem());
+        self.renew_for(2000..3000);
+    }
+
+    /// Replaces both by a certificate that is valid in these years.
+    pub fn renew_for(&mut self, years: Range<i32>) {
+        let mut made = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("valid");
+        made.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+        made.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        let key = rcgen::KeyPair::generate().expect("a key");
+        self.pem = made.self_signed(&key).expect("signed").pem();
+        write_private(self.key(), key.serialize_pem());
         write_private(self.path(), &self.pem);
     }
 
