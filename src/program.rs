@@ -15,7 +15,7 @@ use headcount_runtime::clock::now_ms;
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::{self, ClusterCommand, Command, ErrorFormat};
-use crate::config::{CommonArgs, Reload, SecretArgs, TlsArgs};
+use crate::config::{CommonArgs, Reload, SecretArgs, TlsArgs, has_credentials};
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
 
@@ -104,6 +104,9 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
 fn start_logs(common: &CommonArgs) -> impl FnOnce(Listening) + use<> {
     let format = common.log_format;
     telemetry::start_logs(EnvFilter::new(&common.log), format);
+    if std::env::args_os().any(|arg| has_credentials(&arg.to_string_lossy())) {
+        tracing::warn!("a password is on the command line, where every user can read it");
+    }
     let tls = common.tls.clone();
     move |node| greet(&node, &tls, format.is_json(std::io::stdout().is_terminal()))
 }

@@ -3,6 +3,7 @@
 //! Invariant: an invalid setting is one line that names it, its source and what is allowed.
 
 use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use super::*;
@@ -245,6 +246,21 @@ fn a_refused_address_is_never_shown() {
 }
 
 #[test]
+fn a_settings_file_with_a_password_must_be_private() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let is_refused = |url: &str, mode| {
+        std::fs::write(file.path(), format!("amqp_url = {url:?}")).expect("written");
+        std::fs::set_permissions(file.path(), PermissionsExt::from_mode(mode)).expect("changed");
+        let args = ["headcount", "counter", "--config"].map(OsString::from);
+        let sources = Sources::new(args.into_iter().chain([file.path().into()]), []);
+        sources.fault().is_some()
+    };
+    assert!(is_refused("amqp://me:s3cret@broker", 0o644));
+    assert!(!is_refused("amqp://me:s3cret@broker", 0o600));
+    assert!(!is_refused("amqp://broker", 0o644));
+}
+
+#[test]
 fn help_shows_no_secret_of_the_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "amqp_url = \"amqp://me:s3cret@broker\"\n").expect("written");
@@ -315,6 +331,11 @@ fn what_is_wrong_names_where_it_is_from_and_shows_nothing() {
             &["--amqp-url=amqp://me:a,s3cret@b"],
             "",
             "amqp-url is \"(hidden)\" (from --amqp-url): ",
+        ),
+        (
+            &["--amqp-url-file=amqp://me:s3cret@b"],
+            "",
+            "amqp-url-file is \"(hidden)\" (from --amqp-url-file): ",
         ),
         (
             &[],

@@ -22,6 +22,7 @@ pub use cluster::{
     BrokerArgs, ClusterArgs, DivisionArgs, NameArgs, PartitionsArgs, SecretArgs, partitions,
 };
 pub use reload::Reload;
+pub(crate) use sources::has_credentials;
 pub use sources::{InvalidSetting, Sources};
 pub(crate) use values::{check_private, counter};
 

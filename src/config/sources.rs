@@ -11,10 +11,17 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command};
 
+use super::check_private;
 use headcount_model::BYTE_ORDER_MARK;
 
 /// Settings whose values may contain passwords.
 const SECRETS: [&str; 2] = ["amqp-url", "management-url"];
+
+/// Whether a text has a URL with credentials.
+pub(crate) fn has_credentials(text: &str) -> bool {
+    let rest = text.split_once("://");
+    rest.is_some_and(|(_, rest)| rest.contains('@'))
+}
 
 /// A setting that does not fit another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -189,7 +196,7 @@ impl Sources {
         let Some((source, value)) = self.find(key) else {
             return format!("{key} is not set: {fault}");
         };
-        let value = match SECRETS.contains(&key) {
+        let value = match SECRETS.contains(&key) || has_credentials(&value) {
             true => "(hidden)",
             false => &value,
         };
@@ -245,6 +252,9 @@ fn read_file(path: &str) -> Result<BTreeMap<String, String>, String> {
                 "{name} must be a string, a whole number, true or false, or an array of strings"
             )
         })?;
+        if has_credentials(&value) {
+            check_private(path).map_err(|why| format!("{name} has a password, so {why}"))?;
+        }
         values.insert(name.replace('_', "-"), value);
     }
     Ok(values)
