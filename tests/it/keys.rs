@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::node::{ApiResponse, Node, headcount, items, run};
 use headcount_testkit::process;
-use headcount_testkit::wait;
+use headcount_testkit::{wait, waiting};
 
 /// Makes a key in the data directory `dir`.
 pub(crate) fn add(dir: &Path, name: &str, args: &[&str]) -> String {
@@ -229,6 +229,19 @@ async fn a_key_lists_only_its_tenants() {
     })
     .await;
     assert_eq!(node.get("/tenants").await.status, 401);
+}
+
+/// If each prefix waited for the token, the listing would be given up with 503.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_of_many_prefixes_waits_for_a_token_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let prefixes: Vec<_> = (0..32).map(|n| format!("--prefix={n}-")).collect();
+    let args = prefixes.iter().map(String::as_str).chain(["--scope=read"]);
+    let key = add(dir.path(), "many", &args.collect::<Vec<_>>());
+    let node = Node::start_in(dir.path(), &[]);
+    let path = waiting::reads(0)[3].replace("timeout_ms=30000", "timeout_ms=1100");
+    let page = ask(&node, Method::GET, &path, &key).await;
+    assert_eq!(page.json, json!({"tenants": [], "exact": false}));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,7 @@ use super::error::Problem;
 use super::grant::Grant;
 use super::options::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParams};
 use super::{App, Whole, json_in};
-use headcount_coordinator::{Divide, Read};
+use headcount_coordinator::{Divide, Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
 use headcount_rpc::{Answers, CountsQuery, Replica};
 
@@ -91,13 +91,24 @@ where
     dyn Replica: Answers<Q>,
 {
     params.only(known)?;
-    let coordinator = &app.coordinator;
-    let options = params.read_options(coordinator.partitioning())?;
+    let options = params.read_options(app.coordinator.partitioning())?;
     let query = query()?;
-    let asked = &query;
-    let read = |options| async move { coordinator.read(asked, &options).await };
-    let read = caller.read(options, read).await?;
+    let read = read_with(app, caller, &query, options).await?;
     Ok((query, read))
+}
+
+/// Answers a query, for as long as its client waits.
+pub(super) fn read_with<'a, Q: Divide>(
+    app: &'a App,
+    caller: &'a Caller,
+    query: &'a Q,
+    options: ReadOptions,
+) -> impl Future<Output = Result<Read<Q::Output>, Problem>> + 'a
+where
+    dyn Replica: Answers<Q>,
+{
+    let read = move |options| async move { app.coordinator.read(query, &options).await };
+    caller.read(options, read)
 }
 
 /// Returns the count of a tenant: the number of distinct ids that were accepted for it.

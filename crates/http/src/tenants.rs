@@ -12,12 +12,12 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::caller::Caller;
-use super::counts::{TenantCount, read, row};
+use super::counts::{TenantCount, read_with, row};
 use super::error::Problem;
 use super::grant::Grant;
 use super::options::{QueryParams, TENANTS_PARAMS, TIMEOUT_MS_MAX};
 use super::{App, Whole};
-use headcount_coordinator::Read;
+use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_keys::AccessKey;
 use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName};
 use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
@@ -94,6 +94,7 @@ pub(crate) async fn get_tenants(
 ) -> Result<Whole, Problem> {
     query.only(TENANTS_PARAMS)?;
     let range = range(&query)?;
+    let mut options = query.read_options(app.coordinator.partitioning())?;
     let mut parts = match grant.restricted() {
         None => vec![Part::Range(range)],
         Some(key) => parts_of(key, &range),
@@ -112,8 +113,12 @@ pub(crate) async fn get_tenants(
                 "The tenants of the key could not be read in time.",
             ));
         }
-        let read = part.read(&app, &caller, &query).await?;
+        let read = part.read(&app, &caller, options.clone()).await?;
         exact &= read.exact;
+        if !read.exact && read.missing.is_empty() {
+            // Each further part would wait as long for the same, in vain.
+            (options.consistency, options.after) = (Consistency::Eventual, None);
+        }
         missing_partitions.extend(read.missing);
         let (found, has_more) = read.value;
         (tenants, more) = (found, has_more || parts.peek().is_some());
@@ -159,16 +164,13 @@ impl Part {
         self,
         app: &App,
         caller: &Caller,
-        query: &QueryParams,
+        options: ReadOptions,
     ) -> Result<Read<Page>, Problem> {
         match self {
-            Self::Range(range) => {
-                let asked = || Ok(ListQuery { range });
-                Ok(read(app, caller, query, TENANTS_PARAMS, asked).await?.1)
-            }
+            Self::Range(range) => read_with(app, caller, &ListQuery { range }, options).await,
             Self::Names(names, limit) => {
-                let asked = || Ok(CountsQuery(names.into()));
-                let (asked, read) = read(app, caller, query, TENANTS_PARAMS, asked).await?;
+                let asked = CountsQuery(names.into());
+                let read = read_with(app, caller, &asked, options).await?;
                 let counts = asked.0.iter().cloned().zip(read.value);
                 let mut counted: Vec<_> = counts.filter(|&(_, count)| count > 0).collect();
                 let more = counted.len() > limit;
