@@ -134,6 +134,26 @@ async fn a_revoked_key_keeps_no_connection() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_that_arrives_after_its_key_was_revoked_does_not_count() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = add(dir.path(), "stolen", &["--scope=write"]);
+    let node = Node::start_in(dir.path(), &[]);
+    let head = format!("{ENDLESS}Authorization: Bearer {key}\r\nExpect: 100-continue\r\n\r\n");
+    let (mut held, _) = node.send_raw(head.as_bytes(), "100 Continue\r\n\r\n");
+    let dir = dir.path().display().to_string();
+    run(&["key", "revoke", "stolen", "--data-dir", &dir]);
+    wait::until("a revoked key", async || {
+        let refused = post(&node, &key, 1).await;
+        (refused.status == 401).then_some(()).ok_or(refused.text)
+    })
+    .await;
+    write!(held, "{:100}", r#"{"id":"5","tenant":"asd"}"#).expect("sent");
+    let mut status = [0; 12];
+    held.read_exact(&mut status).expect("an answer");
+    assert_eq!(&status, b"HTTP/1.1 401");
+}
+
 #[test]
 fn a_request_that_is_cut_is_audited() {
     let dir = tempfile::tempdir().expect("a directory");

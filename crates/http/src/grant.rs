@@ -77,6 +77,15 @@ fn needed(method: &Method, path: &str) -> Needed {
     found.map_or(Needed::Any, |(.., needed)| *needed)
 }
 
+/// Counts a request without a valid key, and returns its answer.
+pub(super) fn unauthorized() -> Problem {
+    telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 1);
+    Problem::no_key(
+        "Send the header Authorization: Bearer KEY with a key that has not expired. An operator \
+         makes keys with headcount key add.",
+    )
+}
+
 /// What a request may do. The default is everything.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Grant {
@@ -100,11 +109,7 @@ impl Grant {
         let found = bearer(headers).or_else(|| dashboard::key_of(headers));
         let found = found.and_then(|text| keys.find(text, now_ms));
         let Some(key) = found else {
-            telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 1);
-            return Err(Problem::no_key(
-                "Send the header Authorization: Bearer KEY with a key that has not expired. An \
-                 operator makes keys with headcount key add.",
-            ));
+            return Err(unauthorized());
         };
         if let Needed::One(scope) = needed
             && !key.may(scope)
@@ -141,7 +146,7 @@ impl Grant {
     pub(super) fn is_valid(&self, keys: &Keys) -> bool {
         match &self.key {
             None => !keys.are_needed(),
-            Some(key) => keys.accept(key, now_ms()),
+            Some(key) => keys.accept(key, now_ms),
         }
     }
 

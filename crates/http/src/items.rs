@@ -14,7 +14,7 @@ use utoipa::{IntoResponses, ToSchema};
 
 use super::caller::Caller;
 use super::error::{PROBLEM_JSON, Problem, to_json};
-use super::grant::Grant;
+use super::grant::{Grant, unauthorized};
 use super::media::{self, Packing};
 use super::options::{ITEM_PARAMS, POST_PARAMS, PathParams, QueryParams};
 use super::room::{BodyPermit, Client};
@@ -238,6 +238,10 @@ where
     grant.take_items(0)?;
     let client = grant.client();
     let (items, permit) = receive_items(app, (client, partial), &mut headers, body).await?;
+    // The key may have been revoked while the body arrived.
+    if !grant.is_valid(&app.keys) {
+        return Err(unauthorized());
+    }
     grant.check_all(items.tenants.iter().map(|items| &items.tenant))?;
     grant.take_items(items.count)?;
     // The coordinator has its own limit for what waits.

@@ -121,11 +121,11 @@ impl Keys {
 
     /// Whether a key that was found before is still accepted, as it was then.
     #[must_use]
-    pub fn accept(&self, key: &ActiveKey, now_ms: u64) -> bool {
+    pub fn accept(&self, key: &Arc<ActiveKey>, now_ms: impl FnOnce() -> u64) -> bool {
         let keys = self.0.load();
         let present = keys.as_ref().and_then(|keys| keys.get(key.hash.as_bytes()));
-        present.is_some_and(|present| present.key == key.key)
-            && key.expires_at_ms.is_none_or(|at| now_ms < at)
+        present.is_some_and(|present| Arc::ptr_eq(present, key) || present.key == key.key)
+            && key.expires_at_ms.is_none_or(|at| now_ms() < at)
     }
 
     /// Finds the key whose text is `given`, unless it has expired at `now_ms`, in milliseconds
@@ -192,7 +192,7 @@ mod tests {
         let find = |given: &str, now_ms| keys.find(given.as_bytes(), || now_ms);
         let found = find(text.reveal(), 999).expect("found");
         assert_eq!(found.name, "importer");
-        assert!(keys.accept(&found, 999) && !keys.accept(&found, 1_000));
+        assert!(keys.accept(&found, || 999) && !keys.accept(&found, || 1_000));
         assert!(find(text.reveal(), 1_000).is_none());
         let other = text.reveal().to_uppercase();
         for given in ["", "importer", &other] {
@@ -200,7 +200,7 @@ mod tests {
         }
         keys.set(Vec::new());
         assert!(keys.are_needed() && find(text.reveal(), 0).is_none());
-        assert!(!keys.accept(&found, 0));
+        assert!(!keys.accept(&found, || 0));
         assert!(!format!("{keys:?} {text:?}").contains(text.reveal()));
     }
 }
