@@ -313,6 +313,7 @@ async fn what_administrators_do_is_audited() {
     std::fs::rename(&file, &moved).expect("moved");
     let path = "/items/eu-1/count?after=nonsense";
     assert_eq!(ask(&node, Method::GET, path, &ops).await.status, 400);
+    ask(&node, Method::GET, &format!("/tenants?key={ops}"), &ops).await;
     let to = dir.path().join("backup").display().to_string();
     let backup = run(&["backup", "--url", node.url(), "--to", &to]);
     assert!(backup.status.success(), "{}", backup.stderr);

@@ -23,6 +23,7 @@ use axum::http::{Method, StatusCode};
 use serde::Serialize;
 
 use super::caller::Caller;
+use headcount_keys::hide_keys;
 use headcount_runtime::clock::now_ms;
 
 /// A request that is audited. Its line is written when it is dropped, answered or not.
@@ -95,7 +96,7 @@ impl AuditLog {
             who: &audited.who,
             from: audited.caller.address(),
             method: audited.method.as_str(),
-            path: &audited.path,
+            path: &hide_keys(&audited.path),
             status: audited.status,
         };
         let written = serde_json::to_vec(&line).map_err(io::Error::from);

@@ -191,6 +191,22 @@ impl fmt::Debug for KeyText {
     }
 }
 
+/// Removes the texts of keys from `text`, such as a URL into which a client has put its key.
+#[must_use]
+pub fn hide_keys(text: &str) -> String {
+    let mut parts = text.split(TEXT_PREFIX);
+    let mut hidden = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
+        hidden += TEXT_PREFIX;
+        match digits >= 2 * RANDOM_BYTES {
+            true => hidden.extend(["(hidden)", &part[digits..]]),
+            false => hidden += part,
+        }
+    }
+    hidden
+}
+
 /// What an operator asks for. The fields are those of [`AccessKey`].
 #[derive(Debug, Clone, Default)]
 pub struct NewKey {

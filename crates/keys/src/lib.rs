@@ -16,7 +16,7 @@ mod rate;
 #[cfg(fuzzing)]
 pub use file::keys_again;
 pub use file::{KeyFile, KeyFileError, Revision};
-pub use key::{AccessKey, KeyLimits, KeyText, NewKey, Scope, WrongKey};
+pub use key::{AccessKey, KeyLimits, KeyText, NewKey, Scope, WrongKey, hide_keys};
 pub use rate::Rate;
 
 use std::collections::BTreeMap;
