@@ -52,7 +52,7 @@ pub struct AddKeyArgs {
     #[arg(long = "tenant", value_name = "TENANT", value_parser = tenant)]
     pub tenants: Vec<TenantName>,
     /// Beginning of tenants that the key may name; can be repeated.
-    #[arg(long = "prefix", value_name = "PREFIX")]
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = prefix)]
     pub prefixes: Vec<String>,
     /// Time until the key expires, such as 90d; by default it never does.
     #[arg(long, value_name = "TIME", value_parser = time("", Duration::from_secs(1)..=VALID_MAX))]
@@ -118,6 +118,14 @@ fn tenant(text: &str) -> Result<TenantName, String> {
     TenantName::new(text).map_err(|error| format!("a tenant {error}"))
 }
 
+fn prefix(text: &str) -> Result<String, String> {
+    // `key list` shows prefixes so.
+    if text.ends_with('*') {
+        return Err("a prefix is not a pattern: leave out the *".to_owned());
+    }
+    tenant(&format!("{text}-")).map(|_| text.to_owned())
+}
+
 /// A key as `headcount key list --json` prints it.
 #[derive(Serialize)]
 struct Listed<'k> {
@@ -169,7 +177,11 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
         args.name,
         file.path().display()
     ));
-    Ok(print(&format!("{}\n", text.reveal())))
+    let is_shown = print(&format!("{}\n", text.reveal()));
+    if !is_shown {
+        print_error("nobody has this key: revoke it, and add it again");
+    }
+    Ok(is_shown)
 }
 
 fn list(args: &ListKeysArgs, now_ms: u64) -> Result<bool, KeyFileError> {

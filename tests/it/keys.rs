@@ -211,6 +211,10 @@ async fn a_key_lists_only_its_tenants() {
     assert!(!count("hck_0").status.success());
 
     let dir = node.data_dir().display().to_string();
+    for prefix in ["--prefix=eu-*", "--prefix=a\nb"] {
+        let add = ["key", "add", "wrong", "--scope=read", "--data-dir", &dir];
+        assert!(!run(&[&add[..], &[prefix]].concat()).status.success());
+    }
     let list = run(&["key", "list", "--data-dir", &dir]).stdout;
     assert!(list.contains("z,b,eu-*") && !list.contains(&key), "{list}");
     run(&["key", "revoke", "some", "--data-dir", &dir]);
