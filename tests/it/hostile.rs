@@ -123,7 +123,10 @@ async fn attack(address: SocketAddr, what: fn(TcpStream) -> Attack) {
 
 /// The good client.
 struct Good<'n> {
+    /// It keeps its connection, and posts.
     http: Client,
+    /// It connects for each request, and reads.
+    connecting: Client,
     node: &'n Node,
     posted: u64,
 }
@@ -145,7 +148,7 @@ impl Good<'_> {
             self.posted += 1;
             let begun = Instant::now();
             let read = self
-                .http
+                .connecting
                 .get(format!("{url}/items/good/count"))
                 .send()
                 .await;
@@ -223,9 +226,14 @@ async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
 async fn withstand(kind: usize, name: &str) {
     let node = Node::start(&[]);
     let address = node.url().trim_start_matches("http://").parse();
-    let http = client_builder().local_address(GOOD).build();
+    let client = |kept| {
+        let client = client_builder().local_address(GOOD);
+        let client = client.pool_max_idle_per_host(kept).build();
+        client.expect("a client")
+    };
     let mut good = Good {
-        http: http.expect("a client"),
+        http: client(1),
+        connecting: client(0),
         node: &node,
         posted: 0,
     };
