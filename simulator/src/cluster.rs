@@ -16,7 +16,7 @@ use crate::link::{Network, Remote};
 use crate::machine::{Machine, RunningCounter};
 use crate::moves::Tenure;
 use crate::plan::Plan;
-use crate::steps::Published;
+use crate::steps::{Published, Witnessed};
 use crate::world::{Life, World};
 use headcount_auth::ClusterSecret;
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
@@ -99,8 +99,7 @@ pub(crate) struct SimCluster {
     pub apart: tokio::sync::Mutex<()>,
     /// Whether the operator has still to accept a loss.
     pub is_unrepaired: AtomicBool,
-    /// Whether the marker of a started counter was deleted: it is made again at its next connect.
-    pub lacks_markers: AtomicBool,
+    pub witnessed: Mutex<Witnessed>,
     /// The counters that were removed.
     pub removed: Mutex<BTreeSet<String>>,
     /// The counters whose place others have taken. Settings name them for ever.
@@ -154,7 +153,7 @@ impl SimCluster {
             twin: Mutex::default(),
             apart: tokio::sync::Mutex::default(),
             is_unrepaired: AtomicBool::default(),
-            lacks_markers: AtomicBool::new(false),
+            witnessed: Mutex::default(),
             removed: Mutex::default(),
             former: Mutex::default(),
             calm: RwLock::default(),

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::cluster::SimCluster;
 use crate::contents::check_counts;
 use crate::moves::Tenure;
-use crate::steps::Doubt;
+use crate::steps::{CoveredItems, Doubt};
 use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
 use headcount_counter::{Backups, Handover, LocalCounter};
@@ -64,6 +64,7 @@ pub(crate) struct RunningCounter {
     pub handover: Handover<DiskReader>,
     pub backups: Arc<Backups<DiskReader>>,
     pub doubt: Arc<Mutex<Option<Doubt>>>,
+    pub covered: Arc<Mutex<CoveredItems>>,
 }
 
 /// The machine of a counter.
@@ -164,6 +165,7 @@ impl SimCluster {
             conflicts: Arc::new(Mutex::new(node.conflicts)),
             presence: Arc::new(node.presence),
             doubt: Arc::default(),
+            covered: Arc::default(),
             backups: Arc::new(backups),
             handover,
         })

@@ -7,7 +7,6 @@
 use std::any::Any;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt;
 use lapin::{Node, Step};
@@ -22,8 +21,8 @@ use headcount_model::{
 use headcount_rpc::{Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica};
 use headcount_store::StoreReader;
 
-/// One answer in this number is compared with all batches, which takes long.
-const COMPARED: u64 = 8;
+/// More losses than one incarnation of a counter reports.
+const LOSSES_MAX: u64 = 1_000;
 
 /// The batches that were ever published. Clones of a coordinator publish several with one id.
 #[derive(Default)]
@@ -38,20 +37,65 @@ pub(crate) struct Doubt {
     has_sent_barrier: bool,
 }
 
-impl Published {
-    /// Whether an operator has accepted some loss of this counter.
-    fn accepts(&self, name: &str) -> bool {
-        let all = self.0.lock();
-        let mut acceptances = all
-            .values()
-            .flatten()
-            .filter_map(|batch| batch.acceptance());
-        acceptances.any(|it| {
-            matches!(
-                it.completes.of(name, LossId(0)),
-                AcceptanceEffect::Outdated(_)
-            )
+/// What the checks remember of the counters.
+#[derive(Default)]
+pub(crate) struct Witnessed {
+    /// Those whose marker `started` was deleted: it is made again at their next connect.
+    pub unmarked: HashSet<String>,
+    /// Those that have taken a batch out of their queue at this broker.
+    pub consumers: HashSet<String>,
+    /// The accepted losses after which a counter has become complete.
+    repaired: HashSet<LossId>,
+}
+
+/// The items of the batches that the last answer of a counter covered.
+#[derive(Default)]
+pub(crate) struct CoveredItems {
+    batches: Requirement,
+    items: HashMap<TenantName, HashSet<ItemHash>>,
+}
+
+impl CoveredItems {
+    /// What an answer shows beyond these items, if it does.
+    fn excess(&self, query: &dyn Any, value: &dyn Any) -> Option<String> {
+        if let Some(ContainsQuery { tenant, hash }) = query.downcast_ref()
+            && value.downcast_ref() == Some(&Contains { counted: true })
+            && !self.items.get(tenant).is_some_and(|all| all.contains(hash))
+        {
+            return Some("an answer shows an item that it does not cover".to_owned());
+        }
+        let counts = query
+            .downcast_ref::<CountsQuery>()
+            .zip(value.downcast_ref::<Vec<Vec<u64>>>());
+        let counts = counts
+            .into_iter()
+            .flat_map(|(query, counts)| query.0.iter().zip(counts));
+        let page = value
+            .downcast_ref::<Listing>()
+            .into_iter()
+            .flat_map(|page| &page.tenants);
+        let mut all = counts.chain(page.map(|(tenant, counts)| (tenant, counts)));
+        all.find_map(|(tenant, counts)| {
+            let shown = counts.iter().sum::<u64>();
+            let covered = self.items.get(tenant).map_or(0, HashSet::len) as u64;
+            (shown > covered)
+                .then(|| format!("an answer counts {shown} items of {tenant} and covers {covered}"))
         })
+    }
+}
+
+impl Published {
+    /// The losses of this incarnation of a counter that an operator has accepted.
+    fn accepted(&self, name: &str, life: u64) -> Vec<LossId> {
+        let all = self.0.lock();
+        let batches = all.values().flatten();
+        let acceptances: Vec<_> = batches.filter_map(|batch| batch.acceptance()).collect();
+        let is_accepted = |loss: &LossId| {
+            let mut effects = acceptances.iter().map(|it| it.completes.of(name, *loss));
+            effects.any(|effect| effect == AcceptanceEffect::Complete)
+        };
+        let losses = (0..LOSSES_MAX).map(|losses| LossId::new(life, losses));
+        losses.filter(is_accepted).collect()
     }
 
     fn note(&self, batch: Batch) {
@@ -61,19 +105,21 @@ impl Published {
         of_epoch.push(Arc::new(batch));
     }
 
-    /// The items of a tenant in the batches that are covered.
-    fn items(&self, covered: &Requirement, tenant: &TenantName) -> HashSet<ItemHash> {
-        let all = self.0.lock();
-        let mut hashes: HashSet<ItemHash> = HashSet::new();
-        for (partition, epoch, sequences) in covered.iter() {
+    /// Makes `known` the items of the batches that are covered.
+    fn collect(&self, covered: &Requirement, known: &mut CoveredItems) {
+        if !known.batches.minus(covered).is_empty() {
+            *known = CoveredItems::default();
+        }
+        let (all, added) = (self.0.lock(), covered.minus(&known.batches));
+        for (partition, epoch, sequences) in added.iter() {
             let batches = all.get(&(partition, epoch)).into_iter().flatten();
-            for batch in batches.filter(|batch| sequences.contains(batch.id().sequence)) {
-                let tenants = batch.tenants().iter();
-                let own = tenants.filter(|items| items.tenant == *tenant);
-                hashes.extend(own.flat_map(|items| items.hashes.iter().copied()));
+            let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
+            for items in batches.flat_map(|batch| batch.tenants()) {
+                let hashes = known.items.entry(items.tenant.clone()).or_default();
+                hashes.extend(items.hashes.iter().copied());
             }
         }
-        hashes
+        known.batches.union_with(&added);
     }
 }
 
@@ -105,6 +151,7 @@ impl SimCluster {
         };
         self.check_completion(&name, &process, matches!(step, Step::Publishes(_)))?;
         let committed = process.store.committed();
+        let is_unmarked = || self.witnessed.lock().unmarked.contains(&name);
         match step {
             Step::CreatesQueue(queue) if queue == format!("headcount.items.0.{name}") => {
                 match committed.complete() {
@@ -114,7 +161,7 @@ impl SimCluster {
             }
             Step::CreatesExchange(marker) if marker == format!("headcount.started.{name}") => {
                 let claims_history = committed.complete() && !committed.position().is_empty();
-                match claims_history && !self.lacks_markers.load(Ordering::Relaxed) {
+                match claims_history && !is_unmarked() {
                     true => Err("it starts at another broker and is still complete".to_owned()),
                     false => Ok(()),
                 }
@@ -124,6 +171,7 @@ impl SimCluster {
                 let Some(batch) = batch.filter(|batch| !batch.is_barrier()) else {
                     return Ok(());
                 };
+                self.witnessed.lock().consumers.insert(name);
                 let id = batch.id();
                 // A disk that fails shows nothing.
                 let Ok(applied) = committed.position().get((id.partition, id.epoch)) else {
@@ -136,7 +184,7 @@ impl SimCluster {
             }
             Step::Consumes { queue } if queue.starts_with("headcount.items.") => {
                 let is_marked = node.has_exchange(&format!("headcount.started.{name}"));
-                match is_marked || self.lacks_markers.load(Ordering::Relaxed) {
+                match is_marked || is_unmarked() {
                     true => Ok(()),
                     false => Err("it consumes and is not marked as started".to_owned()),
                 }
@@ -176,7 +224,11 @@ impl SimCluster {
         }
         let has_caught_up = since.has_sent_barrier && status.snapshots > since.snapshots;
         *doubt = None;
-        match has_caught_up || status.epochs == 0 || self.published.accepts(name) {
+        let mut witnessed = self.witnessed.lock();
+        let is_first_start = status.epochs == 0 && !witnessed.consumers.contains(name);
+        let mut accepted = self.published.accepted(name, process.number).into_iter();
+        // Each acceptance is a reason once.
+        match has_caught_up || is_first_start || accepted.any(|it| witnessed.repaired.insert(it)) {
             true => Ok(()),
             false => Err("it has become complete without a reason".to_owned()),
         }
@@ -189,9 +241,6 @@ impl SimCluster {
         query: &Q,
         answer: &Answer<Q::Value>,
     ) {
-        if !self.is_compared() {
-            return;
-        }
         // The answer names the epochs that changed in this incarnation. The others are as before.
         let mut covered = answer.coverage.covered.clone();
         let Ok(position) = target.store.committed().position().whole() else {
@@ -202,39 +251,17 @@ impl SimCluster {
                 covered.add_all(partition, epoch, &part.sequences);
             }
         }
-        let (query, value): (&dyn Any, &dyn Any) = (query, &answer.value);
-        if let Some(ContainsQuery { tenant, hash }) = query.downcast_ref()
-            && value.downcast_ref() == Some(&Contains { counted: true })
-            && !self.published.items(&covered, tenant).contains(hash)
-        {
-            self.world.violated(format_args!(
-                "{}: an answer shows an item that it does not cover",
-                target.client
-            ));
+        let mut known = target.covered.lock();
+        self.published.collect(&covered, &mut known);
+        if known.excess(query, &answer.value).is_none() {
+            return;
         }
-        let counts = query
-            .downcast_ref::<CountsQuery>()
-            .zip(value.downcast_ref::<Vec<Vec<u64>>>());
-        let counts = counts
-            .into_iter()
-            .flat_map(|(query, counts)| query.0.iter().zip(counts));
-        let page = value
-            .downcast_ref::<Listing>()
-            .into_iter()
-            .flat_map(|page| &page.tenants);
-        for (tenant, counts) in counts.chain(page.map(|(tenant, counts)| (tenant, counts))) {
-            let shown = counts.iter().sum::<u64>();
-            let covered = self.published.items(&covered, tenant).len() as u64;
-            if shown > covered {
-                self.world.violated(format_args!(
-                    "{}: an answer counts {shown} items of {tenant} and covers {covered}",
-                    target.client
-                ));
-            }
+        // A clone of a coordinator may have published other items under a known sequence since.
+        *known = CoveredItems::default();
+        self.published.collect(&covered, &mut known);
+        if let Some(why) = known.excess(query, &answer.value) {
+            self.world
+                .violated(format_args!("{}: {why}", target.client));
         }
-    }
-
-    fn is_compared(&self) -> bool {
-        (self.world.elapsed().as_millis() as u64).is_multiple_of(COMPARED)
     }
 }

@@ -3,7 +3,6 @@
 //! Invariant: they end, except for what the broker has lost.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use lapin::{Direction, Node};
 use tokio::time::{Instant, sleep};
@@ -39,7 +38,7 @@ pub(crate) fn delete_exchange(cluster: &SimCluster, name: &str) {
         0 | 1 => "headcount.items.0".to_owned(),
         2 => "headcount.presence".to_owned(),
         _ => {
-            cluster.lacks_markers.store(true, Ordering::Relaxed);
+            cluster.witnessed.lock().unmarked.insert(name.to_owned());
             format!("headcount.started.{name}")
         }
     };
@@ -170,6 +169,8 @@ pub(crate) async fn forget(cluster: &Arc<SimCluster>, faces: usize) {
         broker.replace_disk(image.as_ref());
         world.tell(format_args!("the broker lost its disk, empty={is_empty}"));
         names.iter().for_each(|name| cluster.note_loss(name));
+        // To an empty store it is a new cluster, until another node says otherwise.
+        cluster.witnessed.lock().consumers.clear();
     }
     broker.start();
     world.tell("the broker starts");
