@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_checker::{Dice, Ledger};
+use headcount_runtime::clock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -19,14 +20,32 @@ use crate::plan::Plan;
 /// Events that are kept for the story of a run that fails.
 const STORY_LINES_MAX: usize = 4_000;
 
+/// The wall clock at the beginning of a run, since the Unix epoch.
+const WALL_CLOCK: Duration = Duration::from_secs(1_800_000_000);
+/// Virtual seconds between two jumps of the wall clock.
+const JUMP_INTERVAL_S: u64 = 7;
+/// By how many seconds the wall clock is ahead after a jump.
+const AHEAD_S: [u64; 6] = [0, 2, 60, 3_600, 86_400, 31_536_000];
+
 thread_local! {
-    /// When the run of this thread began.
-    static BEGUN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// When the run of this thread began, and its seed.
+    static BEGUN: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
+}
+
+/// The wall clock of the run on this thread. With an odd seed it jumps forward and back.
+fn wall_clock() -> Duration {
+    let Some((begun, seed)) = BEGUN.get() else {
+        return WALL_CLOCK;
+    };
+    let elapsed = begun.elapsed();
+    let jumps = elapsed.as_secs() / JUMP_INTERVAL_S;
+    let drawn = Dice::seeded(seed ^ jumps << 40).below(AHEAD_S.len() as u64);
+    WALL_CLOCK + elapsed + Duration::from_secs(AHEAD_S[drawn as usize] * (seed % 2))
 }
 
 /// The virtual time of the run on this thread, as the story shows it.
 pub(crate) fn now() -> String {
-    let elapsed = BEGUN.get().map(|begun| begun.elapsed());
+    let elapsed = BEGUN.get().map(|(begun, _)| begun.elapsed());
     format!("{:10.3}", elapsed.unwrap_or_default().as_secs_f64())
 }
 
@@ -77,7 +96,8 @@ impl Outcome {
 impl World {
     pub(crate) fn new(seed: u64, coordinators: usize) -> Arc<Self> {
         let begun = Instant::now();
-        BEGUN.set(Some(begun));
+        BEGUN.set(Some((begun, seed)));
+        clock::SIMULATED.set(Some(wall_clock));
         Arc::new(Self {
             ledger: Mutex::new(Ledger::new(coordinators)),
             dice: Mutex::new(Dice::seeded(seed)),

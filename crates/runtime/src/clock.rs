@@ -23,7 +23,17 @@ pub fn now_ns() -> u128 {
     since_epoch().as_nanos()
 }
 
+#[cfg(feature = "test-util")]
+thread_local! {
+    /// Replaces the machine's clock on this thread: it returns the time since the Unix epoch.
+    pub static SIMULATED: std::cell::Cell<Option<fn() -> Duration>> = Default::default();
+}
+
 fn since_epoch() -> Duration {
+    #[cfg(feature = "test-util")]
+    if let Some(clock) = SIMULATED.get() {
+        return clock();
+    }
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
