@@ -110,14 +110,17 @@ async fn show_batch(cluster: &SimCluster, name: &str, face: usize, epoch: Epoch)
         .basic_publish("".into(), queue.into(), options, &bytes, properties)
         .await
         .ok()?;
+    read_strong(cluster, face).await.map(drop)
+}
+
+/// Sends a strong read to a coordinator. Returns whether its answer is exact, if there is one.
+pub(crate) async fn read_strong(cluster: &SimCluster, face: usize) -> Option<bool> {
     let strong = ReadOptions {
         consistency: Consistency::Strong,
         after: None,
         timeout: SHOWN_MAX,
     };
     let (node, nobody) = (cluster.coordinator(face)?, CountsQuery(Arc::new([])));
-    node.run(node.coordinator.read(&nobody, &strong))
-        .await
-        .ok()
-        .map(drop)
+    let read = node.run(node.coordinator.read(&nobody, &strong)).await;
+    read.ok().map(|read| read.exact)
 }

@@ -24,6 +24,7 @@ mod moves;
 mod operator;
 mod plan;
 mod run;
+mod scenarios;
 mod steps;
 mod surroundings;
 mod twins;
@@ -35,11 +36,12 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use tracing::Level;
 
 use hardship::Hardship;
 use plan::Plan;
+use scenarios::Scenario;
 use world::Outcome;
 
 /// Simulates whole clusters with faults, and checks every answer.
@@ -61,6 +63,9 @@ struct Args {
     /// Run only the seeds that draw this hardship, such as CounterIsRemoved.
     #[arg(long, value_name = "HARDSHIP", value_parser = Hardship::named)]
     only: Option<Hardship>,
+    /// Run these named scenarios instead of drawn faults, in turn; all if none is named.
+    #[arg(long, value_name = "NAME", num_args = 0.., conflicts_with_all = ["only", "quiet"])]
+    scenarios: Option<Vec<Scenario>>,
     /// Let nothing happen to the clusters, to measure how fast they are simulated.
     #[arg(long)]
     quiet: bool,
@@ -85,6 +90,16 @@ impl Args {
     fn is_chosen(&self, seed: u64) -> bool {
         let is_drawn = |only| Plan::draw(seed).hardships.contains(&only);
         self.only.is_none_or(is_drawn)
+    }
+
+    fn plan(&self, seed: u64) -> Plan {
+        let in_turn = |all: &[Scenario]| Plan::of(all[(seed % all.len() as u64) as usize], seed);
+        match self.scenarios.as_deref() {
+            Some([]) => in_turn(Scenario::value_variants()),
+            Some(named) => in_turn(named),
+            None if self.quiet => Plan::quiet(seed),
+            None => Plan::draw(seed),
+        }
     }
 }
 
@@ -169,17 +184,17 @@ fn check_instrument() -> Result<(), String> {
 
 /// Runs one seed. Returns its virtual time, or the story of what went wrong.
 fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
-    let plan = match args.quiet {
-        true => Plan::quiet(seed),
-        false => Plan::draw(seed),
-    };
+    let plan = args.plan(seed);
+    let scenario = plan.scenario.and_then(|it| it.to_possible_value());
+    let scenario = scenario.map(|it| format!(" --scenarios {}", it.get_name()));
+    let scenario = scenario.unwrap_or_default();
     let run = |plan: &Plan| match catch_unwind(AssertUnwindSafe(|| run::run(plan))) {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(_) => Ok(Outcome::panicked(plan)),
     };
     let outcome = run(&plan)?;
     if let Some(violation) = outcome.violation.as_ref().filter(|_| args.keep_going) {
-        return Err(format!("seed {seed} fails: {violation}"));
+        return Err(format!("seed {seed} fails: {violation}{scenario}"));
     }
     if outcome.violation.is_some() {
         let fails = |plan: &Plan| run(plan).is_ok_and(|outcome| outcome.violation.is_some());
@@ -187,7 +202,7 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
         let violation = outcome.violation.unwrap_or_default();
         return Err(format!(
             "{}\n\nseed {seed} fails: {violation}\nrun it again: cargo xtask sim --seeds 1 \
-             --seed-base {seed}",
+             --seed-base {seed}{scenario}",
             outcome.story.join("\n")
         ));
     }

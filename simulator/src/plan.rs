@@ -9,6 +9,7 @@ use headcount_checker::Dice;
 use headcount_log_amqp::QueueType;
 
 use crate::hardship::Hardship;
+use crate::scenarios::Scenario;
 
 /// Virtual time for which clients work and hardships happen. A node that was silent for a minute
 /// counts as gone, so some runs are longer than that.
@@ -43,6 +44,8 @@ pub(crate) struct Plan {
     pub queue_type: QueueType,
     /// How many posts can wait at a coordinator.
     pub waiting_posts_max: usize,
+    /// What happens instead of hardships.
+    pub scenario: Option<Scenario>,
 }
 
 impl fmt::Display for Plan {
@@ -95,6 +98,16 @@ impl Plan {
                 _ => QueueType::Quorum,
             },
             waiting_posts_max: [2, 100][dice.below(2) as usize],
+            scenario: None,
+        }
+    }
+
+    /// A scenario. The seed draws the broker, the coordinators, the clients and all delays.
+    pub(crate) fn of(scenario: Scenario, seed: u64) -> Self {
+        Self {
+            scenario: Some(scenario),
+            counters: scenario.counters(),
+            ..Self::quiet(seed)
         }
     }
 
@@ -129,7 +142,8 @@ impl Plan {
         less(&|plan| plan.writers = 1);
         less(&|plan| plan.coordinators = 1);
         less(&|plan| plan.broker_nodes = 1);
-        less(&|plan| plan.counters = (plan.counters - 1).max(1));
+        let counters_min = self.scenario.map_or(1, Scenario::counters);
+        less(&|plan| plan.counters = (plan.counters - 1).max(counters_min));
         less(&|plan| plan.work = (plan.work * 3 / 4).max(WORK_MIN));
         plans
     }

@@ -16,11 +16,12 @@ use crate::cluster::{BROKER, RunningCoordinator, SimCluster};
 use crate::hardship::{befall, heal};
 use crate::moves::Tenure;
 use crate::plan::Plan;
+use crate::scenarios::Scenario;
 use crate::world::{Outcome, World};
 use headcount_checker::{Consistency, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
-const HEALING_MAX: Duration = Duration::from_secs(180);
+pub(crate) const HEALING_MAX: Duration = Duration::from_secs(180);
 
 /// Runs one plan.
 ///
@@ -118,14 +119,17 @@ async fn simulate(plan: Plan) -> Outcome {
     let cluster = SimCluster::new(&world, &broker, &plan, &counters);
     cluster.install_broker(None);
     cluster.watch_steps(&broker);
-    for name in &counters {
+    for name in counters.iter().filter(|_| plan.scenario.is_none()) {
         cluster.start_counter(name);
     }
     for face in 0..faces {
         cluster.start_coordinator(face);
     }
     let work = async {
-        tokio::time::sleep(plan.work).await;
+        match plan.scenario {
+            Some(scenario) => scenario.play(&cluster, faces).await,
+            None => tokio::time::sleep(plan.work).await,
+        }
         world.end();
     };
     let writers = 0..plan.writers;
@@ -141,7 +145,11 @@ async fn simulate(plan: Plan) -> Outcome {
         futures_util::future::join_all(hardships),
         cluster.watch_losses(),
     );
-    if !world.has_failed() {
+    if !world.has_failed() && plan.scenario.is_some_and(Scenario::loses_items) {
+        // The counters must agree, but no longer with what clients know.
+        settle(&cluster, 0).await;
+        cluster.check_tasks();
+    } else if !world.has_failed() {
         heal(&cluster, faces).await;
         settle(&cluster, faces).await;
         cluster.check_tasks();

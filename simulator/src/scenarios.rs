@@ -1,0 +1,190 @@
+//! Named scenarios: schedules of `docs/testing/schedules.md` that no seed draws, because they take
+//! the last copy of acknowledged items or come before a counter's first start.
+//!
+//! Invariant: steps and answers are checked as in any other run. Where items are lost, no strong
+//! read is exact until an operator has accepted the loss.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::SimCluster;
+use crate::machine::Death;
+use crate::run::HEALING_MAX;
+use crate::{losses, operator, surroundings};
+use headcount_store::StoreReader;
+
+/// Long enough for some posts, and for every node to act on what has happened.
+const STEP: Duration = Duration::from_secs(8);
+/// How long a cluster is watched that must not recover by itself.
+const WATCHED: Duration = Duration::from_secs(90);
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A schedule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Scenario {
+    /// 4: two counters lose their disks while the third one is down
+    TwoLostDisks,
+    /// 8: every queue loses the same batches
+    HoleInAllQueues,
+    /// 19: the only counter loses its queue before its first start, and its disk after it
+    QueueLostBeforeStart,
+    /// 20: a counter that lost its queue consumes before the others start for the first time
+    EarlyConsumer,
+    /// 21: a coordinator declares a deleted queue again before its counter starts
+    QueueDeclaredAgain,
+    /// 24: the broker is replaced, and coordinators declare before any counter connects
+    BrokerReplaced,
+    /// 29: the broker is restored from definitions while its queues have batches
+    DefinitionsRestored,
+}
+
+impl Scenario {
+    /// The number of its counters, which are `c1`, `c2` and so on.
+    pub(crate) fn counters(self) -> usize {
+        match self {
+            Self::QueueLostBeforeStart | Self::QueueDeclaredAgain => 1,
+            _ => 3,
+        }
+    }
+
+    /// Whether acknowledged items are lost for good.
+    pub(crate) fn loses_items(self) -> bool {
+        !matches!(self, Self::TwoLostDisks | Self::EarlyConsumer)
+    }
+
+    /// Starts the counters of a cluster whose coordinators run, and lets the schedule happen.
+    pub(crate) async fn play(self, cluster: &Arc<SimCluster>, faces: usize) {
+        let scene = Scene { cluster, faces };
+        let all = cluster.names();
+        sleep(STEP).await;
+        match self {
+            Self::TwoLostDisks => {
+                scene.start(&all).await;
+                scene.kill(&all[2..], Death::Process).await;
+                scene.kill(&all[..2], Death::Disk).await;
+                scene.start(&all[..2]).await;
+                scene.stays_inexact().await;
+            }
+            Self::HoleInAllQueues => {
+                scene.start(&all).await;
+                scene.kill(&all, Death::Process).await;
+                for name in &all {
+                    surroundings::purge_queue(cluster, name);
+                }
+                // Later batches show the hole.
+                sleep(STEP).await;
+            }
+            Self::QueueLostBeforeStart => {
+                scene.without_coordinators(&all, &all).await;
+                scene.kill(&all, Death::Disk).await;
+            }
+            Self::EarlyConsumer => scene.without_coordinators(&all[..1], &all[..1]).await,
+            Self::QueueDeclaredAgain => scene.without_coordinators(&all, &[]).await,
+            Self::BrokerReplaced => scene.replace_broker(false).await,
+            Self::DefinitionsRestored => scene.replace_broker(true).await,
+        }
+        scene.start(&all).await;
+        if self.loses_items() {
+            scene.stays_inexact().await;
+            scene.accept_loss().await;
+        }
+    }
+}
+
+struct Scene<'c> {
+    cluster: &'c Arc<SimCluster>,
+    faces: usize,
+}
+
+impl Scene<'_> {
+    async fn start(&self, names: &[String]) {
+        for name in names {
+            self.cluster.start_counter(name);
+        }
+        sleep(STEP).await;
+    }
+
+    async fn kill(&self, names: &[String], death: Death) {
+        self.cluster.check_tasks();
+        for name in names {
+            self.cluster.kill_counter(name, death);
+        }
+        sleep(STEP).await;
+    }
+
+    fn kill_coordinators(&self) {
+        (0..self.faces).for_each(|face| self.cluster.kill_coordinator(face, false));
+    }
+
+    async fn start_coordinators(&self) {
+        (0..self.faces).for_each(|face| self.cluster.start_coordinator(face));
+        sleep(STEP).await;
+    }
+
+    /// Deletes the queues of some counters, and starts some, while no coordinator runs.
+    async fn without_coordinators(&self, deleted: &[String], started: &[String]) {
+        self.kill_coordinators();
+        for name in deleted {
+            surroundings::delete_queue(self.cluster, name);
+        }
+        self.start(started).await;
+        self.start_coordinators().await;
+    }
+
+    /// Lets the broker lose batches that no counter has taken, while no node runs.
+    async fn replace_broker(&self, keeps_definitions: bool) {
+        let (all, broker) = (self.cluster.names(), &self.cluster.broker);
+        self.start(&all).await;
+        self.kill(&all, Death::Process).await;
+        self.kill_coordinators();
+        broker.stop();
+        broker.replace_disk(keeps_definitions.then(|| broker.image(false)).as_ref());
+        broker.start();
+        self.cluster.world.tell("the broker lost its messages");
+        self.start_coordinators().await;
+    }
+
+    /// The number of coordinators that answer a strong read exactly.
+    async fn exact(&self) -> usize {
+        let mut exact = 0;
+        for face in 0..self.faces {
+            exact += usize::from(losses::read_strong(self.cluster, face).await == Some(true));
+        }
+        exact
+    }
+
+    async fn stays_inexact(&self) {
+        let (world, until) = (&self.cluster.world, Instant::now() + WATCHED);
+        while Instant::now() < until && !world.is_over() {
+            if self.exact().await > 0 {
+                world.violated("a strong read is exact although items are missing");
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn accept_loss(&self) {
+        let world = &self.cluster.world;
+        world.set_lenient(true);
+        let most = self.most_items();
+        operator::repair(self.cluster, self.faces).await;
+        let deadline = Instant::now() + HEALING_MAX;
+        while self.exact().await < self.faces && !world.is_over() {
+            if Instant::now() >= deadline {
+                world.violated("strong reads are not exact after the loss was accepted");
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+        if self.most_items() < most {
+            world.violated("an accepted loss took items that a counter had");
+        }
+    }
+
+    fn most_items(&self) -> Option<u64> {
+        let items = |name: &String| Some(self.cluster.running(name)?.store.committed().items());
+        self.cluster.names().iter().filter_map(items).max()
+    }
+}
