@@ -19,6 +19,17 @@ use crate::world;
 /// The crates whose messages are counted.
 const CRATES: [&str; 5] = ["cluster", "coordinator", "counter", "log-amqp", "store"];
 
+/// Rare branches that every report shows, each with the beginning of its message.
+const BRANCHES: [(&str, &str); 7] = [
+    ("catch-up", "catch-up finished"),
+    ("torn tail", "erasing the remains of a torn record"),
+    ("fork", "two coordinators share an epoch"),
+    ("snapshot restarted", "snapshot ingest failed"),
+    ("requirement dropped", "dropped a batch from the read"),
+    ("hedged read", "another counter was queried for a read"),
+    ("redelivery after commit", "batch was applied before"),
+];
+
 /// File and line of a message.
 type Place = (String, u32);
 
@@ -85,19 +96,26 @@ impl Subscriber for Counter {
     fn exit(&self, _: &Id) {}
 }
 
-/// The messages with their counts, the rarest first, and the places in the code that no run has
-/// reached.
-pub(crate) fn report() -> String {
+/// How often some rare branches were reached. With `all`, every message with its count, the rarest
+/// first, and the places in the code that no run has reached.
+pub(crate) fn report(all: bool) -> String {
     let reached = REACHED.lock();
+    let mut missed = places();
+    missed.retain(|place| !reached.contains_key(place));
+    let mut text = String::from("reached  branch\n");
+    if !all {
+        for (branch, beginning) in BRANCHES {
+            let own = reached.values().filter(|it| it.0.starts_with(beginning));
+            text += &format!("{:>7}  {branch}\n", own.map(|it| it.1).sum::<u64>());
+        }
+        let others = missed.len();
+        return text + &format!("  never  {others} branches; --coverage lists all\n");
+    }
     let mut messages: Vec<_> = reached.iter().collect();
     messages.sort_by_key(|(_, (_, count))| *count);
-    let mut text = String::from("reached  message\n");
     for ((file, line), (message, count)) in messages {
         text += &format!("{count:>7}  {message} ({file}:{line})\n");
     }
-    let missed = places()
-        .into_iter()
-        .filter(|place| !reached.contains_key(place));
     for (file, line) in missed {
         text += &format!("  never  {file}:{line}\n");
     }

@@ -72,7 +72,7 @@ struct Args {
     /// Go on after a seed that fails, and print only what was wrong.
     #[arg(long)]
     keep_going: bool,
-    /// Print what happened in each seed.
+    /// Print what happened in each seed, with thousands of requests.
     #[arg(long)]
     story: bool,
     /// Print the product's log, down to this level.
@@ -92,6 +92,11 @@ impl Args {
         self.only.is_none_or(is_drawn)
     }
 
+    /// A quiet run measures speed, so it does not by default.
+    fn counts_branches(&self) -> bool {
+        !self.quiet || self.coverage
+    }
+
     fn plan(&self, seed: u64) -> Plan {
         let in_turn = |all: &[Scenario]| Plan::of(all[(seed % all.len() as u64) as usize], seed);
         match self.scenarios.as_deref() {
@@ -107,6 +112,8 @@ impl Args {
 const PROGRESS: u64 = 500;
 /// Seeds that run twice, to show that they repeat exactly: one in this number.
 const REPEATED: u64 = 20;
+/// Lines at the end of a failing seed's story of which none is left out.
+const LAST_LINES: usize = 20;
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -118,7 +125,7 @@ fn main() -> ExitCode {
     let base = args
         .seed_base
         .unwrap_or_else(|| RandomState::new().build_hasher().finish() >> 32);
-    if args.coverage || args.log.is_some() {
+    if args.counts_branches() || args.log.is_some() {
         coverage::start(args.log);
     }
     println!("seeds {base} to {}", base + args.seeds.saturating_sub(1));
@@ -166,8 +173,8 @@ fn main() -> ExitCode {
         done.into_inner(),
         simulated / took
     );
-    if args.coverage {
-        println!("{}", coverage::report());
+    if args.counts_branches() {
+        print!("{}", coverage::report(args.coverage));
     }
     ExitCode::from(u8::from(failed.into_inner()))
 }
@@ -180,6 +187,15 @@ fn check_instrument() -> Result<(), String> {
         return Err(why.to_owned());
     }
     run::check_broker().map_err(|why| format!("the model of the broker is wrong: {why}"))
+}
+
+/// Leaves out what clients did, except just before the first violation.
+fn shorten(mut story: Vec<String>) -> Vec<String> {
+    let violation = story.iter().position(|line| line.contains("VIOLATION"));
+    story.truncate(violation.map_or(story.len(), |at| at + 1));
+    let last = story.split_off(story.len().saturating_sub(LAST_LINES));
+    story.retain(|line| !world::is_of_client(line));
+    [story, last].concat()
 }
 
 /// Runs one seed. Returns its virtual time, or the story of what went wrong.
@@ -199,11 +215,15 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
     if outcome.violation.is_some() {
         let fails = |plan: &Plan| run(plan).is_ok_and(|outcome| outcome.violation.is_some());
         let outcome = run(&plan.shrink(args.shrink, fails))?;
+        let story = match args.story {
+            true => outcome.story,
+            false => shorten(outcome.story),
+        };
         let violation = outcome.violation.unwrap_or_default();
         return Err(format!(
             "{}\n\nseed {seed} fails: {violation}\nrun it again: cargo xtask sim --seeds 1 \
              --seed-base {seed}{scenario}",
-            outcome.story.join("\n")
+            story.join("\n")
         ));
     }
     if args.story {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::plan::Plan;
 
-/// Events that are kept for the story of a run that fails.
+/// Events after which the story of a run forgets the older half of what clients did.
 const STORY_LINES_MAX: usize = 4_000;
 
 /// The wall clock at the beginning of a run, since the Unix epoch.
@@ -49,6 +49,11 @@ pub(crate) fn now() -> String {
     format!("{:10.3}", elapsed.unwrap_or_default().as_secs_f64())
 }
 
+/// Whether a line of a story is a request of a client.
+pub(crate) fn is_of_client(line: &str) -> bool {
+    matches!(line.split_whitespace().nth(1), Some("writer" | "reader"))
+}
+
 /// The shared state of one run.
 pub(crate) struct World {
     pub ledger: Mutex<Ledger>,
@@ -66,6 +71,8 @@ struct History {
     digest: DefaultHasher,
     /// The last events.
     story: Vec<String>,
+    /// The events before them, without those of clients.
+    earlier: Vec<String>,
     violation: Option<String>,
 }
 
@@ -146,7 +153,9 @@ impl World {
         let mut history = self.history.lock();
         history.digest.write(line.as_bytes());
         if history.story.len() == STORY_LINES_MAX {
-            history.story.drain(..STORY_LINES_MAX / 2);
+            let History { story, earlier, .. } = &mut *history;
+            let older = story.drain(..STORY_LINES_MAX / 2);
+            earlier.extend(older.filter(|line| !is_of_client(line)));
         }
         history.story.push(line);
     }
@@ -185,7 +194,7 @@ impl World {
         let history = self.history.lock();
         Outcome {
             digest: history.digest.finish(),
-            story: history.story.clone(),
+            story: [&history.earlier[..], &history.story].concat(),
             violation: history.violation.clone(),
             lasted: self.begun.elapsed(),
         }
