@@ -3,8 +3,10 @@
 
 #![no_main]
 
+use headcount_model::Growth;
 use headcount_rpc::messages::{
-    CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest, Message, Request,
+    BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest, Message,
+    Request, SecretFile,
 };
 use headcount_rpc::{Answer, Contains, ContainsQuery, ListQuery, Listing, Status};
 use libfuzzer_sys::fuzz_target;
@@ -17,6 +19,9 @@ fuzz_target!(|bytes: &[u8]| {
     check::<Request<ListQuery>>(bytes);
     check::<Answer<Listing>>(bytes);
     check::<Status>(bytes);
+    check::<Growth>(bytes);
+    check::<SecretFile>(bytes);
+    check::<BackupRequest>(bytes);
     check::<LossPlan>(bytes);
     check::<LossRequest>(bytes);
     check::<LossReceipt>(bytes);
