@@ -35,7 +35,7 @@ pub struct Options {
     #[arg(long, default_value_t = 10)]
     minutes: u64,
     /// Directory of the report
-    #[arg(long, value_name = "DIR", default_value = "docs/proof")]
+    #[arg(long, value_name = "DIR", default_value = "target/torture")]
     out: String,
 }
 

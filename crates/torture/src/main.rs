@@ -43,7 +43,7 @@ struct Args {
     #[arg(long, value_name = "PROGRAM")]
     upgrade_from: Option<PathBuf>,
     /// Directory of the report
-    #[arg(long, default_value = "docs/proof")]
+    #[arg(long, default_value = "target/torture")]
     out: PathBuf,
     /// Directory of the history and of the nodes' logs
     #[arg(long, default_value = "target/torture")]
