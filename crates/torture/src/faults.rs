@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use headcount_checker::Dice;
 use headcount_testkit::cluster::invariant_checker::Load;
 use headcount_testkit::cluster::{Cluster, Member};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::clocks::Clocks;
 
 /// A kind of fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 pub(crate) enum Kind {
     CounterKilled,
     CoordinatorKilled,
@@ -139,7 +140,7 @@ impl Kind {
     }
 }
 
-/// The longest duration of a fault.
+/// The longest duration of a fault that is drawn.
 const DURATION_MAX_MS: u64 = 12_000;
 
 /// By how many seconds a clock jumps.
@@ -161,6 +162,8 @@ pub(crate) struct Scene<'a> {
     pub disk: Option<&'a SmallDisk>,
     pub clocks: Option<&'a Clocks>,
     pub dice: Dice,
+    /// How long each fault lasts, unless that is drawn.
+    pub duration: Option<Duration>,
 }
 
 impl Scene<'_> {
@@ -239,7 +242,7 @@ impl Scene<'_> {
     /// Lets the load run for as long as a fault lasts.
     async fn last(&mut self) {
         let time = Duration::from_millis(self.dice.below(DURATION_MAX_MS));
-        self.load.runs_for(time).await;
+        self.load.runs_for(self.duration.unwrap_or(time)).await;
     }
 
     /// Lets the fault happen, and ends it.

@@ -33,6 +33,12 @@ struct Args {
     /// How long faults happen
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
+    /// Let only these kinds of faults happen
+    #[arg(long, value_name = "FAULT,…", value_delimiter = ',')]
+    only: Vec<faults::Kind>,
+    /// How long each fault lasts; by default a random time of up to 12 seconds
+    #[arg(long, value_name = "SECONDS")]
+    fault_s: Option<u64>,
     /// Number of counters
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=9))]
     counters: u64,

@@ -85,9 +85,9 @@ pub(crate) fn run(args: &Args) -> PathBuf {
                 disk: disk.as_ref(),
                 clocks: clocks.as_ref(),
                 dice: Dice::new(),
+                duration: args.fault_s.map(Duration::from_secs),
             };
-            let deadline = Instant::now() + Duration::from_secs(60 * args.minutes);
-            torment_and_check(scene, &start, deadline, &history).await;
+            torment_and_check(scene, &start, args, &history).await;
         });
     });
     if let Err(panic) = catch_unwind(whole) {
@@ -190,18 +190,17 @@ where
     })
 }
 
-async fn torment_and_check(
-    mut scene: Scene<'_>,
-    start: &Start,
-    deadline: Instant,
-    history: &History,
-) {
+async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, history: &History) {
+    let deadline = Instant::now() + Duration::from_secs(60 * args.minutes);
     scene.load.flows().await;
     let is_left_out = |kind: &Kind| start.left_out.iter().any(|(left, _)| left == kind);
     let possible = Kind::ALL.into_iter().filter(|kind| !is_left_out(kind));
     // A node is upgraded once.
     let possible = possible.filter(|kind| *kind != Kind::Upgraded);
-    let possible: Vec<Kind> = possible.collect();
+    let is_chosen = |kind: &Kind| args.only.is_empty() || args.only.contains(kind);
+    let possible: Vec<Kind> = possible.filter(is_chosen).collect();
+    let impossible = args.only.iter().find(|kind| !possible.contains(kind));
+    assert_eq!(impossible, None, "this fault can't be chosen here");
     if !is_left_out(&Kind::Upgraded) {
         nemesis::upgrade(&mut scene, history).await;
     }
