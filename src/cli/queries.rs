@@ -123,7 +123,9 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
         Ok(report) => report,
         Err(damage) => {
             let _ = print(&format!("{damage}{AFTER_DAMAGE}"));
-            return Ok(None);
+            // The size of that loss is unknown, so the report is not the whole result.
+            let unknown = damage.journal_damage;
+            return unknown.map_or(Ok(None), |error| Err(error.into()));
         }
     };
     let mut text = String::new();

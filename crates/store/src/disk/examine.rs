@@ -1,4 +1,4 @@
-//! Examination of the runs of a stopped store: reads every byte, and continues after damage.
+//! Examination of the files of a stopped store: reads every byte, and continues after damage.
 //!
 //! Invariant: it only reads. If it finds nothing, every key of a run is in the block to which the
 //! index leads, and passes the filter. An index or a filter that is wrong and has a valid checksum
@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use super::super::StoreError;
 use super::super::data_dir::ReadOnlyDir;
-use super::DiskOptions;
 use super::block::DecodedKeys;
+use super::file_kind::last_segment;
 use super::filter::{self, FilterPart, Fingerprint};
 use super::manifest::Manifest;
-use super::run::Run;
-use super::salvage::read_intact;
+use super::run::{self, Run};
+use super::salvage::{open_segment, read_intact};
+use super::{DiskOptions, EpochFile, checkpoint};
 use crate::hash::{STORED_SEEDS, name_hash};
 use crate::vfs::Files;
 use headcount_model::{ItemHash, TenantName};
@@ -25,13 +26,15 @@ const DESCRIBED_MAX: usize = 100_000;
 const MISPLACED: &str = "the keys of a block are not where the index says";
 const DENIED: &str = "the filter does not know a key of this block, which could count twice";
 
-/// What was found in the runs of a store.
+/// What was found in the files of a store.
 #[derive(Debug, Clone, Default)]
 pub struct Examination {
     /// The number of items in intact blocks.
     pub items: u64,
     /// The number of items in damaged blocks.
     pub items_lost: u64,
+    /// The first damage of the journal, which costs an unknown number of items in addition.
+    pub journal_damage: Option<StoreError>,
     /// The number of damaged places.
     pub damaged: u64,
     /// Descriptions of the first 100,000 of them.
@@ -51,14 +54,18 @@ impl fmt::Display for Examination {
         };
         let (damaged, lost) = (self.damaged, self.items_lost);
         let all = self.items + lost;
+        let later = match self.journal_damage {
+            Some(_) => ", nor those that the journal has after its damage",
+            None => "",
+        };
         writeln!(
             f,
-            "{damaged} {places} damaged; {lost} of {all} items cannot be read."
+            "{damaged} {places} damaged; {lost} of {all} items cannot be read{later}."
         )
     }
 }
 
-/// Examines all runs of a stopped store. `options` limit the memory for their filters; a larger
+/// Examines all files of a stopped store. `options` limit the memory for filters; a larger
 /// filter is compared in parts, each of which reads the run once more.
 ///
 /// # Errors
@@ -81,21 +88,22 @@ pub(super) fn examine_files(
     let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
-    for entry in manifest.runs {
+    for entry in &manifest.runs {
         let items_before = found.items;
         match Run::open(Arc::clone(files), entry.number, entry.keys) {
             Ok(run) => found.examine_run(&run, part_bytes),
             Err(error) => {
                 found.note(error);
-                // Blocks have checksums of their own. An error here is the one that was just noted.
-                let _ = read_intact(&**files, entry.number, |_, hashes| {
-                    found.items += hashes.len() as u64;
-                    Ok(())
-                });
+                found.examine_without_index(&**files, entry.number);
             }
         }
         let intact = found.items - items_before;
         found.items_lost += entry.keys.saturating_sub(intact);
+    }
+    found.examine_position(&**files, &manifest);
+    let mut base = Some(manifest.commit.saturating_add(1));
+    for segment in manifest.first_segment..=last_segment(&**files)?.max(manifest.first_segment) {
+        base = found.examine_segment(&**files, segment, base);
     }
     Ok(found)
 }
@@ -105,6 +113,54 @@ impl Examination {
         self.damaged += 1;
         if self.places.len() < DESCRIBED_MAX {
             self.places.push(place.to_string());
+        }
+    }
+
+    /// Examines the checkpoint and the cold epochs.
+    fn examine_position(&mut self, files: &dyn Files, manifest: &Manifest) {
+        let of_checkpoint = (manifest.checkpoint != 0).then(|| {
+            let (number, commit) = (manifest.checkpoint, manifest.commit);
+            checkpoint::read(files, number, commit, manifest.partitioning).err()
+        });
+        let of_epochs = (manifest.epochs != 0)
+            .then(|| EpochFile::open(files, manifest.epochs, |_, _| {}).err());
+        for error in [of_checkpoint, of_epochs].into_iter().flatten().flatten() {
+            self.note(format_args!("{error}; it has no items"));
+        }
+    }
+
+    /// Examines a segment that must begin with the commit `base`, if that is known. Returns the
+    /// same for the next one.
+    fn examine_segment(
+        &mut self,
+        files: &dyn Files,
+        segment: u64,
+        base: Option<u64>,
+    ) -> Option<u64> {
+        let read = open_segment(files, segment, base).and_then(|mut reader| {
+            while reader.next()?.is_some() {}
+            reader.check_tail().map(|()| reader.next_commit())
+        });
+        let noted = read.inspect_err(|error| {
+            self.note(error);
+            self.journal_damage.get_or_insert_with(|| error.clone());
+        });
+        noted.ok()
+    }
+
+    /// Examines the blocks of a run that does not open, by their own checksums.
+    fn examine_without_index(&mut self, files: &dyn Files, number: u64) {
+        let damaged = read_intact(files, number, |_, hashes| {
+            self.items += hashes.len() as u64;
+            Ok(())
+        });
+        // An error is the one that kept the run from opening.
+        for block in damaged.into_iter().flatten().flatten() {
+            self.note(StoreError::Damaged {
+                path: files.path(&run::name(number)),
+                offset: run::block_at(block),
+                detail: run::BAD_BLOCK.to_owned(),
+            });
         }
     }
 

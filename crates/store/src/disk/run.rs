@@ -34,6 +34,9 @@ pub(super) const FOOT_BYTES: u64 = (FOOT_MAGIC.len() + Foot::BYTES + 4) as u64;
 /// Number of bytes per read of a filter: a multiple of its block size.
 pub(super) const FILTER_READ_BYTES: u64 = 1 << 18;
 
+/// What is wrong with a damaged block.
+pub(super) const BAD_BLOCK: &str = "a block does not match its checksum";
+
 /// Returns the file name of a run.
 pub(super) fn name(run: u64) -> String {
     format!("run-{run:016x}")
@@ -283,7 +286,7 @@ impl Run {
 
     /// Makes the error for a damaged block.
     pub(super) fn bad_block(&self, number: u64) -> StoreError {
-        self.wrong_block(number, "a block does not match its checksum")
+        self.wrong_block(number, BAD_BLOCK)
     }
 
     /// Makes the error for a block with this fault.

@@ -8,6 +8,7 @@
 //! Without the checkpoint the store forgets which batches it has applied. That is harmless alone:
 //! no log delivers them again.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -138,12 +139,7 @@ fn copy_journal(
 ) -> Result<Option<StoreError>, StoreError> {
     let mut base = manifest.commit.saturating_add(1);
     for segment in manifest.first_segment..=last_segment(from)?.max(manifest.first_segment) {
-        let opened = SegmentReader::open(from, segment).and_then(|reader| {
-            match reader.next_commit() == base {
-                true => Ok(reader),
-                false => Err(reader.bad_end("commits are missing before this segment")),
-            }
-        });
+        let opened = open_segment(from, segment, Some(base));
         let mut reader = match opened {
             Ok(reader) => reader,
             Err(damage) => {
@@ -159,6 +155,19 @@ fn copy_journal(
         base = reader.next_commit();
     }
     Ok(None)
+}
+
+/// Opens a segment that must begin with the commit `base`, if that is known.
+pub(super) fn open_segment(
+    files: &dyn Files,
+    segment: u64,
+    base: Option<u64>,
+) -> Result<SegmentReader, StoreError> {
+    let reader = SegmentReader::open(files, segment)?;
+    match base.is_none_or(|base| base == reader.next_commit()) {
+        true => Ok(reader),
+        false => Err(reader.bad_end("commits are missing before this segment")),
+    }
 }
 
 fn read_commits(reader: &mut SegmentReader, journaled: &mut Position) -> Result<(), StoreError> {
@@ -178,14 +187,16 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Position) -> Result<
     reader.check_tail()
 }
 
-/// Passes the keys of the intact blocks of a run to `take`. A missing run has none.
+/// Passes the keys of the intact blocks of a run to `take`. A missing run has none. Returns the
+/// numbers of the damaged blocks that an intact one follows.
 pub(super) fn read_intact(
     from: &dyn Files,
     run: u64,
     mut take: impl FnMut(&TenantName, &[ItemHash]) -> Result<(), StoreError>,
-) -> Result<(), StoreError> {
+) -> Result<Vec<Range<u64>>, StoreError> {
+    let (mut damaged, mut next) = (Vec::new(), 0);
     if !from.has(&run::name(run))? {
-        return Ok(());
+        return Ok(damaged);
     }
     let file = from.open_file(&run::name(run))?;
     let places = file.len()? / BLOCK_BYTES as u64;
@@ -205,8 +216,10 @@ pub(super) fn read_intact(
             take(tenant, hashes)?;
         }
         last = keys.last();
+        damaged.extend((next < number).then_some(next..number));
+        next = number + 1;
     }
-    Ok(())
+    Ok(damaged)
 }
 
 /// Copies a file. Its bytes from the offset `intact_bytes` on become zeros.

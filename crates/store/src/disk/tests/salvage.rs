@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::super::block::BLOCK_BYTES;
 use super::super::examine::examine_files;
-use super::super::journal::HEAD_BYTES;
+use super::super::journal::{HEAD_BYTES, Journal};
+use super::super::manifest::Manifest;
 use super::super::salvage::{Salvaged, salvage_files};
 use super::super::sim_disk::SimFiles;
 use super::super::{DiskReader, DiskStore};
@@ -20,8 +21,12 @@ fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let made = SimFiles::new();
     let to: Arc<dyn Files> = Arc::new(made.clone());
     let salvaged = salvage_files(&from, &to, &options()).expect("salvaged");
-    let told = examine_files(&from, 1 << 20).expect("read").items_lost;
-    assert_eq!(told, salvaged.items_lost, "an examination tells the cost");
+    let told = examine_files(&from, 1 << 20).expect("read");
+    let has_no_items = |place: &String| place.ends_with("it has no items");
+    let is_position_lost = told.places.iter().any(has_no_items);
+    assert_eq!(told.items_lost, salvaged.items_lost, "the cost was told");
+    assert_eq!(told.journal_damage.iter().count(), salvaged.damaged.len());
+    assert_eq!(is_position_lost, salvaged.position_lost.is_some());
     assert_eq!(examine_files(&to, 1 << 20).expect("read").damaged, 0);
     (salvaged, open(&made).expect("opened"))
 }
@@ -108,6 +113,17 @@ fn a_damaged_journal_is_kept_up_to_the_damage() {
         assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
         assert_eq!(recounted(&store.reader()), in_runs);
     }
+}
+
+/// Alone, the end of the first segment looks like the remains of a crash.
+#[test]
+fn commits_that_are_missing_between_segments_are_damage() {
+    let files = sampled();
+    let next = Manifest::read(&files).expect("read").first_segment + 1;
+    Journal::create(&files, next, 2 * ITEMS, 0, None).expect("made");
+    let (salvaged, store) = salvage(&files);
+    assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 1));
+    assert_eq!(recounted(&store.reader()), ITEMS);
 }
 
 #[test]
