@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use super::super::StoreError;
+use super::run_writer::SYNC_BYTES;
 use crate::bytes::{Cursor, Format, layout};
 use crate::vfs::{DiskFile, Files};
 
@@ -70,8 +71,12 @@ impl FrameWriter {
         }
         let bytes = frame(self.at, &self.frame);
         self.file.write_at(&bytes, self.at)?;
+        let parts_synced = self.at / SYNC_BYTES;
         self.at += bytes.len() as u64;
         self.frame.clear();
+        if self.at / SYNC_BYTES > parts_synced {
+            self.file.sync()?;
+        }
         Ok(())
     }
 

@@ -22,8 +22,8 @@ const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
 const FINGERPRINTS_AT_ONCE: usize = 256;
 
 /// Number of bytes between two syncs. Small syncs prevent the sync of a commit from waiting for the
-/// sync of a whole run.
-const SYNC_BYTES: u64 = 2 << 20;
+/// sync of a whole file.
+pub(super) const SYNC_BYTES: u64 = 2 << 20;
 
 /// Writes ascending keys as a run. Beyond the index and the filter of the run, its memory is
 /// bounded.
