@@ -10,11 +10,14 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::shared::SharedMemtable;
+use crate::tenants::long_name_bytes;
 use headcount_model::TenantName;
 
 /// Maximum number of tenants. When there are more, all are forgotten: to read one again costs a few
 /// blocks.
 const TENANTS_MAX: usize = 1 << 16;
+/// The same for the bytes of names that need an allocation.
+const LONG_NAMES_BYTES_MAX: usize = 4 << 20;
 
 /// See the module documentation.
 #[derive(Default)]
@@ -24,6 +27,7 @@ pub(super) struct OlderCounts {
     frozen: Weak<SharedMemtable>,
     /// The counts of tenants, each with its generation.
     counts: HashMap<TenantName, (u64, SmallVec<[u64; 1]>)>,
+    long_names_bytes: usize,
 }
 
 impl OlderCounts {
@@ -47,11 +51,13 @@ impl OlderCounts {
         if self.generation != generation {
             return;
         }
-        if self.counts.len() >= TENANTS_MAX {
-            self.counts = HashMap::new();
+        if self.counts.len() >= TENANTS_MAX || self.long_names_bytes >= LONG_NAMES_BYTES_MAX {
+            (self.counts, self.long_names_bytes) = Default::default();
         }
-        self.counts
-            .insert(tenant.clone(), (generation, SmallVec::from_slice(counts)));
+        let counts = (generation, SmallVec::from_slice(counts));
+        if self.counts.insert(tenant.clone(), counts).is_none() {
+            self.long_names_bytes += long_name_bytes(tenant);
+        }
     }
 
     /// Begins the generation in which `frozen` is not the memtable any more.
@@ -61,7 +67,22 @@ impl OlderCounts {
 
     /// Begins a generation with other keys.
     pub(super) fn forget(&mut self, generation: u64) {
-        self.counts = HashMap::new();
+        *self = Self::default();
         self.freeze(generation, Weak::new());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_are_forgotten_sooner() {
+        let name = |number| TenantName::new(&format!("{number:0256}")).expect("valid");
+        let (mut older, fitting) = (OlderCounts::default(), LONG_NAMES_BYTES_MAX / 256);
+        (0..fitting).for_each(|number| older.put(0, &name(number), &[1]));
+        assert_eq!(older.get(0, &name(0)), Some(&[1][..]));
+        older.put(0, &name(fitting), &[1]);
+        assert_eq!(older.get(0, &name(0)), None);
     }
 }
