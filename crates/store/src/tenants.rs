@@ -186,11 +186,12 @@ impl Tenants {
 
     /// Copies names and counts, by number.
     pub(crate) fn copy(&self) -> TenantsCopy {
-        TenantsCopy {
-            partitioning: self.partitioning,
-            names: self.names.clone(),
-            counts: self.counts.clone(),
-        }
+        TenantsCopy::new(self.partitioning, self.names.clone(), self.counts.clone())
+    }
+
+    /// The counts of all tenants, by number and partition.
+    pub(crate) fn counts(&self) -> &[u64] {
+        &self.counts
     }
 
     /// Lists up to `limit` tenants in ascending byte order, beginning with the first for which
@@ -240,6 +241,19 @@ pub(crate) struct TenantsCopy {
 }
 
 impl TenantsCopy {
+    /// Makes it from [`Tenants::names`] and [`Tenants::counts`] of the same commit.
+    pub(crate) fn new(
+        partitioning: Partitioning,
+        names: Vec<TenantName>,
+        counts: Vec<u64>,
+    ) -> Self {
+        Self {
+            partitioning,
+            names,
+            counts,
+        }
+    }
+
     /// The names, by number.
     pub(crate) fn names(&self) -> &[TenantName] {
         &self.names

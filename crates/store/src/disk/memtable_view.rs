@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 
 use super::shared::SharedMemtable;
 use crate::{Key, TenantCounts};
-use headcount_model::TenantRange;
+use headcount_model::{TenantName, TenantRange};
 
 /// Names or keys that are read under one lock: a few milliseconds at worst.
 const SLICE: usize = 1 << 14;
@@ -46,6 +46,15 @@ impl MemtableView {
             keys.extend_from_slice(&self.memtable.read().keys.as_slice()[slice]);
         }
         keys
+    }
+
+    /// Copies the names of the tenants, by number.
+    pub(super) fn names(&self) -> Vec<TenantName> {
+        let mut names = Vec::with_capacity(self.tenants);
+        for slice in slices(0..self.tenants) {
+            names.extend_from_slice(&self.memtable.read().tenants.names()[slice]);
+        }
+        names
     }
 
     /// The first tenants from the beginning of `range` on, ascending.
@@ -93,7 +102,7 @@ fn slices(all: Range<usize>) -> impl Iterator<Item = Range<usize>> {
 mod tests {
     use super::*;
     use crate::disk::memtable::Memtable;
-    use headcount_model::{ItemHash, Partitioning, TenantName};
+    use headcount_model::{ItemHash, Partitioning};
 
     #[test]
     fn a_view_of_several_slices_shows_nothing_that_was_added_later() {
@@ -127,5 +136,6 @@ mod tests {
         add(SLICE + 200, "later");
         assert_eq!(view.list(&range), listed);
         assert_eq!(view.keys(), keys);
+        assert_eq!(view.names(), memtable.read().tenants.names()[..SLICE + 100]);
     }
 }

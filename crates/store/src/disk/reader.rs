@@ -174,14 +174,15 @@ impl StoreReader for DiskReader {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        let (committed, version, view, tenants) = {
+        let (committed, version, view, counts) = {
             let committed = self.shared.committed.read();
             let version = self.shared.version();
-            // Commits wait for the copy of the memtable's tenants only.
+            // Commits change the counts of the memtable, so they wait for this copy.
             let view = MemtableView::of(&version.memtable);
-            let tenants = version.memtable.read().tenants.copy();
-            (committed.clone(), version, view, tenants)
+            let counts = version.memtable.read().tenants.counts().to_vec();
+            (committed.clone(), version, view, counts)
         };
+        let tenants = TenantsCopy::new(self.shared.partitioning, view.names(), counts);
         let memtable = sort_keys(tenants.names(), &view.keys());
         let frozen = version.frozen.as_ref().map(|frozen| frozen.read().sorted());
         let in_memory = [Some(memtable), frozen].into_iter().flatten();
