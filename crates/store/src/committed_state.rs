@@ -130,9 +130,7 @@ impl CommittedState {
     /// Applies one commit. None of its epochs may be cold.
     pub(crate) fn apply(&mut self, staged: &WriteBatch) {
         self.commits += 1;
-        for name in staged.tenants() {
-            self.tenants.add(name);
-        }
+        self.tenants.add(staged.tenants());
         self.items += staged.added().map(|(.., added)| added).sum::<u64>();
         for &(id, checksum) in staged.records() {
             self.position.live.record(id, checksum);
@@ -145,7 +143,7 @@ impl CommittedState {
 
     /// Counts `items` ingested items of a tenant.
     pub(crate) fn add_ingested(&mut self, tenant: &TenantName, items: u64) {
-        self.tenants.add(tenant);
+        self.tenants.add(std::slice::from_ref(tenant));
         self.items += items;
     }
 

@@ -32,16 +32,24 @@ impl DistinctNames {
         &self.0
     }
 
-    /// Adds a name.
-    pub(crate) fn add(&mut self, name: &TenantName) {
-        let hash = name_hash(name.as_str(), STORED_SEEDS);
-        if self.0.len() == KEPT && self.0.last() <= Some(&hash) {
-            return;
+    /// Adds names. Each kept hash moves at most once for all of them.
+    pub(crate) fn add(&mut self, names: &[TenantName]) {
+        let kept = &mut self.0;
+        let greatest = kept.get(KEPT - 1).copied().unwrap_or(u64::MAX);
+        let hashes = names.iter().map(|it| name_hash(it.as_str(), STORED_SEEDS));
+        let is_new = |hash: &u64| *hash <= greatest && kept.binary_search(hash).is_err();
+        let mut new: Vec<u64> = hashes.filter(is_new).collect();
+        new.sort_unstable();
+        new.dedup();
+        let mut unmoved = kept.len();
+        kept.resize(unmoved + new.len(), 0);
+        for (lesser, hash) in new.into_iter().enumerate().rev() {
+            let place = kept[..unmoved].partition_point(|other| *other < hash);
+            kept.copy_within(place..unmoved, place + lesser + 1);
+            kept[place + lesser] = hash;
+            unmoved = place;
         }
-        if let Err(place) = self.0.binary_search(&hash) {
-            self.0.insert(place, hash);
-            self.0.truncate(KEPT);
-        }
+        kept.truncate(KEPT);
     }
 
     /// The number of distinct names.
@@ -61,11 +69,10 @@ mod tests {
     use super::*;
 
     fn names(numbers: impl IntoIterator<Item = usize>) -> DistinctNames {
+        let name = |number| TenantName::new(&format!("tenant-{number}")).expect("valid");
+        let all: Vec<_> = numbers.into_iter().map(name).collect();
         let mut names = DistinctNames::default();
-        for number in numbers {
-            let name = TenantName::new(&format!("tenant-{number}")).expect("valid");
-            names.add(&name);
-        }
+        all.chunks(700).for_each(|some| names.add(some));
         names
     }
 
@@ -84,6 +91,7 @@ mod tests {
     fn order_and_repetition_change_nothing() {
         let once = names(0..40_000);
         assert_eq!(names((0..40_000).rev().chain(7..20_000)), once);
+        assert_eq!(names([1, 2, 1, 3, 2]), names(1..=3));
         assert_eq!(DistinctNames::restored(once.hashes().to_vec()), Some(once));
         assert_eq!(DistinctNames::restored(vec![2, 1]), None);
     }
