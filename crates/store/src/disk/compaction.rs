@@ -37,7 +37,7 @@ pub(super) const FANOUT: u64 = 4;
 /// Number of keys at which the second tier begins, divided by [`FANOUT`]. It must not depend on the
 /// size of a memtable: flushes may be much smaller, and all runs of the lowest tier are rewritten
 /// each time that it has [`FANOUT`] of them.
-const TIER_KEYS: u64 = 1 << 18;
+const TIER_KEYS: u64 = 1 << 14;
 /// Maximum number of inputs of a compaction.
 pub(super) const MERGED_MAX: usize = 8;
 /// Number of keys between two checks for smaller compactions and cancellation.
