@@ -147,8 +147,9 @@
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
 //! A compaction needs the disk space of its inputs a second time until it ends. Memtables and
 //! filters take [`DiskOptions::memory_bytes_max`], independent of the number of keys, and the names
-//! in memtables at most a quarter of that. In addition there are the indexes: 24 to 60 bytes per
-//! block of up to 340 keys.
+//! in memtables, and while they are sorted, at most half of that. In addition there are the
+//! indexes, 24 to 60 bytes per block of up to 340 keys, and 12 MiB at most for the counts that were
+//! read last.
 //!
 //! # Limits
 //!
@@ -250,7 +251,7 @@ pub struct DiskOptions {
 /// Two memtables of 917504 keys: about a second of heavy traffic between flushes, with little
 /// memory. Filters of 12 bits per key for 22 million keys, even during a compaction of all of them.
 pub const MEMORY_BYTES_MAX_DEFAULT: usize = 128 << 20;
-/// Enough for a full memtable of commits with a few items each.
+/// It bounds what a start replays, and thereby the size of a memtable: 3.7 million keys.
 pub const SEGMENT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
 /// A few dozen commits of 1000 items between two extensions of the journal.
 pub const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
