@@ -94,7 +94,10 @@ fn count(name: &str) -> u64 {
 fn main() {
     let mut args = env::args().skip(1);
     match (args.next().as_deref(), args.next()) {
-        (Some("--once"), wanted) => cases::all(&mut Meter::Once(wanted, Vec::new())),
+        (Some("--once"), wanted) => {
+            headcount_store::repeat_seeds();
+            cases::all(&mut Meter::Once(wanted, Vec::new()));
+        }
         (Some("--instructions"), Some(output)) => {
             let mut meter = Meter::Once(None, Vec::new());
             cases::all(&mut meter);

@@ -36,6 +36,8 @@ mod write_batch;
 
 pub use committed_state::CommittedState;
 pub use error::StoreError;
+#[cfg(feature = "test-util")]
+pub use hash::repeat_seeds;
 pub use key::{KEY_BYTES, Key};
 pub use stored_position::{ReadEpoch, StoredPosition};
 pub use tenants::TenantNumber;
