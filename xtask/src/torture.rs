@@ -2,12 +2,13 @@
 //!
 //! Invariant: the program is the one that `cargo build --release` makes, unless `--debug` is given.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
 
-use crate::workspace::{Workspace, run as run_command};
+use crate::workspace::{BUILD_LIMIT, Workspace, run as run_command};
 use crate::{releases, tools};
 
 /// Timeout of a run, with all checks.
@@ -52,9 +53,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         needed.push("rabbitmq-4");
     }
     tools::prepare(workspace, &needed, options.install)?;
-    let profile = if options.debug { "dev" } else { "release" };
-    let program = workspace.build(profile, ["--bin", "headcount"])?;
-    let torture = workspace.build(profile, ["--package", "headcount-torture"])?;
+    let (program, torture) = build(workspace, options.debug)?;
     let mut command = Command::new(torture);
     if let Some(commit) = &options.upgrade_from {
         let program = releases::build(workspace, commit)?;
@@ -75,6 +74,20 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         command.env("HEADCOUNT_TEST_BROKER_ROOT", root);
     }
     run_command(&mut command, LIMIT)
+}
+
+/// Builds the program and the torture machine. Returns their paths.
+fn build(workspace: &Workspace, is_debug: bool) -> Result<(PathBuf, PathBuf), String> {
+    if !is_debug {
+        let program = workspace.build("release", ["--bin", "headcount"])?;
+        let torture = workspace.build("release", ["--package", "headcount-torture"])?;
+        return Ok((program, torture));
+    }
+    // With a test, dependencies have the features with which the tests have compiled them.
+    let mut cargo = workspace.shell("cargo build --locked --workspace --bins --test cluster");
+    run_command(&mut cargo, BUILD_LIMIT)?;
+    let dir = workspace.target.join("debug");
+    Ok((dir.join("headcount"), dir.join("headcount-torture")))
 }
 
 impl Options {
