@@ -126,7 +126,10 @@ const STAGES: [Stage; 17] = [
     (
         "torture",
         &["cc", "rabbitmq"],
-        r#"cargo xtask torture --debug ${INSTALL:+--install} --minutes 2 --out "$TARGET/torture""#,
+        // Unoptimized nodes on two cores fall behind at the usual rate. The two minutes then pass
+        // in waits for them, with few faults.
+        r#"cargo xtask torture --debug ${INSTALL:+--install} --minutes 2 --out "$TARGET/torture" \
+            -- --rate 30"#,
     ),
     (
         "races",

@@ -39,6 +39,9 @@ struct Args {
     /// How long each fault lasts; by default a random time of up to 12 seconds
     #[arg(long, value_name = "SECONDS")]
     fault_s: Option<u64>,
+    /// Posts a second, and as many reads
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    rate: u32,
     /// Number of counters
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=9))]
     counters: u64,

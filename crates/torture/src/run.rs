@@ -26,9 +26,6 @@ use crate::history::{Entry, History, Start};
 use crate::nemesis;
 
 const COORDINATORS: usize = 2;
-/// Between two posts and between two reads, whether earlier ones are answered or not.
-const POST_INTERVAL: Duration = Duration::from_millis(10);
-const READ_INTERVAL: Duration = Duration::from_millis(10);
 /// Unanswered posts or reads above which no further ones are sent.
 const UNANSWERED_MAX: usize = 2_000;
 /// Number of clients that post to one coordinator and then read from the other at once.
@@ -79,7 +76,7 @@ pub(crate) fn run(args: &Args) -> PathBuf {
     let whole = AssertUnwindSafe(|| {
         runtime.block_on(async {
             let scene = Scene {
-                load: load(&cluster, &history),
+                load: load(&cluster, &history, Duration::from_secs(1) / args.rate),
                 cluster: &mut cluster,
                 counters,
                 disk: disk.as_ref(),
@@ -116,8 +113,9 @@ async fn start_all(cluster: &mut Cluster, clocks: Option<&Clocks>) {
     }
 }
 
-/// Starts the clients, whose ledger tells the history everything.
-fn load(cluster: &Cluster, history: &History) -> Load {
+/// Starts the clients, whose ledger tells the history everything. `interval` is the time between
+/// two posts and between two reads, whether earlier ones are answered or not.
+fn load(cluster: &Cluster, history: &History, interval: Duration) -> Load {
     let world = World::new(cluster.faces(), (0..COORDINATORS).collect());
     let listener = history.clone();
     let listener = Box::new(move |event: headcount_checker::history::Event<'_>| {
@@ -126,8 +124,8 @@ fn load(cluster: &Cluster, history: &History) -> Load {
     world.ledger.lock().listen(listener);
     let world = Arc::new(world);
     let mut tasks = Vec::new();
-    tasks.push(arrive(&world, history, POST_INTERVAL, World::post_once));
-    tasks.push(arrive(&world, history, READ_INTERVAL, World::read_once));
+    tasks.push(arrive(&world, history, interval, World::post_once));
+    tasks.push(arrive(&world, history, interval, World::read_once));
     for number in 0..PROBES {
         let probe = move |world: Arc<World>| world.probe_until_done(number % 2, 1 - number % 2);
         tasks.push(go_on(&world, history, probe));
