@@ -13,6 +13,7 @@
 use super::super::KEY_BYTES;
 use super::block::number;
 use super::name_heads::NameHeads;
+use super::search::{Search, narrow};
 use crate::bytes::Cursor;
 use crate::tenants::long_name_bytes;
 use headcount_model::{ItemHash, TenantName};
@@ -115,19 +116,31 @@ impl Index {
     /// The number of the last block that begins at this key or before: no other block can contain
     /// the key.
     pub(super) fn block_of(&self, tenant: &TenantName, hash: &ItemHash) -> Option<u64> {
-        let (_, others) = self
-            .tenants
-            .split_first()
-            .filter(|(least, _)| *least <= tenant)?;
-        let at = self.heads.up_to(others, tenant);
-        let end = self.first_of(at + 1);
-        if self.tenants[at] != *tenant {
-            return end.checked_sub(1).map(|block| block as u64);
+        self.blocks_of(&mut [Search::new(tenant, *hash)]).next()?
+    }
+
+    /// Finds the [block](Self::block_of) of each of several keys.
+    pub(super) fn blocks_of(
+        &self,
+        searches: &mut [Search<'_>],
+    ) -> impl Iterator<Item = Option<u64>> {
+        let others = self.tenants.get(1..).unwrap_or_default();
+        self.heads.search(others, searches);
+        for search in &mut *searches {
+            let at = search.range.end;
+            let end = self.first_of(at + 1);
+            search.range = match self.tenants.get(at) {
+                Some(tenant) if tenant == search.tenant => self.first_of(at)..end,
+                Some(tenant) if at > 0 || tenant < search.tenant => end..end,
+                _ => 0..0,
+            };
         }
-        let first = self.first_of(at);
-        let of_tenant = self.begins.get(first..end)?;
-        let blocks = first + of_tenant.partition_point(|begin| number(begin.hash) <= number(*hash));
-        blocks.checked_sub(1).map(|block| block as u64)
+        narrow(searches, &self.begins, |begin, search| {
+            number(begin.hash) <= search.hash
+        });
+        searches
+            .iter()
+            .map(|search| (search.range.end as u64).checked_sub(1))
     }
 
     /// The first block that begins at the name with this place.
@@ -243,6 +256,10 @@ mod tests {
             prop_assert_eq!(again.keys(), firsts.values().sum::<usize>() as u64);
             let blocks = firsts.range(..=wanted.clone()).count() as u64;
             prop_assert_eq!(again.block_of(&wanted.0, &wanted.1), blocks.checked_sub(1));
+            let keys = firsts.keys().chain([&wanted]);
+            let mut searches = Vec::from_iter(keys.map(|key| Search::new(&key.0, key.1)));
+            let expected = (0..again.blocks()).map(Some).chain([blocks.checked_sub(1)]);
+            prop_assert!(again.blocks_of(&mut searches).eq(expected));
             let before: BTreeMap<_, _> = firsts.range(..wanted.clone()).collect();
             let before = before.values().copied().sum::<usize>() as u64;
             prop_assert_eq!(again.before(firsts.range(..wanted).count() as u64), before);

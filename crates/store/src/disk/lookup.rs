@@ -6,12 +6,19 @@
 //! are read one after the other. The disk gets the requests for all others before the first of them
 //! is waited for: it answers dozens of requests in the time of one.
 
+use smallvec::SmallVec;
+
 use super::super::{Key, StoreError};
 use super::block;
 use super::filter::Fingerprint;
 use super::run::Run;
+use super::search::Search;
 use crate::hash::{STORED_SEEDS, name_hash};
 use headcount_model::TenantName;
+
+/// Number of keys that are searched in an index together: as many cache misses as a processor has
+/// outstanding.
+const SEARCHED_AT_ONCE: usize = 32;
 
 /// A tenant whose keys are looked up. Their numbers are places in a list of such tenants.
 #[derive(Clone, Copy)]
@@ -87,10 +94,14 @@ impl Lookups {
             Some(filter) => filter.ask(&self.fingerprints, &mut self.passed),
             None => self.passed.extend(0..keys.len()),
         }
-        for &at in &self.passed {
-            let (tenant, hash) = (tenant_of(tenants, &keys[at]).name, keys[at].hash());
-            let block = run.index.block_of(tenant, &hash);
-            self.candidates.extend(block.map(|block| (block, at)));
+        for passed in self.passed.chunks(SEARCHED_AT_ONCE) {
+            let keys = passed.iter().map(|at| &keys[*at]);
+            let mut searches: SmallVec<[_; SEARCHED_AT_ONCE]> = keys
+                .map(|key| Search::new(tenant_of(tenants, key).name, key.hash()))
+                .collect();
+            let blocks = run.index.blocks_of(&mut searches).zip(passed);
+            self.candidates
+                .extend(blocks.filter_map(|(block, at)| Some((block?, *at))));
         }
         self.candidates.sort_unstable();
     }

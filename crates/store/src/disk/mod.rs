@@ -69,8 +69,8 @@
 //! Duplicates cost one block read, from the page cache if the block is cached.
 //!
 //! A whole batch is looked up at once, one place after the other. The lookups in one place do not
-//! depend on each other, so the processor waits for many cache misses at the same time. Large
-//! filters are in huge pages.
+//! depend on each other, so the processor waits for many cache misses at the same time. That
+//! includes the searches in an index (`search`). Large filters are in huge pages.
 //!
 //! # Filters
 //!
@@ -210,6 +210,7 @@ mod recovery;
 mod run;
 mod run_writer;
 mod salvage;
+mod search;
 mod shared;
 #[cfg(any(test, fuzzing, feature = "test-util"))]
 pub mod sim_disk;

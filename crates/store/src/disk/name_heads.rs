@@ -6,6 +6,7 @@
 //! names decide between equal heads.
 
 use super::block::common;
+use super::search::{Search, narrow};
 use headcount_model::TenantName;
 
 /// The bytes with which all names begin.
@@ -39,22 +40,41 @@ impl NameHeads {
         }
     }
 
-    /// How many of `names`, whose heads these are, are not greater than `name`.
-    pub(super) fn up_to(&self, names: &[TenantName], name: &TenantName) -> usize {
+    /// Narrows each search to the first of `names`, whose heads these are, that is greater than its
+    /// tenant.
+    pub(super) fn search(&self, names: &[TenantName], searches: &mut [Search<'_>]) {
         debug_assert_eq!(names.len(), self.heads.len());
-        let bytes = name.as_str().as_bytes();
-        if !bytes.starts_with(&self.prefix) {
-            return if *bytes < *self.prefix {
-                0
-            } else {
-                names.len()
+        for search in &mut *searches {
+            let name = search.tenant.as_str();
+            search.head = head(name, self.prefix.len());
+            search.range = match name.as_bytes() {
+                bytes if bytes.starts_with(&self.prefix) => 0..names.len(),
+                bytes if *bytes < *self.prefix => 0..0,
+                _ => names.len()..names.len(),
             };
         }
-        let wanted = head(name.as_str(), self.prefix.len());
-        let first = self.heads.partition_point(|head| *head < wanted);
-        // This takes nearly the same path, which is in the processor's cache now.
-        let end = self.heads.partition_point(|head| *head <= wanted);
-        first + names[first..end].partition_point(|other| other <= name)
+        narrow(searches, &self.heads, |head, search| *head <= search.head);
+        let last_names = searches.iter().map(|it| it.range.end.wrapping_sub(1));
+        let last_names = last_names.filter_map(|at| names.get(at));
+        // Loads the names into the processor's cache, all at the same time.
+        std::hint::black_box(last_names.map(|name| name.as_str().len()).sum::<usize>());
+        for search in &mut *searches {
+            if search.tenant.as_str().as_bytes().starts_with(&self.prefix) {
+                search.range.start = self.first_alike(search.range.end, search.head);
+            }
+        }
+        narrow(searches, names, |name, search| name <= search.tenant);
+    }
+
+    /// The first place before `end` that has the head `wanted`, or `end`. No head there is greater.
+    fn first_alike(&self, end: usize, wanted: u64) -> usize {
+        match &self.heads[..end] {
+            heads @ [.., before, _] if *before == wanted => {
+                heads.partition_point(|head| *head < wanted)
+            }
+            [.., last] if *last == wanted => end - 1,
+            _ => end,
+        }
     }
 
     /// Its memory in bytes.
@@ -68,6 +88,7 @@ pub(super) mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use headcount_model::ItemHash;
 
     /// Names that often have a common prefix, the same head, or half of a character in common.
     pub(in crate::disk) fn name() -> impl Strategy<Value = TenantName> {
@@ -82,9 +103,12 @@ pub(super) mod tests {
         ) {
             let names = Vec::from_iter(names);
             let heads = NameHeads::of(&names);
-            for wanted in names.iter().chain([&wanted]) {
-                let expected = names.partition_point(|name| name <= wanted);
-                prop_assert_eq!(heads.up_to(&names, wanted), expected);
+            let wanted = names.iter().chain([&wanted]);
+            let mut searches = Vec::from_iter(wanted.map(|it| Search::new(it, ItemHash([0; _]))));
+            heads.search(&names, &mut searches);
+            for search in searches {
+                let expected = names.partition_point(|name| name <= search.tenant);
+                prop_assert_eq!(search.range, expected..expected);
             }
         }
     }
