@@ -54,6 +54,11 @@ impl HashIndex {
         self.slots.len()
     }
 
+    /// Makes the system provide the memory of an empty index now.
+    pub(crate) fn populate(&mut self) {
+        self.slots.populate();
+    }
+
     pub(crate) fn clear(&mut self) {
         self.slots.fill(0);
     }

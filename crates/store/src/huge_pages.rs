@@ -13,6 +13,8 @@ use memmap2::MmapMut;
 
 /// Size in bytes from which on a block has pages of its own, and thus begins at a cache line.
 const LARGE_BYTES_MIN: usize = 256 << 10;
+/// Size of the smallest pages in bytes.
+const PAGE_BYTES: usize = 4096;
 /// Size of a huge page in bytes. Linux aligns a mapping to it if its length is a multiple.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
@@ -30,6 +32,14 @@ impl Pages {
             Ok(Some(pages)) => Self::Large(pages, bytes),
             // Without huge pages reads are slower, but correct.
             Ok(None) | Err(_) => Self::Small(vec![0; bytes].into_boxed_slice()),
+        }
+    }
+
+    /// Makes the system provide the pages of a block of zeros now, instead of at their first use.
+    pub(crate) fn populate(&mut self) {
+        if let Self::Large(..) = self {
+            let first_bytes = self.iter_mut().step_by(PAGE_BYTES);
+            first_bytes.for_each(|byte| *byte = std::hint::black_box(0));
         }
     }
 }
@@ -87,6 +97,7 @@ mod tests {
             HUGE_PAGE_BYTES + 1,
         ] {
             let mut pages = Pages::zeroed(bytes);
+            pages.populate();
             assert_eq!(pages.len(), bytes);
             assert!(pages.iter().all(|byte| *byte == 0));
             pages[bytes - 1] = 7;

@@ -57,6 +57,11 @@ impl Tenants {
         }
     }
 
+    /// Makes the system provide the memory of the empty index now.
+    pub(crate) fn populate(&mut self) {
+        self.numbers.populate();
+    }
+
     /// The partitioning of the counts.
     pub(crate) fn partitioning(&self) -> Partitioning {
         self.partitioning

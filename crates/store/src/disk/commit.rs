@@ -116,11 +116,9 @@ impl DiskStore {
         let old = std::mem::replace(&mut self.journal, next);
         let image = Image::of(&self.shared.committed.read(), self.commit);
         self.epochs_added = self.staged_position.len();
-        let keys_max = self.shared.options.memtable_keys_max();
         let memtable = Arc::clone(&self.shared.version().memtable);
-        // The next one will probably have as many tenants.
-        let tenants = memtable.read().tenants.len();
-        let empty = Memtable::with_capacity(keys_max, tenants, self.shared.partitioning);
+        let spare = self.shared.spare_memtable.lock().take();
+        let empty = spare.unwrap_or_else(|| memtable.read().successor(&self.shared.options));
         self.shared.change_version(|next| {
             let full = std::mem::replace(&mut next.memtable, Arc::new(RwLock::new(empty)));
             next.frozen = Some(full);

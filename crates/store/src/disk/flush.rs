@@ -147,6 +147,10 @@ fn run(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
         retire_segment(shared, segment)?;
     }
     shared.frozen_journal_bytes.store(0, Ordering::Relaxed);
+    if !shared.is_stopping() {
+        let spare = flush.memtable.read().successor(&shared.options);
+        *shared.spare_memtable.lock() = Some(spare);
+    }
     {
         let mut state = shared.state();
         (state.flush, state.flush_waits) = (None, false);

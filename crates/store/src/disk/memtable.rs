@@ -4,6 +4,7 @@
 //! existing keys.
 
 use super::super::{KEY_BYTES, Key};
+use super::DiskOptions;
 use super::block::DecodedKeys;
 use super::sorting::sort_keys;
 use crate::hash::{fold, random};
@@ -37,6 +38,20 @@ impl Memtable {
             keys: KeySet::with_capacity(keys),
             tenants: Tenants::with_capacity(tenants, partitioning),
         }
+    }
+
+    /// Makes an empty memtable for as many tenants as this one has, with indexes whose memory the
+    /// system has provided already. Otherwise the first commit would wait for all of it while it
+    /// locks readers out: 2 ms for each MB on a virtual machine.
+    pub(super) fn successor(&self, options: &DiskOptions) -> Self {
+        let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
+        let mut next = Self::with_capacity(keys, tenants.len(), tenants.partitioning());
+        // A few commits between two backups touch few pages.
+        if self.keys.len() >= keys / SPARSE {
+            next.keys.index.populate();
+            next.tenants.populate();
+        }
+        next
     }
 
     /// Whether it has this item of a tenant.

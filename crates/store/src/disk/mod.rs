@@ -54,10 +54,12 @@
 //! its tenants take as much memory as its keys may), the store freezes it and starts a new memtable
 //! and a new segment: a segment corresponds to exactly one memtable. A background thread writes the
 //! frozen keys as a run and the committed state at the time of the freeze as a checkpoint, syncs
-//! both, replaces the manifest, and keeps the segment as space for a later one. **Backpressure:**
-//! at most one memtable is frozen. A commit that fills the next one before the flush ends waits for
-//! it, and a flush waits while there are 64 runs. So memory and the number of runs are bounded, and
-//! a disk that is too slow slows commits down.
+//! both, replaces the manifest, and keeps the segment as space for a later one. It also makes the
+//! next memtable, so that no commit waits for its memory.
+//!
+//! **Backpressure:** at most one memtable is frozen. A commit that fills the next one before the
+//! flush ends waits for it, and a flush waits while there are 64 runs. So memory and the number of
+//! runs are bounded, and a disk that is too slow slows commits down.
 //!
 //! # Lookup
 //!

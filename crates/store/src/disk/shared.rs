@@ -114,6 +114,8 @@ pub(super) struct Shared {
     pub(super) background: Background,
     pub(super) committed: RwLock<CommittedState>,
     pub(super) version: RwLock<Arc<Version>>,
+    /// The memtable that the last flush made for the next freeze.
+    pub(super) spare_memtable: Mutex<Option<Memtable>>,
     pub(super) older_counts: Mutex<OlderCounts>,
     pub(super) filters: Filters,
     /// Merged runs, which the current version lacks, until the background has removed their files.
@@ -166,6 +168,7 @@ impl Shared {
             background,
             committed: RwLock::new(recovered.committed),
             version: RwLock::new(Arc::new(recovered.version)),
+            spare_memtable: Mutex::default(),
             older_counts: Mutex::default(),
             filters: recovered.filters,
             obsolete: Mutex::default(),
