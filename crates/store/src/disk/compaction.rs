@@ -24,13 +24,13 @@ use std::time::Instant;
 
 use super::super::StoreError;
 use super::DiskStore;
-use super::flush;
 use super::manifest::RunEntry;
 use super::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use super::meters::timed;
 use super::run::{self, Run};
 use super::run_writer::RunWriter;
 use super::shared::{Shared, State, Stop};
+use super::{filters, flush};
 
 /// Number of runs of one tier that are compacted into one.
 pub(super) const FANOUT: u64 = 4;
@@ -102,6 +102,7 @@ const PAUSES: u32 = 16;
 
 /// Runs the compaction thread until the store stops.
 pub(super) fn work(shared: &Shared) {
+    load_filters(shared);
     let mut earliest = None;
     while let Some(job) = wait_for_job(shared, earliest) {
         earliest = run(shared, job);
@@ -111,6 +112,7 @@ pub(super) fn work(shared: &Shared) {
 /// Starts the compaction that is due, if it has space, and ends it.
 #[cfg(any(test, fuzzing, feature = "test-util"))]
 pub(super) fn step(shared: &Shared) {
+    load_filters(shared);
     let job = {
         let mut state = shared.state();
         match state.stop == Stop::No && !shared.is_poisoned() {
@@ -123,6 +125,20 @@ pub(super) fn step(shared: &Shared) {
         shared.state().compacting = false;
     }
     remove_unused(shared);
+}
+
+/// Reads the filters that the opening left out. Until then, each new key costs a block of their
+/// runs.
+fn load_filters(shared: &Shared) {
+    let runs = filters::unloaded(&shared.version().runs);
+    for run in runs {
+        if shared.is_stopping() || shared.is_poisoned() {
+            return;
+        }
+        if let Err(error) = shared.filters.load(&[run]) {
+            shared.fail(error);
+        }
+    }
 }
 
 /// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are

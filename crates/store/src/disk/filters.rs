@@ -46,23 +46,37 @@ impl Filters {
     /// Makes an empty filter for a new run of `keys` keys, as large as the budget allows.
     pub(super) fn make(&self, keys: u64) -> Arc<RunFilter> {
         let _making = self.making.lock();
-        let others = self.held();
-        let mut shares: Vec<Share> = others.iter().map(|filter| filter.share()).collect();
-        let bytes = budget::admit(&mut shares, keys, self.bytes_max);
-        for (filter, share) in others.iter().zip(shares) {
-            filter.shrink(share.bytes);
-        }
-        drop(others);
+        let bytes = self.make_room(|shares| budget::admit(shares, keys, self.bytes_max));
         let made = RunFilter::new(keys);
         made.set((bytes > 0).then(|| Filter::new(bytes)));
         self.add(&made);
         made
     }
 
-    /// Reads the filters of the runs of a manifest, folded so that all fit.
+    /// Reads the smallest filters of `runs`, up to `bytes_max` in all. [`Self::load`] must read the
+    /// others before their runs are compacted.
+    pub(super) fn load_smallest(
+        &self,
+        runs: &[Arc<Run>],
+        mut bytes_max: u64,
+    ) -> Result<(), StoreError> {
+        let mut runs = unloaded(runs);
+        runs.retain(|run| {
+            let left = bytes_max.checked_sub(run.stored_share().bytes);
+            left.map(|left| bytes_max = left).is_some()
+        });
+        self.load(&runs)
+    }
+
+    /// Reads the filters of runs, folded so that they fit beside the others.
     pub(super) fn load(&self, runs: &[Arc<Run>]) -> Result<(), StoreError> {
-        let mut shares: Vec<Share> = runs.iter().map(|run| run.stored_share()).collect();
-        budget::shrink(&mut shares, self.bytes_max);
+        let _making = self.making.lock();
+        let shares = self.make_room(|shares| {
+            let others = shares.len();
+            shares.extend(runs.iter().map(|run| run.stored_share()));
+            budget::shrink(shares, self.bytes_max);
+            shares.split_off(others)
+        });
         for (run, share) in runs.iter().zip(shares) {
             run.filter.set(run.read_filter(share.bytes)?);
             run.filter.end_building();
@@ -76,6 +90,17 @@ impl Filters {
         self.held().iter().map(|filter| filter.bytes()).sum()
     }
 
+    /// Folds the filters to the shares that `divide` leaves them.
+    fn make_room<T>(&self, divide: impl FnOnce(&mut Vec<Share>) -> T) -> T {
+        let held = self.held();
+        let mut shares: Vec<Share> = held.iter().map(|filter| filter.share()).collect();
+        let divided = divide(&mut shares);
+        for (filter, share) in held.iter().zip(shares) {
+            filter.shrink(share.bytes);
+        }
+        divided
+    }
+
     fn add(&self, filter: &Arc<RunFilter>) {
         let mut all = self.all.lock();
         all.retain(|other| other.strong_count() > 0);
@@ -85,6 +110,14 @@ impl Filters {
     fn held(&self) -> Vec<Arc<RunFilter>> {
         self.all.lock().iter().filter_map(Weak::upgrade).collect()
     }
+}
+
+/// Those of `runs` whose filters were not read yet, the smallest first.
+pub(super) fn unloaded(runs: &[Arc<Run>]) -> Vec<Arc<Run>> {
+    let is_unloaded = |run: &&Arc<Run>| !run.filter.is_built.load(Ordering::Acquire);
+    let mut runs: Vec<_> = runs.iter().filter(is_unloaded).cloned().collect();
+    runs.sort_by_key(|run| run.stored_share().bytes);
+    runs
 }
 
 impl RunFilter {

@@ -131,6 +131,10 @@
 //! process that wrote it may have died before the sync. Recovery cannot distinguish a torn write
 //! from later damage that reaches to the last commit of the journal with nothing valid after it.
 //!
+//! An opening reads the indexes of all runs, and as many bytes of their smallest filters as a
+//! segment has. The background reads the others, about a second for each 500 million keys. Until
+//! then new items cost a block of each of these runs.
+//!
 //! Any failed write, sync or check poisons the store: it acknowledges nothing afterwards, and only
 //! opening it again, from the state on disk, clears the error. There is one exception.
 //!
@@ -240,7 +244,8 @@ pub struct DiskOptions {
     /// as much as a memtable and its copy in addition to the limit. The rest is for the filters of
     /// the runs.
     pub memory_bytes_max: usize,
-    /// Size in bytes at which a journal segment ends even if its memtable is not full.
+    /// Size in bytes at which a journal segment ends even if its memtable is not full. An opening
+    /// reads as many bytes of filters, and leaves the others to the background.
     pub segment_bytes_max: u64,
     /// Number of bytes that the journal fills with zeros ahead of its records.
     pub journal_ahead_bytes: u64,

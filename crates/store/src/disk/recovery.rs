@@ -1,7 +1,8 @@
 //! Recovery: opens a store from its files, at the state of the last commit.
 //!
-//! Invariant: nothing is changed on disk before everything that the manifest contains was read and
-//! found intact. Damage that a crash cannot explain is rejected, never repaired.
+//! Invariant: nothing is changed on disk before every file of the manifest was opened and what the
+//! opening reads of it was found intact. Damage that a crash cannot explain is rejected, never
+//! repaired.
 
 use std::sync::{Arc, Weak};
 
@@ -68,7 +69,9 @@ pub(super) fn recover(
     if manifest.is_former {
         former::upgrade(files, hold, options, &manifest)?;
     }
-    let (recovered, reader) = read(files, shape, options)?;
+    // The background reads the other filters, so that no opening takes longer for more items.
+    let filter_bytes_max = options.segment_bytes_max;
+    let (recovered, reader) = read(files, shape, options, filter_bytes_max)?;
     // Reading may have taken long.
     Hold::look_if_held(hold)?;
     remove_leftovers(&**files, &recovered.manifest)?;
@@ -85,7 +88,7 @@ pub(super) fn recover_for_reading(
     options: &DiskOptions,
 ) -> Result<Recovered, StoreError> {
     if files.has(manifest::NAME)? {
-        return Ok(read(files, shape, options)?.0);
+        return Ok(read(files, shape, options, u64::MAX)?.0);
     }
     // The process died before it had made the store.
     let manifest = Manifest::new(shape.partitioning);
@@ -100,11 +103,12 @@ pub(super) fn recover_for_reading(
     ))
 }
 
-/// Reads everything that the manifest contains, and the journal.
+/// Reads the files of the manifest, with filters of `filter_bytes_max` in all, and the journal.
 fn read(
     files: &Arc<dyn Files>,
     shape: StoreShape,
     options: &DiskOptions,
+    filter_bytes_max: u64,
 ) -> Result<(Recovered, SegmentReader), StoreError> {
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
@@ -115,7 +119,7 @@ fn read(
             detail: format!("the store has {its} partitions, but {ours} are configured"),
         });
     }
-    let (runs, filters, committed) = read_files(files, &manifest, options)?;
+    let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
     let mut replay = Replay::new(&manifest, committed, options);
     let (reader, flush) = replay.segments(&**files)?;
     let recovered = Recovered {
@@ -136,6 +140,7 @@ fn read_files(
     files: &Arc<dyn Files>,
     manifest: &Manifest,
     options: &DiskOptions,
+    filter_bytes_max: u64,
 ) -> Result<(Vec<Arc<Run>>, Filters, CommittedState), StoreError> {
     let mut runs = Vec::with_capacity(manifest.runs.len());
     for entry in &manifest.runs {
@@ -143,7 +148,7 @@ fn read_files(
         runs.push(Arc::new(run));
     }
     let filters = Filters::new(options.filters_bytes_max());
-    filters.load(&runs)?;
+    filters.load_smallest(&runs, filter_bytes_max)?;
     let committed = read_committed_state(&**files, manifest)?;
     Ok((runs, filters, committed))
 }
@@ -154,7 +159,7 @@ pub(super) fn recover_backup(
     manifest: &Manifest,
     options: &DiskOptions,
 ) -> Result<Recovered, StoreError> {
-    let (runs, filters, committed) = read_files(files, manifest, options)?;
+    let (runs, filters, committed) = read_files(files, manifest, options, u64::MAX)?;
     Ok(Recovered::without_journal(
         manifest.clone(),
         committed,

@@ -18,7 +18,7 @@ use super::DiskOptions;
 use super::checkpoint::{self, Image};
 use super::disk_space::DiskSpace;
 use super::epoch_file;
-use super::filters::Filters;
+use super::filters::{self, Filters};
 use super::generation;
 use super::manifest::Manifest;
 use super::memtable::Memtable;
@@ -93,6 +93,7 @@ pub(super) enum Stop {
 /// The state that the threads coordinate with.
 pub(super) struct State {
     pub(super) flush: Option<Arc<Flush>>,
+    /// Whether the thread of compactions compacts, or reads filters before that.
     pub(super) compacting: bool,
     /// Whether runs are due for compaction but there is no space for it.
     pub(super) compaction_waits: bool,
@@ -160,6 +161,7 @@ impl Shared {
             number => files.open_file(&checkpoint::name(number))?.len()?,
         };
         let epochs = recovered.committed.position.file.as_ref();
+        let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
         Ok(Self {
             epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
@@ -180,7 +182,7 @@ impl Shared {
             files,
             state: Mutex::new(State {
                 flush: recovered.flush.map(Arc::new),
-                compacting: false,
+                compacting: has_unloaded,
                 compaction_waits: false,
                 flush_waits: false,
                 stop: Stop::No,

@@ -8,12 +8,14 @@ use std::thread;
 
 use proptest::prelude::*;
 
+use super::super::filter::full_bytes;
 use super::super::filters::Filters;
-use super::super::run::{FILTER_READ_BYTES, Run};
+use super::super::run::{FILTER_READ_BYTES, FOOT_BYTES, Run};
 use super::super::run_writer::RunWriter;
+use super::super::shared::Background;
 use super::super::sim_disk::SimFiles;
 use super::super::{DiskOptions, DiskStore};
-use crate::vfs::Files;
+use crate::vfs::{Files, RawFile};
 use crate::{KEY_BYTES, Key, Store, StoreReader, StoreShape};
 use headcount_model::{ItemHash, Partition, Partitioning, TenantName};
 
@@ -114,6 +116,60 @@ fn filters_stay_within_their_budget_and_counts_exact() {
         store.settle().expect("settled");
         assert_eq!(store.reader().committed().items(), IDS);
         check_memory(&store);
+    }
+}
+
+/// Opens a store with one run, whose filter is too large for the opening.
+fn open_with_large_filter(change: impl FnOnce(&dyn RawFile)) -> DiskStore {
+    let files = SimFiles::new();
+    let mut store = open(&files, MEMORY_BYTES);
+    insert(&mut store, 0..IDS_PER_COMMIT);
+    store.close().expect("closed");
+    let names = files.list().expect("listed");
+    let run = names.iter().find(|name| name.starts_with("run-"));
+    change(&*files.open(run.expect("a run")).expect("opened"));
+    let options = DiskOptions {
+        segment_bytes_max: full_bytes(IDS_PER_COMMIT) - 1,
+        journal_ahead_bytes: 4096,
+        ..DiskOptions::default()
+    };
+    let shape = StoreShape {
+        partitioning: Partitioning::SINGLE,
+    };
+    let files = Arc::new(files);
+    DiskStore::recover_files(files, None, shape, options, Background::Waiters).expect("opened")
+}
+
+#[test]
+fn a_store_is_exact_before_the_background_has_read_its_large_filters() {
+    let mut store = open_with_large_filter(|_| {});
+    assert_eq!(insert(&mut store, 0..IDS_PER_COMMIT + 1), 1);
+    assert_eq!(store.shared.filters.bytes(), 0);
+    store.settle().expect("settled");
+    assert_eq!(store.shared.filters.bytes(), full_bytes(IDS_PER_COMMIT));
+    assert_eq!(insert(&mut store, 0..IDS_PER_COMMIT + 2), 1);
+}
+
+#[test]
+fn a_damaged_filter_that_the_background_reads_is_never_used() {
+    let store = open_with_large_filter(|run| {
+        let at = run.len().expect("a length") - FOOT_BYTES - 32;
+        run.write_at(&[0; 32], at).expect("written");
+    });
+    let error = store.settle().expect_err("damaged").to_string();
+    assert!(error.contains("the filter does not match"), "{error}");
+    assert_eq!(store.shared.filters.bytes(), 0);
+}
+
+#[test]
+fn a_flush_makes_the_next_memtable() {
+    let mut store = open(&SimFiles::new(), MEMORY_BYTES);
+    let has_spare = |store: &DiskStore| store.shared.spare_memtable.lock().is_some();
+    for first in [0, 10] {
+        assert_eq!(insert(&mut store, 0..first + 10), 10);
+        store.checkpoint().expect("frozen");
+        store.settle().expect("settled");
+        assert!(has_spare(&store));
     }
 }
 
