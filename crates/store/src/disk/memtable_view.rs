@@ -60,7 +60,11 @@ impl MemtableView {
     /// The first tenants from the beginning of `range` on, ascending.
     pub(super) fn list(&self, range: &TenantRange) -> Vec<TenantCounts> {
         let mut least = BinaryHeap::new();
-        for slice in slices(0..self.tenants) {
+        // If names came in descending order, each would displace one before it. In this order
+        // (van der Corput's), only those of a few slices do.
+        let mut scattered = Vec::from_iter(slices(0..self.tenants));
+        scattered.sort_unstable_by_key(|slice| (slice.start / SLICE).reverse_bits());
+        for slice in scattered {
             let tenants = &self.memtable.read().tenants;
             tenants.keep_least(
                 slice,
