@@ -16,6 +16,7 @@ use super::super::{CommittedState, StoreError};
 use super::DiskOptions;
 use super::block::{self, BLOCK_BYTES, DecodedKeys};
 use super::checkpoint::{self, Image};
+use super::epoch_file;
 use super::file_kind::last_segment;
 use super::filters::Filters;
 use super::journal::{self, Journal, SegmentReader};
@@ -99,33 +100,48 @@ pub(super) fn salvage_files(
     let mut journaled = Position::default();
     let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
     salvaged.damaged.extend(of_journal);
+    let mut epochs = 0;
     if manifest.checkpoint > 0 {
-        let (number, commit) = (manifest.checkpoint, manifest.commit);
-        match checkpoint::read(&**from, number, commit, manifest.partitioning) {
-            Ok(mut before) => {
-                if manifest.epochs != 0 {
-                    let opened = before.position.open_cold(&**from, manifest.epochs);
-                    salvaged.position_lost = opened.err();
-                }
-                committed.end_ingest(&before.position().whole()?, before.complete())?;
+        match copy_position(&**from, &**to, &manifest, &mut committed)? {
+            None => epochs = manifest.epochs,
+            Some(damage) => {
+                salvaged.position_lost = Some(damage);
+                // The runs have the batches before those of the journal.
+                committed.end_ingest(&journaled, true)?;
             }
-            Err(error) => salvaged.position_lost = Some(error),
         }
-        if salvaged.position_lost.is_some() {
-            // The runs have the batches before those of the journal.
-            committed.end_ingest(&journaled, true)?;
-        }
-        Image::of(&committed, commit).write(&**to, number)?;
+        Image::of(&committed, manifest.commit).write(&**to, manifest.checkpoint)?;
     }
-
-    // All epochs are in the checkpoint, until the first flush.
     Manifest {
         runs,
-        epochs: 0,
+        epochs,
         ..manifest
     }
     .write(&**to)?;
     Ok(salvaged)
+}
+
+/// Adds the live epochs to `committed`, and copies the file of the cold ones. Returns the damage
+/// that prevents one of them.
+fn copy_position(
+    from: &dyn Files,
+    to: &dyn Files,
+    manifest: &Manifest,
+    committed: &mut CommittedState,
+) -> Result<Option<StoreError>, StoreError> {
+    let (number, commit) = (manifest.checkpoint, manifest.commit);
+    let mut before = match checkpoint::read(from, number, commit, manifest.partitioning) {
+        Ok(before) => before,
+        Err(damage) => return Ok(Some(damage)),
+    };
+    committed.end_ingest(before.position().live(), before.complete())?;
+    if manifest.epochs != 0 {
+        if let Err(damage) = before.position.open_cold(from, manifest.epochs) {
+            return Ok(Some(damage));
+        }
+        copy(from, to, &epoch_file::name(manifest.epochs), None)?;
+    }
+    Ok(None)
 }
 
 /// Copies the journal up to its first damage, which is returned. `journaled` gets its batches, and

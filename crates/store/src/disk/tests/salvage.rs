@@ -127,6 +127,17 @@ fn commits_that_are_missing_between_segments_are_damage() {
 }
 
 #[test]
+fn cold_epochs_stay_cold() {
+    let files = sampled();
+    let position = |store: &DiskStore| store.reader().committed().position().clone();
+    let salvaged = position(&salvage(&files).1);
+    let before = position(&open(&files).expect("opened"));
+    assert!(before.cold().is_some());
+    assert_eq!(salvaged.cold(), before.cold());
+    assert_eq!(salvaged.whole().ok(), before.whole().ok());
+}
+
+#[test]
 fn damaged_cold_epochs_cost_no_item() {
     let files = sampled();
     damage(&files, "epochs-", 100);
