@@ -101,6 +101,9 @@ pub fn run(options: &Options) -> Result<()> {
     let open_seconds = started.elapsed().as_secs_f64();
     let mut work = Workload::new(options.tenants, options.duplicates, options.one_each);
     let result = if options.reopen {
+        // The background reads large filters after the opening.
+        store.settle()?;
+        let settled_seconds = started.elapsed().as_secs_f64();
         let rss_bytes = status_bytes("VmRSS:")?;
         let items = match store.reader() {
             Some(reader) => reader.committed().items(),
@@ -109,6 +112,7 @@ pub fn run(options: &Options) -> Result<()> {
         json!({
             "version": 1,
             "open_seconds": open_seconds,
+            "settled_seconds": settled_seconds,
             "items": items,
             "rss_bytes": rss_bytes,
         })

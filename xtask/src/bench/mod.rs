@@ -184,8 +184,8 @@ impl Benchmark<'_> {
 
     fn rounds(&mut self, runs: &[Run<'_>], url: impl Fn(Run<'_>) -> String) -> Result<(), String> {
         for round in 1..=self.options.rounds {
-            let varied = |run: &&Run<'_>| run.work.vary.is_some();
-            for run in runs.iter().filter(|run| round == 1 || !varied(run)) {
+            let is_once = |run: &&Run<'_>| run.work.once || run.work.vary.is_some();
+            for run in runs.iter().filter(|run| round == 1 || !is_once(run)) {
                 check(&self.tools.stop)?;
                 // Writes back the data of the previous work, so that this one does not wait for it.
                 let _ = output(&mut Command::new("sync"));

@@ -50,6 +50,8 @@ pub struct Work {
     #[serde(default)]
     pub scale: Scale,
     #[serde(default)]
+    pub once: bool,
+    #[serde(default)]
     pub fill: bool,
     pub half: Option<String>,
     pub contenders: BTreeMap<String, Vec<u8>>,
