@@ -131,13 +131,11 @@ pub(super) fn step(shared: &Shared) {
 /// runs.
 fn load_filters(shared: &Shared) {
     let runs = filters::unloaded(&shared.version().runs);
-    for run in runs {
-        if shared.is_stopping() || shared.is_poisoned() {
-            return;
-        }
-        if let Err(error) = shared.filters.load(&[run]) {
-            shared.fail(error);
-        }
+    if !runs.is_empty()
+        && !shared.is_poisoned()
+        && let Err(error) = shared.filters.load(&runs, || shared.is_stopping())
+    {
+        shared.fail(error);
     }
 }
 

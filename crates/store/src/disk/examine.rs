@@ -165,7 +165,7 @@ impl Examination {
     }
 
     fn examine_run(&mut self, run: &Run, part_bytes: u64) {
-        let filter_bytes = match run.read_filter(0) {
+        let filter_bytes = match run.read_filter(0, || false) {
             Ok(_) => run.stored_share().bytes,
             Err(error) => {
                 // The bits of a damaged filter say nothing about the keys.

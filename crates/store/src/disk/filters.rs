@@ -8,7 +8,7 @@
 //! and each opening folds the filters that do not fit. A run without a filter in memory gives the
 //! same answers, but reads a block for every key.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -31,6 +31,8 @@ pub(super) struct RunFilter {
     keys: u64,
     is_built: AtomicBool,
     is_retired: AtomicBool,
+    /// Its size while it is being read.
+    reserved_bytes: AtomicU64,
     filter: RwLock<Option<Filter>>,
 }
 
@@ -65,11 +67,31 @@ impl Filters {
             let left = bytes_max.checked_sub(run.stored_share().bytes);
             left.map(|left| bytes_max = left).is_some()
         });
-        self.load(&runs)
+        self.load(&runs, || false)
     }
 
-    /// Reads the filters of runs, folded so that they fit beside the others.
-    pub(super) fn load(&self, runs: &[Arc<Run>]) -> Result<(), StoreError> {
+    /// Reads the filters of runs, folded so that they fit beside the others. Once `is_cancelled`,
+    /// the runs stay without them.
+    pub(super) fn load(
+        &self,
+        runs: &[Arc<Run>],
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<(), StoreError> {
+        // To read a filter may take a minute, which no flush must wait for.
+        self.reserve(runs);
+        for run in runs {
+            let reserved_bytes = &run.filter.reserved_bytes;
+            let read = run.read_filter(reserved_bytes.load(Ordering::Acquire), &is_cancelled);
+            let read = read.map(|filter| run.filter.set(filter));
+            reserved_bytes.store(0, Ordering::Release);
+            read?;
+            run.filter.end_building();
+        }
+        Ok(())
+    }
+
+    /// Reserves the shares of filters that will be read.
+    fn reserve(&self, runs: &[Arc<Run>]) {
         let _making = self.making.lock();
         let shares = self.make_room(|shares| {
             let others = shares.len();
@@ -78,11 +100,10 @@ impl Filters {
             shares.split_off(others)
         });
         for (run, share) in runs.iter().zip(shares) {
-            run.filter.set(run.read_filter(share.bytes)?);
-            run.filter.end_building();
+            let reserved_bytes = &run.filter.reserved_bytes;
+            reserved_bytes.store(share.bytes, Ordering::Release);
             self.add(&run.filter);
         }
-        Ok(())
     }
 
     /// Total size of all filters in bytes.
@@ -96,7 +117,9 @@ impl Filters {
         let mut shares: Vec<Share> = held.iter().map(|filter| filter.share()).collect();
         let divided = divide(&mut shares);
         for (filter, share) in held.iter().zip(shares) {
-            filter.shrink(share.bytes);
+            if !share.is_fixed {
+                filter.shrink(share.bytes);
+            }
         }
         divided
     }
@@ -127,6 +150,7 @@ impl RunFilter {
             keys,
             is_built: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
+            reserved_bytes: AtomicU64::new(0),
             filter: RwLock::new(None),
         })
     }
@@ -155,16 +179,20 @@ impl RunFilter {
     }
 
     fn bytes(&self) -> u64 {
-        let filter = self.filter.read();
-        filter.as_ref().map_or(0, |it| it.bytes().len() as u64)
+        match &*self.filter.read() {
+            Some(filter) => filter.bytes().len() as u64,
+            None => self.reserved_bytes.load(Ordering::Acquire),
+        }
     }
 
     fn share(&self) -> Share {
         let is_retired = self.is_retired.load(Ordering::Acquire);
+        // Before its size, which is final once it is built.
+        let is_fixed = !self.is_built.load(Ordering::Acquire);
         Share {
             keys: if is_retired { 0 } else { self.keys },
             bytes: self.bytes(),
-            is_fixed: !self.is_built.load(Ordering::Acquire),
+            is_fixed,
         }
     }
 

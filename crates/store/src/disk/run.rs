@@ -164,7 +164,12 @@ impl Run {
     }
 
     /// Reads the filter and folds it to `bytes`. If `bytes` is 0, only verifies its checksum.
-    pub(super) fn read_filter(&self, bytes: u64) -> Result<Option<Filter>, StoreError> {
+    /// Returns none once `is_cancelled`.
+    pub(super) fn read_filter(
+        &self,
+        bytes: u64,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<Option<Filter>, StoreError> {
         let stored_bytes = self.foot.filter_bytes;
         let folds = filter::folds(stored_bytes, bytes);
         let start = self.foot.filter_at().unwrap_or_default();
@@ -172,6 +177,9 @@ impl Run {
         let mut crc = crc32fast::Hasher::new();
         let mut part = vec![0; stored_bytes.min(FILTER_READ_BYTES) as usize];
         for from in (0..stored_bytes).step_by(FILTER_READ_BYTES as usize) {
+            if is_cancelled() {
+                return Ok(None);
+            }
             part.truncate((stored_bytes - from) as usize);
             self.read_filter_part(&mut part, from)?;
             crc.update(&part);

@@ -25,9 +25,13 @@ const IDS_PER_COMMIT: u64 = 400;
 const MEMORY_BYTES: usize = 2 * 1024 * 48;
 
 fn open(files: &SimFiles, memory_bytes_max: usize) -> DiskStore {
+    open_with(files, memory_bytes_max, 1 << 20)
+}
+
+fn open_with(files: &SimFiles, memory_bytes_max: usize, segment_bytes_max: u64) -> DiskStore {
     let options = DiskOptions {
         memory_bytes_max,
-        segment_bytes_max: 1 << 20,
+        segment_bytes_max,
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
@@ -119,6 +123,24 @@ fn filters_stay_within_their_budget_and_counts_exact() {
     }
 }
 
+#[test]
+fn filters_that_are_read_beside_flushes_stay_within_their_budget() {
+    let (files, mut ids) = (SimFiles::new(), 0);
+    for start in 0..60 {
+        // Each commit fills a segment, and nearly all filters are larger than one.
+        let mut store = open_with(&files, MEMORY_BYTES >> (start % 4), 512);
+        for _ in 0..start % 5 {
+            assert_eq!(insert(&mut store, ids / 10 * 9..ids + 100), 100);
+            ids += 100;
+        }
+        if start % 3 == 0 {
+            store.settle().expect("settled");
+            check_memory(&store);
+        }
+        store.close().expect("closed");
+    }
+}
+
 /// Opens a store with one run, whose filter is too large for the opening.
 fn open_with_large_filter(change: impl FnOnce(&dyn RawFile)) -> DiskStore {
     let files = SimFiles::new();
@@ -192,7 +214,9 @@ fn a_filter_that_takes_several_reads_is_the_one_that_was_written() {
     assert!(bytes > FILTER_READ_BYTES);
     let run = Run::open(files, 1, keys).expect("opened");
     for bytes in [bytes, bytes / 2] {
-        let read = run.read_filter(bytes).expect("intact");
+        let cancelled = run.read_filter(bytes, || true).expect("intact");
+        assert!(cancelled.is_none());
+        let read = run.read_filter(bytes, || false).expect("intact");
         let read = read.expect("a filter");
         assert!(read.bytes() == written.folded(bytes).bytes(), "{bytes}");
     }
