@@ -147,7 +147,7 @@ fn run(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
         retire_segment(shared, segment)?;
     }
     shared.frozen_journal_bytes.store(0, Ordering::Relaxed);
-    if !shared.is_stopping() {
+    if !shared.is_stopping() && flush.memtable.read().is_busy(&shared.options) {
         let spare = flush.memtable.read().successor(&shared.options);
         *shared.spare_memtable.lock() = Some(spare);
     }

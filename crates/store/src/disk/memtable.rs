@@ -46,12 +46,16 @@ impl Memtable {
     pub(super) fn successor(&self, options: &DiskOptions) -> Self {
         let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
         let mut next = Self::with_capacity(keys, tenants.len(), tenants.partitioning());
-        // A few commits between two backups touch few pages.
-        if self.keys.len() >= keys / SPARSE {
+        if self.is_busy(options) {
             next.keys.index.populate();
             next.tenants.populate();
         }
         next
+    }
+
+    /// Whether it has more than the few commits between two backups, which touch few pages.
+    pub(super) fn is_busy(&self, options: &DiskOptions) -> bool {
+        self.keys.len() >= options.memtable_keys_max() / SPARSE
     }
 
     /// Whether it has this item of a tenant.

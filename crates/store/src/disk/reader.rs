@@ -17,6 +17,7 @@ use super::super::{
 use super::DiskOptions;
 use super::counts::{LoadedBlock, TenantsIter};
 use super::lookup::{AskedTenant, Lookups};
+use super::memtable::Memtable;
 use super::memtable_view::MemtableView;
 use super::merge_iter::{MergeIter, Source};
 use super::recovery::recover_for_reading;
@@ -228,6 +229,13 @@ impl StoreReader for DiskReader {
             .flatten()
             .map(|memtable| memtable.read().bytes())
             .sum();
+        let spare = self
+            .shared
+            .spare_memtable
+            .lock()
+            .as_ref()
+            .map(Memtable::bytes);
+        let memtables = memtables + spare.unwrap_or(0);
         let of_journal = &self.shared.journal_bytes;
         let others = [
             of_journal,

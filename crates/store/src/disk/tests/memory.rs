@@ -184,14 +184,14 @@ fn a_damaged_filter_that_the_background_reads_is_never_used() {
 }
 
 #[test]
-fn a_flush_makes_the_next_memtable() {
+fn a_flush_of_many_keys_makes_the_next_memtable() {
     let mut store = open(&SimFiles::new(), MEMORY_BYTES);
     let has_spare = |store: &DiskStore| store.shared.spare_memtable.lock().is_some();
-    for first in [0, 10] {
-        assert_eq!(insert(&mut store, 0..first + 10), 10);
+    for (ids, is_many) in [(0..100, true), (100..200, true), (200..201, false)] {
+        insert(&mut store, ids);
         store.checkpoint().expect("frozen");
         store.settle().expect("settled");
-        assert!(has_spare(&store));
+        assert_eq!(has_spare(&store), is_many);
     }
 }
 
