@@ -132,7 +132,7 @@
 //! from later damage that reaches to the last commit of the journal with nothing valid after it.
 //!
 //! An opening reads the indexes of all runs, and as many bytes of their smallest filters as a
-//! segment has. The background reads the others, about a second for each 500 million keys. Until
+//! segment has. The background reads the others: 3 s for a billion keys, from a cold disk. Until
 //! then new items cost a block of each of these runs.
 //!
 //! Any failed write, sync or check poisons the store: it acknowledges nothing afterwards, and only
