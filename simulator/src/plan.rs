@@ -104,11 +104,15 @@ impl Plan {
 
     /// A scenario. The seed draws the broker, the coordinators, the clients and all delays.
     pub(crate) fn of(scenario: Scenario, seed: u64) -> Self {
-        Self {
+        let mut plan = Self {
             scenario: Some(scenario),
             counters: scenario.counters(),
             ..Self::quiet(seed)
+        };
+        if scenario.needs_nodes() {
+            (plan.broker_nodes, plan.queue_type) = (2, QueueType::Quorum);
         }
+        plan
     }
 
     /// A cluster of the same size that nothing befalls.

@@ -1,5 +1,5 @@
 //! Named scenarios: schedules of `docs/testing/schedules.md` that no seed draws, because they take
-//! the last copy of acknowledged items or come before a counter's first start.
+//! the last copy of acknowledged items or come before a counter's first start, or that few draw.
 //!
 //! Invariant: steps and answers are checked as in any other run. Where items are lost, no strong
 //! read is exact until an operator has accepted the loss.
@@ -39,6 +39,8 @@ pub(crate) enum Scenario {
     BrokerReplaced,
     /// 29: the broker is restored from definitions while its queues have batches
     DefinitionsRestored,
+    /// 35: a counter joins while a node of the broker answers alone from imported definitions
+    JoinsAtLoneNode,
 }
 
 impl Scenario {
@@ -50,9 +52,17 @@ impl Scenario {
         }
     }
 
+    /// Whether its broker must have several nodes.
+    pub(crate) fn needs_nodes(self) -> bool {
+        self == Self::JoinsAtLoneNode
+    }
+
     /// Whether acknowledged items are lost for good.
     pub(crate) fn loses_items(self) -> bool {
-        !matches!(self, Self::TwoLostDisks | Self::EarlyConsumer)
+        !matches!(
+            self,
+            Self::TwoLostDisks | Self::EarlyConsumer | Self::JoinsAtLoneNode
+        )
     }
 
     /// Starts the counters of a cluster whose coordinators run, and lets the schedule happen.
@@ -85,6 +95,7 @@ impl Scenario {
             Self::QueueDeclaredAgain => scene.without_coordinators(&all, &[]).await,
             Self::BrokerReplaced => scene.replace_broker(false).await,
             Self::DefinitionsRestored => scene.replace_broker(true).await,
+            Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
         }
         scene.start(&all).await;
         if self.loses_items() {
@@ -145,6 +156,27 @@ impl Scene<'_> {
         broker.start();
         self.cluster.world.tell("the broker lost its messages");
         self.start_coordinators().await;
+    }
+
+    /// Starts a new counter and names it to the coordinators, while the first address leads to a
+    /// node that has nothing but definitions.
+    async fn join_at_lone_node(&self) {
+        let (cluster, new) = (self.cluster, ["new".to_owned()]);
+        self.start(&cluster.names()).await;
+        let (host, node) = (&cluster.hosts[0], surroundings::imported_node(cluster));
+        cluster.world.tell(format_args!("{host} answers alone"));
+        cluster.install_broker(Some((host, &node)));
+        cluster.broker.disconnect_host(host);
+        cluster.counters.lock().entry(new[0].clone()).or_default();
+        self.start(&new).await;
+        // Otherwise it would have what is published there.
+        self.kill(&new, Death::Process).await;
+        self.kill_coordinators();
+        self.start_coordinators().await;
+        cluster.world.tell(format_args!("{host} joins the others"));
+        cluster.install_broker(None);
+        node.stop();
+        self.start(&new).await;
     }
 
     /// The number of coordinators that answer a strong read exactly.

@@ -83,7 +83,7 @@ async fn replace_node(cluster: &SimCluster, host: &String, node: &Node, longest_
 
 /// Lets one node of the broker answer alone, empty or with nothing but definitions.
 pub(crate) async fn set_node_apart(cluster: &SimCluster) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
     // If no node has the messages, the broker has lost them all.
     let Ok(_only) = cluster.apart.try_lock() else {
         return;
@@ -93,20 +93,33 @@ pub(crate) async fn set_node_apart(cluster: &SimCluster) {
         return;
     }
     let host = &cluster.hosts[world.below(cluster.hosts.len() as u64) as usize];
-    let (node, is_empty) = (Node::default(), world.happens(50));
-    cluster.watch_steps(&node);
-    if !is_empty {
-        node.stop();
-        node.replace_disk(Some(&broker.image(false)));
-        node.start();
-        if world.happens(30) {
-            forget_newest(cluster, &node);
-        }
+    let is_empty = world.happens(50);
+    let node = match is_empty {
+        true => empty_node(cluster),
+        false => imported_node(cluster),
+    };
+    if !is_empty && world.happens(30) {
+        forget_newest(cluster, &node);
     }
     world.tell(format_args!("{host} answers alone, empty={is_empty}"));
     replace_node(cluster, host, &node, BROKEN_MS).await;
     world.tell(format_args!("{host} joins the others"));
     node.stop();
+}
+
+fn empty_node(cluster: &SimCluster) -> Node {
+    let node = Node::default();
+    cluster.watch_steps(&node);
+    node
+}
+
+/// A node with the definitions of the broker, and none of its messages.
+pub(crate) fn imported_node(cluster: &SimCluster) -> Node {
+    let node = empty_node(cluster);
+    node.stop();
+    node.replace_disk(Some(&cluster.broker.image(false)));
+    node.start();
+    node
 }
 
 /// Makes the definitions of a node older than its newest counter.

@@ -177,3 +177,18 @@ async fn what_a_paused_process_looked_at_is_not_lost() {
     counter.consumes().await;
     assert!(counter.store_status.lock().complete);
 }
+
+/// A new counter knows no other one, so that no node has a generation that it could look for. Its
+/// own would make an emptied node look like the cluster (`docs/testing/schedules.md`, 35).
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_that_hears_nobody_does_not_choose_a_node() {
+    let mut cluster = Cluster::new();
+    append(&cluster.coordinator(&["c1"]), 1, 1).await;
+    let wiped = Cluster::new();
+    wiped.import(&cluster);
+    let urls = [&wiped, &cluster].map(|of| of.options.urls[0].clone());
+    cluster.options.urls = urls.to_vec();
+    cluster.options.witnesses = vec![name("c2")].into();
+    cluster.counter("c2").stays_quiet(RENEWED).await;
+    assert_eq!(wiped.generations("c2").await, None);
+}

@@ -120,7 +120,7 @@ const STAGES: [Stage; 17] = [
         &["cc"],
         // Each commit tries other seeds, and always the same ones, so that a failure repeats.
         r#"base=$(git rev-parse --short=7 HEAD) || base=9e34
-        cargo xtask sim --scenarios --seeds 70 --seed-base "$((0x$base))" --jobs 2
+        cargo xtask sim --scenarios --seeds 80 --seed-base "$((0x$base))" --jobs 2
         cargo xtask sim --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 120"#,
     ),
     (

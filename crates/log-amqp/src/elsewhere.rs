@@ -214,6 +214,18 @@ pub(super) async fn knows(broker: &mut Broker) -> Result<Knows, BrokerError> {
     Ok(Knows::Markers)
 }
 
+/// Whether the node of `broker` has the generation queue of a known counter. Without one, a cluster
+/// that is not sealed looks the same at every node.
+pub(super) async fn has_witness(broker: &mut Broker) -> Result<bool, BrokerError> {
+    for counter in &broker.options.witnesses.all() {
+        let queue = broker.names.generation(counter);
+        if broker.messages(&queue).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// What a node knows that has a queue but cannot tell what it holds for now: such a queue was not
 /// just imported, so the node carries the cluster.
 ///

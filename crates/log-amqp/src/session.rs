@@ -217,7 +217,7 @@ impl ConsumerSession {
     ) -> End {
         let (store_status, handing) = (Arc::clone(&self.store_status), self.handing.clone());
         let mut renewals = Renewals::new(broker, self.name.clone(), store_status, handing);
-        let here = match elsewhere::check(broker, Silent::Passes).await {
+        let here = match self.find_cluster(broker).await {
             Ok(here) => here,
             Err(error) => return error.into(),
         };

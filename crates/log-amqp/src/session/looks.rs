@@ -2,15 +2,20 @@
 //!
 //! Invariant: a check changes nothing.
 
-use tokio::time::Instant;
+use std::sync::Arc;
+
+use tokio::time::{Instant, timeout};
 
 use super::super::broker_error::BrokerError;
+use super::super::discovery::wait_for;
+use super::super::elsewhere::{self, Knows, Silent};
 use super::super::generation::QueueContent;
+use super::super::listening::LISTEN_INTERVALS;
 use super::super::names::Marker;
 use super::super::sealing::{self, Sealing};
 use super::super::startup::Facts;
 use super::super::topology::Broker;
-use super::super::{announcement, delivery_streams, generation_queue};
+use super::super::{Nodes, Role, announcement, delivery_streams, generation_queue};
 use super::ConsumerSession;
 use headcount_model::KeptGeneration;
 
@@ -18,7 +23,47 @@ use headcount_model::KeptGeneration;
 /// RabbitMQ logs an error when the marker does not exist.
 const TOLD_LOOKS: u32 = 4;
 
+fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
+    let mut heard = nodes.values();
+    heard.any(|node| node.announcement.role == Role::Coordinator)
+}
+
 impl ConsumerSession {
+    /// Checks what the node of `broker` knows of the cluster. That no node has a generation means
+    /// nothing until a coordinator has told which counters there are
+    /// (`docs/testing/schedules.md`, 35).
+    ///
+    /// # Errors
+    /// When another node carries the cluster, or may carry it.
+    pub(super) async fn find_cluster(&mut self, broker: &mut Broker) -> Result<Knows, BrokerError> {
+        if let Some(here) = self.try_to_find_cluster(broker).await? {
+            return Ok(here);
+        }
+        let wait = self.options.presence_interval * LISTEN_INTERVALS;
+        // The names of other counters may be enough.
+        let _ = timeout(wait, wait_for(&mut self.nodes, has_coordinator)).await;
+        self.try_to_find_cluster(broker).await?.ok_or_else(|| {
+            BrokerError::undone(
+                "this counter cannot tell which node of the broker carries the cluster until it \
+                 hears a coordinator; start one if none runs. Trying the next address",
+            )
+        })
+    }
+
+    /// `None` if the names that this counter has heard do not decide it.
+    async fn try_to_find_cluster(&self, broker: &mut Broker) -> Result<Option<Knows>, BrokerError> {
+        // Before the check, which uses the names that were heard until then.
+        let knows_all = self.options.urls.len() < 2 || has_coordinator(&self.nodes.borrow());
+        let may_be_proven = knows_all || elsewhere::has_witness(broker).await?;
+        let here = elsewhere::check(broker, Silent::Passes).await?;
+        let is_decided = match here {
+            Knows::Nothing => true,
+            Knows::Markers => knows_all,
+            Knows::Cluster => may_be_proven,
+        };
+        Ok(is_decided.then_some(here))
+    }
+
     /// Reads all facts that decide what to do before consuming. `kept` is the store's generation.
     pub(super) async fn look(
         &self,
