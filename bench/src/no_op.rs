@@ -33,7 +33,7 @@ pub async fn run() -> anyhow::Result<()> {
     let router = Router::new()
         .route("/items", post(post_items))
         .route("/items/{tenant}/count", get(get_count))
-        .route("/readyz", get(|| async { "ready" }))
+        .route("/readyz", get(get_ready))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     let listener = listen().await?.tap_io(|stream| {
         // If it fails, the stream still works, with more latency.
@@ -86,6 +86,10 @@ async fn get_count(Path(tenant): Path<String>) -> Response {
     json(format!(
         r#"{{"tenant":"{tenant}","count":1000,"exact":true}}"#
     ))
+}
+
+async fn get_ready() -> Response {
+    json(r#"{"status":"ready"}"#.to_owned())
 }
 
 fn json(text: String) -> Response {
