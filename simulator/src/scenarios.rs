@@ -169,6 +169,11 @@ impl Scene<'_> {
         cluster.broker.disconnect_host(host);
         cluster.counters.lock().entry(new[0].clone()).or_default();
         self.start(&new).await;
+        sleep(4 * STEP).await;
+        if !cluster.complete().contains_key(&new[0]) {
+            let why = "the new counter has not found the node that carries the cluster";
+            cluster.world.violated(why);
+        }
         // Otherwise it would have what is published there.
         self.kill(&new, Death::Process).await;
         self.kill_coordinators();

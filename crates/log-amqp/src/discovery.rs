@@ -25,6 +25,7 @@ use super::conflicts::belongs;
 use super::connection::Dialer;
 use super::elsewhere::{self, Silent};
 use super::layout;
+use super::listening;
 use super::sealing;
 use super::subscription::{stay_bound, subscribe};
 use super::topology::Broker;
@@ -285,12 +286,16 @@ async fn listen(
                 dialer.worked();
                 ready.send_replace(Some(Instant::now()));
                 let (mut bound, channel) = (broker.again(), subscription.channel);
+                // An operator's command concludes from silence, so it listens without a break.
+                let is_node = recorder.life.is_some();
+                let in_vain = listening::is_in_vain(broker.again(), recorder.own.subscribe());
                 tokio::select! {
                     () = record(subscription.consumer, &mut recorder) => {}
                     error = stay_bound(&mut bound, &channel, subscription.queue) => {
                         tracing::warn!(%error, "subscription to announcements lost; renewing it");
                     }
                     () = elsewhere::turns_up(broker.again(), here) => {}
+                    () = in_vain, if is_node => {}
                 }
                 ready.send_replace(None);
             }

@@ -216,14 +216,15 @@ pub(super) async fn knows(broker: &mut Broker) -> Result<Knows, BrokerError> {
 
 /// Whether the node of `broker` has the generation queue of a known counter. Without one, a cluster
 /// that is not sealed looks the same at every node.
-pub(super) async fn has_witness(broker: &mut Broker) -> Result<bool, BrokerError> {
+pub(super) async fn has_witness(broker: &mut Broker) -> bool {
     for counter in &broker.options.witnesses.all() {
         let queue = broker.names.generation(counter);
-        if broker.messages(&queue).await?.is_some() {
-            return Ok(true);
+        // A queue that fails exists. If the connection fails, so does the next operation.
+        if !matches!(broker.messages(&queue).await, Ok(None)) {
+            return true;
         }
     }
-    Ok(false)
+    false
 }
 
 /// What a node knows that has a queue but cannot tell what it holds for now: such a queue was not

@@ -10,8 +10,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::discovery::wait_for;
+use super::elsewhere::{self, Knows};
 use super::startup::{Peers, judge_peers};
-use super::{AmqpOptions, Nodes};
+use super::topology::Broker;
+use super::{AmqpOptions, Nodes, Role};
 use headcount_model::CounterName;
 
 /// The number of announcement intervals to listen before silence counts.
@@ -50,5 +52,23 @@ pub(super) async fn listen(
             return peers;
         }
         tokio::time::sleep(options.presence_interval).await;
+    }
+}
+
+pub(super) fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
+    let mut heard = nodes.values();
+    heard.any(|node| node.announcement.role == Role::Coordinator)
+}
+
+/// Resolves if no coordinator is heard at a node of the broker that may not carry the cluster. Then
+/// the names that would prove where the cluster is may be announced at another address.
+pub(super) async fn is_in_vain(mut broker: Broker, nodes: watch::Receiver<Arc<Nodes>>) {
+    tokio::time::sleep(broker.options.presence_interval * LISTEN_INTERVALS).await;
+    let stays = broker.options.urls.len() < 2
+        || has_coordinator(&nodes.borrow())
+        || elsewhere::has_witness(&mut broker).await
+            && matches!(elsewhere::knows(&mut broker).await, Ok(Knows::Cluster));
+    if stays {
+        std::future::pending::<()>().await;
     }
 }

@@ -20,7 +20,7 @@ use super::broker_error::{BrokerError, Missing};
 use super::connection::Dialer;
 use super::consumer::{ConsumerStatus, Handed};
 use super::delivery_streams::{self, DeliveryStream};
-use super::elsewhere::{self, Silent};
+use super::elsewhere::{self, Knows, Silent};
 use super::flow::{Flow, Handing, Unwanted, flowing, given_back};
 use super::names::Marker;
 use super::renewal::{self, Renewals};
@@ -221,7 +221,7 @@ impl ConsumerSession {
             Ok(here) => here,
             Err(error) => return error.into(),
         };
-        match self.settle(broker, &mut renewals).await {
+        match self.settle(broker, &mut renewals, here).await {
             Ok(stream) => {
                 let since = Instant::now();
                 let stream = consuming.insert(stream);
@@ -250,12 +250,13 @@ impl ConsumerSession {
         &mut self,
         broker: &mut Broker,
         renewals: &mut Renewals,
+        here: Knows,
     ) -> Result<DeliveryStream, End> {
         let mut peers = None;
         loop {
             check_layout(broker).await?;
             let store_status = (self.store_status)();
-            let facts = self.look(broker, store_status.generation).await?;
+            let facts = self.look(broker, store_status.generation, here).await?;
             self.note_started(facts.started);
             let decision = decide(&self.name, facts, store_status, peers.as_ref());
             let keeps = decision.keeps(&facts);

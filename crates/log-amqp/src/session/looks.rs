@@ -2,31 +2,24 @@
 //!
 //! Invariant: a check changes nothing.
 
-use std::sync::Arc;
-
 use tokio::time::{Instant, timeout};
 
 use super::super::broker_error::BrokerError;
 use super::super::discovery::wait_for;
 use super::super::elsewhere::{self, Knows, Silent};
 use super::super::generation::QueueContent;
-use super::super::listening::LISTEN_INTERVALS;
+use super::super::listening::{LISTEN_INTERVALS, has_coordinator};
 use super::super::names::Marker;
 use super::super::sealing::{self, Sealing};
 use super::super::startup::Facts;
 use super::super::topology::Broker;
-use super::super::{Nodes, Role, announcement, delivery_streams, generation_queue};
+use super::super::{announcement, delivery_streams, generation_queue};
 use super::ConsumerSession;
 use headcount_model::KeptGeneration;
 
 /// One of so many checks also looks for the `lost` marker. It is not done every time because
 /// RabbitMQ logs an error when the marker does not exist.
 const TOLD_LOOKS: u32 = 4;
-
-fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
-    let mut heard = nodes.values();
-    heard.any(|node| node.announcement.role == Role::Coordinator)
-}
 
 impl ConsumerSession {
     /// Checks what the node of `broker` knows of the cluster. That no node has a generation means
@@ -54,7 +47,7 @@ impl ConsumerSession {
     async fn try_to_find_cluster(&self, broker: &mut Broker) -> Result<Option<Knows>, BrokerError> {
         // Before the check, which uses the names that were heard until then.
         let knows_all = self.options.urls.len() < 2 || has_coordinator(&self.nodes.borrow());
-        let may_be_proven = knows_all || elsewhere::has_witness(broker).await?;
+        let may_be_proven = knows_all || elsewhere::has_witness(broker).await;
         let here = elsewhere::check(broker, Silent::Passes).await?;
         let is_decided = match here {
             Knows::Nothing => true,
@@ -64,14 +57,22 @@ impl ConsumerSession {
         Ok(is_decided.then_some(here))
     }
 
-    /// Reads all facts that decide what to do before consuming. `kept` is the store's generation.
+    /// Reads all facts that decide what to do before consuming. `kept` is the store's generation,
+    /// `here` the result of [`Self::find_cluster`].
     pub(super) async fn look(
         &self,
         broker: &mut Broker,
         kept: Option<KeptGeneration>,
+        here: Knows,
     ) -> Result<Facts, BrokerError> {
         let name = &self.name;
         let founded = broker.has(&Marker::Founded).await?;
+        if founded && here == Knows::Nothing && self.options.urls.len() >= 2 {
+            return Err(BrokerError::undone(
+                "this broker node has just learnt of the cluster, maybe from imported definitions; \
+                 checking again",
+            ));
+        }
         let generation = match founded {
             true => generation_queue::look(broker, name, kept).await?,
             false => QueueContent::default(),
