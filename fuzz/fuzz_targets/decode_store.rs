@@ -4,24 +4,30 @@
 //!
 //! An input edits the files of a small store. Each edit consists of the number of the file (1
 //! byte), the operation (1), the offset (2), the number of bytes (1), and these bytes. Every store
-//! is tried unchanged, and with its checksums corrected.
+//! is tried unchanged, and with its checksums corrected. If the first operation has its highest bit
+//! set, the store is one of the former format, which is converted.
 
 #![no_main]
 
+use std::fs;
 use std::sync::LazyLock;
 
 use headcount_store::disk::fuzzing::{StoreFiles, exercise, sample, seal};
 use libfuzzer_sys::fuzz_target;
 
-static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| {
-    let sample = sample().expect("a store");
-    exercise(&sample).expect("it opens and can be used");
-    assert_eq!(sealed(&sample), sample, "its checksums are right");
-    sample
-});
+const FORMER_DIR: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tests/fixtures/124013a/folder"
+);
+
+static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample().expect("a store")));
+static FORMER: LazyLock<StoreFiles> = LazyLock::new(|| checked(former()));
 
 fuzz_target!(|input: &[u8]| {
-    let mut files = SAMPLE.clone();
+    let mut files = match input.get(1) {
+        Some(128..) => FORMER.clone(),
+        _ => SAMPLE.clone(),
+    };
     let mut rest = input;
     while let Some((edit, after)) = rest.split_first_chunk::<5>() {
         let (bytes, after) = after.split_at(usize::from(edit[4]).min(after.len()));
@@ -34,6 +40,27 @@ fuzz_target!(|input: &[u8]| {
     }
     let _ = exercise(&sealed);
 });
+
+/// The files that the store itself reads, by name.
+fn former() -> StoreFiles {
+    let entries = fs::read_dir(FORMER_DIR).expect("a fixture");
+    let mut files: StoreFiles = entries
+        .map(|entry| {
+            let entry = entry.expect("a file");
+            let name = entry.file_name().to_string_lossy().into_owned();
+            (name, fs::read(entry.path()).expect("read"))
+        })
+        .collect();
+    files.retain(|(name, _)| !["IDENTITY", "LOCK", "journal-spare.tmp"].contains(&name.as_str()));
+    files.sort();
+    files
+}
+
+fn checked(sample: StoreFiles) -> StoreFiles {
+    exercise(&sample).expect("it opens and can be used");
+    assert_eq!(sealed(&sample), sample, "its checksums are right");
+    sample
+}
 
 fn sealed(files: &StoreFiles) -> StoreFiles {
     let mut sealed = files.clone();

@@ -9,7 +9,7 @@
 //! needs twice the disk space of the store in addition, and memory for all names.
 
 mod checkpoint;
-mod run;
+pub(super) mod run;
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};

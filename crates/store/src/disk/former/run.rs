@@ -21,7 +21,7 @@ const FORMAT: Format = Format {
     ..run::FORMAT
 };
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
-const FOOT_BYTES: usize = FOOT_MAGIC.len() + Foot::BYTES + 4;
+pub(in crate::disk) const FOOT_BYTES: usize = FOOT_MAGIC.len() + Foot::BYTES + 4;
 
 layout! {
     /// The footer, without its magic bytes and its checksum.

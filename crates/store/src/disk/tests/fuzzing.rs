@@ -12,7 +12,7 @@ use super::super::{Store, StoreError, StoreReader};
 use super::block::{self, BLOCK_BYTES};
 use super::run::{FOOT_BYTES, Foot};
 use super::sim_disk::SimFiles;
-use super::{DiskStore, disk_space, frames, generation, journal, manifest, record};
+use super::{DiskStore, disk_space, former, frames, generation, journal, manifest, record};
 use crate::vfs::Files;
 use headcount_model::{Generation, ItemHash, KeptGeneration, Position};
 
@@ -70,6 +70,8 @@ pub fn seal(name: &str, bytes: &mut [u8]) {
         seal_checkpoint(bytes);
     } else if name.starts_with("journal-") {
         seal_journal(bytes);
+    } else if name.starts_with("run-") && number(bytes, 4) == Some(2_u32.to_le_bytes()) {
+        seal_former_run(bytes);
     } else if name.starts_with("run-") {
         seal_run(bytes);
     }
@@ -157,9 +159,25 @@ fn seal_run(bytes: &mut [u8]) {
         }
     }
     seal_end(&mut bytes[foot_at..]);
-    let blocks = bytes.get_mut(BLOCK_BYTES..index_at).unwrap_or_default();
+    seal_blocks(bytes, foot.run, index_at);
+}
+
+/// A conversion reads neither index nor filter.
+fn seal_former_run(bytes: &mut [u8]) {
+    seal_start(bytes, 20);
+    let foot_at = bytes.len().saturating_sub(former::run::FOOT_BYTES);
+    seal_end(&mut bytes[foot_at..]);
+    let field = |at| number(bytes, foot_at + at).map(u64::from_le_bytes);
+    if let Some((run, blocks)) = field(4).zip(field(12)) {
+        let end = (blocks as usize).saturating_add(1);
+        seal_blocks(bytes, run, end.saturating_mul(BLOCK_BYTES).min(foot_at));
+    }
+}
+
+fn seal_blocks(bytes: &mut [u8], run: u64, end: usize) {
+    let blocks = bytes.get_mut(BLOCK_BYTES..end).unwrap_or_default();
     for (number, block) in (0..).zip(blocks.chunks_exact_mut(BLOCK_BYTES)) {
-        let crc = block::checksum(foot.run, number, &block[4..]).to_le_bytes();
+        let crc = block::checksum(run, number, &block[4..]).to_le_bytes();
         put(block, 0, &crc);
     }
 }
