@@ -15,6 +15,7 @@ use shuttle::thread::{self, JoinHandle};
 const OPTIONS: DiskOptions = DiskOptions {
     memory_bytes_max: 2 * 16 * 48,
     segment_bytes_max: 4_096,
+    opening_filter_bytes_max: 0,
     journal_ahead_bytes: 1_024,
     space_check_interval: Duration::from_millis(1),
     live_epochs_max: 2,

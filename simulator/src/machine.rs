@@ -29,6 +29,7 @@ use headcount_store::{Store, StoreShape};
 const DISK: DiskOptions = DiskOptions {
     memory_bytes_max: 2 * 64 * 48,
     segment_bytes_max: 1 << 14,
+    opening_filter_bytes_max: 256,
     journal_ahead_bytes: 1 << 10,
     space_check_interval: Duration::from_millis(500),
     live_epochs_max: 2,

@@ -131,9 +131,9 @@
 //! process that wrote it may have died before the sync. Recovery cannot distinguish a torn write
 //! from later damage that reaches to the last commit of the journal with nothing valid after it.
 //!
-//! An opening reads the indexes of all runs, and as many bytes of their smallest filters as a
-//! segment has. The background reads the others: 3 s for a billion keys, from a cold disk. Until
-//! then new items cost a block of each of these runs.
+//! An opening reads the indexes of all runs, and their smallest filters up to
+//! [`DiskOptions::opening_filter_bytes_max`]. The background reads the others: 3 s for a billion
+//! keys, from a cold disk. Until then new items cost a block of each of these runs.
 //!
 //! Any failed write, sync or check poisons the store: it acknowledges nothing afterwards, and only
 //! opening it again, from the state on disk, clears the error. There is one exception.
@@ -244,9 +244,10 @@ pub struct DiskOptions {
     /// as much as a memtable and its copy in addition to the limit. The rest is for the filters of
     /// the runs.
     pub memory_bytes_max: usize,
-    /// Size in bytes at which a journal segment ends even if its memtable is not full. An opening
-    /// reads as many bytes of filters, and leaves the others to the background.
+    /// Size in bytes at which a journal segment ends even if its memtable is not full.
     pub segment_bytes_max: u64,
+    /// Bytes of filters that an opening reads. It leaves the others to the background.
+    pub opening_filter_bytes_max: u64,
     /// Number of bytes that the journal fills with zeros ahead of its records.
     pub journal_ahead_bytes: u64,
     /// Interval at which a full store checks whether the disk has space again.
@@ -261,6 +262,8 @@ pub struct DiskOptions {
 pub const MEMORY_BYTES_MAX_DEFAULT: usize = 128 << 20;
 /// It bounds what a start replays, and thereby the size of a memtable: 3.7 million keys.
 pub const SEGMENT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
+/// As much as a start may replay. Filters of a billion keys would take seconds.
+pub const OPENING_FILTER_BYTES_MAX_DEFAULT: u64 = 64 << 20;
 /// A few dozen commits of 1000 items between two extensions of the journal.
 pub const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
 /// Short enough that the store resumes soon after space was freed, and long enough that the checks
@@ -275,6 +278,7 @@ impl Default for DiskOptions {
         Self {
             memory_bytes_max: MEMORY_BYTES_MAX_DEFAULT,
             segment_bytes_max: SEGMENT_BYTES_MAX_DEFAULT,
+            opening_filter_bytes_max: OPENING_FILTER_BYTES_MAX_DEFAULT,
             journal_ahead_bytes: JOURNAL_AHEAD_BYTES_DEFAULT,
             space_check_interval: SPACE_CHECK_INTERVAL_DEFAULT,
             live_epochs_max: LIVE_EPOCHS_MAX_DEFAULT,

@@ -69,9 +69,7 @@ pub(super) fn recover(
     if manifest.is_former {
         former::upgrade(files, hold, options, &manifest)?;
     }
-    // The background reads the other filters, which may have gigabytes.
-    let filter_bytes_max = options.segment_bytes_max;
-    let (recovered, reader) = read(files, shape, options, filter_bytes_max)?;
+    let (recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
     // Reading may have taken long.
     Hold::look_if_held(hold)?;
     remove_leftovers(&**files, &recovered.manifest)?;

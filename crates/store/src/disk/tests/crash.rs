@@ -23,6 +23,7 @@ use headcount_model::{
 const OPTIONS: DiskOptions = DiskOptions {
     memory_bytes_max: 2 * 16 * 48,
     segment_bytes_max: 4096,
+    opening_filter_bytes_max: 64,
     journal_ahead_bytes: 1024,
     space_check_interval: Duration::from_millis(1),
     live_epochs_max: 2,

@@ -32,6 +32,7 @@ fn open_with(files: &SimFiles, memory_bytes_max: usize, segment_bytes_max: u64) 
     let options = DiskOptions {
         memory_bytes_max,
         segment_bytes_max,
+        opening_filter_bytes_max: segment_bytes_max,
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
@@ -151,7 +152,7 @@ fn open_with_large_filter(change: impl FnOnce(&dyn RawFile)) -> DiskStore {
     let run = names.iter().find(|name| name.starts_with("run-"));
     change(&*files.open(run.expect("a run")).expect("opened"));
     let options = DiskOptions {
-        segment_bytes_max: full_bytes(IDS_PER_COMMIT) - 1,
+        opening_filter_bytes_max: full_bytes(IDS_PER_COMMIT) - 1,
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
