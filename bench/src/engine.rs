@@ -58,6 +58,9 @@ pub struct Options {
     /// Directory of the store; emptied first
     #[arg(long)]
     dir: PathBuf,
+    /// Do not empty the directory, which has the result of --epochs with --items 0
+    #[arg(long)]
+    keep: bool,
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
     #[arg(long, default_value_t = 64)]
     memory_mb: usize,
@@ -79,6 +82,9 @@ pub struct Options {
     /// Only measure the time to open the directory that an earlier run left
     #[arg(long)]
     reopen: bool,
+    /// With --reopen: remove the store from the system's cache first
+    #[arg(long, requires = "reopen")]
+    cold: bool,
 }
 
 /// Creates or opens a store, drives it, checks it and prints the measurements.
@@ -86,12 +92,16 @@ pub struct Options {
 /// # Errors
 /// The store fails, or its counts are wrong.
 pub fn run(options: &Options) -> Result<()> {
-    if !options.reopen && options.dir.exists() {
+    if !options.reopen && !options.keep && options.dir.exists() {
         fs::remove_dir_all(&options.dir).context("can't empty the directory")?;
     }
     let memory_bytes = options.memory_mb << 20;
-    if !options.reopen && options.epochs > 0 {
-        Headcount::open(&options.dir, memory_bytes)?.add_epochs(options.epochs)?;
+    if options.cold {
+        drop_cache(&options.dir)?;
+    } else if !options.reopen && options.items == 0 {
+        return Headcount::open(&options.dir, memory_bytes)?.add_epochs(options.epochs);
+    } else if !options.reopen && options.epochs > 0 {
+        add_epochs_apart(options)?;
     }
     let started = Instant::now();
     let mut store: Box<dyn Contender> = match options.store {
@@ -124,6 +134,17 @@ pub fn run(options: &Options) -> Result<()> {
         let kill = ["-c", "kill -KILL $PPID"];
         Command::new("sh").args(kill).status()?;
     }
+    Ok(())
+}
+
+/// Another process writes the epochs, so that neither its memory nor its writes are measured.
+fn add_epochs_apart(options: &Options) -> Result<()> {
+    let mut add = Command::new(std::env::current_exe()?);
+    add.args(["engine", "--items", "0", "--epochs"]);
+    add.arg(options.epochs.to_string());
+    let added = add.arg("--dir").arg(&options.dir).status()?;
+    ensure!(added.success(), "can't add the epochs");
+    ensure!(Command::new("sync").status()?.success(), "can't sync");
     Ok(())
 }
 
