@@ -50,15 +50,21 @@ async fn who_starts_at_a_node_without_the_cluster_goes_on_to_the_next() {
     }
 }
 
-/// The imported definitions contain the markers of the bootstrap, but the messages are missing.
-#[tokio::test(flavor = "multi_thread")]
-async fn who_starts_at_a_node_with_imported_definitions_goes_on_to_the_next() {
+/// A cluster with one batch, and the node at its first address, which has only its definitions.
+async fn behind_an_imported_node() -> (Cluster, Cluster) {
     let mut cluster = Cluster::new();
     append(&cluster.coordinator(&["c1"]), 1, 1).await;
     let wiped = Cluster::new();
     wiped.import(&cluster);
     let urls = [&wiped, &cluster].map(|of| of.options.urls[0].clone());
     cluster.options.urls = urls.to_vec();
+    (cluster, wiped)
+}
+
+/// The imported definitions contain the markers of the bootstrap, but the messages are missing.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_starts_at_a_node_with_imported_definitions_goes_on_to_the_next() {
+    let (cluster, wiped) = behind_an_imported_node().await;
     append(&cluster.coordinator(&["c1"]), 2, 1).await;
     let mut counter = cluster.counter("c1");
     counter.begins().await;
@@ -182,12 +188,7 @@ async fn what_a_paused_process_looked_at_is_not_lost() {
 /// own would make an emptied node look like the cluster (`docs/testing/schedules.md`, 35).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_hears_nobody_does_not_choose_a_node() {
-    let mut cluster = Cluster::new();
-    append(&cluster.coordinator(&["c1"]), 1, 1).await;
-    let wiped = Cluster::new();
-    wiped.import(&cluster);
-    let urls = [&wiped, &cluster].map(|of| of.options.urls[0].clone());
-    cluster.options.urls = urls.to_vec();
+    let (mut cluster, wiped) = behind_an_imported_node().await;
     cluster.options.witnesses = vec![name("c2")].into();
     cluster.counter("c2").stays_quiet(RENEWED).await;
     assert_eq!(wiped.generations("c2").await, None);
