@@ -145,7 +145,9 @@ impl Plan {
         less(&|plan| plan.readers = 1);
         less(&|plan| plan.writers = 1);
         less(&|plan| plan.coordinators = 1);
-        less(&|plan| plan.broker_nodes = 1);
+        if !self.scenario.is_some_and(Scenario::needs_nodes) {
+            less(&|plan| plan.broker_nodes = 1);
+        }
         let counters_min = self.scenario.map_or(1, Scenario::counters);
         less(&|plan| plan.counters = (plan.counters - 1).max(counters_min));
         less(&|plan| plan.work = (plan.work * 3 / 4).max(WORK_MIN));
