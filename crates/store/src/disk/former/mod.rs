@@ -6,7 +6,8 @@
 //!
 //! That format numbers the tenants, keeps their names and counts in the checkpoint, and orders keys
 //! by these numbers. The conversion sorts the keys by name, as an ingest does. Until it ends, it
-//! needs twice the disk space of the store in addition, and memory for all names.
+//! needs twice the disk space of the store in addition. Runs and checkpoint have the same order, so
+//! it reads the names beside each run, and its memory does not grow with the number of tenants.
 
 mod checkpoint;
 pub(super) mod run;
@@ -14,6 +15,7 @@ pub(super) mod run;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
+use self::checkpoint::Names;
 use self::run::FormerRun;
 use super::super::{CommittedState, StoreError, TenantNumber};
 use super::DiskOptions;
@@ -43,9 +45,11 @@ const SEGMENT: Format = Format {
 /// What a former store has besides its runs.
 #[derive(Default)]
 struct Former {
-    /// The tenants, by number.
-    tenants: Vec<TenantName>,
-    /// The keys of the journal.
+    /// The number of tenants in the checkpoint, which have the lowest numbers.
+    checkpoint_tenants: u32,
+    /// The tenants that the journal adds, in order of their numbers.
+    journal_tenants: Vec<TenantName>,
+    /// The keys of the journal, ascending.
     keys: Vec<Key>,
     items: u64,
     position: Position,
@@ -139,7 +143,7 @@ fn read_journal(
             return Err(reader.bad_end("the segment does not start with the next commit"));
         }
         while let Some(commit) = reader.next()? {
-            store.tenants.extend(commit.tenants);
+            store.journal_tenants.extend(commit.tenants);
             store.items += commit.keys.len() as u64;
             store.keys.extend(commit.keys);
             for (id, checksum) in commit.records {
@@ -150,6 +154,7 @@ fn read_journal(
         reader.check_tail()?;
         store.commit = reader.next_commit() - 1;
     }
+    store.keys.sort_unstable();
     Ok(())
 }
 
@@ -161,16 +166,19 @@ fn convert(
     ingest: &mut IngestKeys,
 ) -> Result<(), StoreError> {
     let files = &*shared.files;
-    let mut push = |number: TenantNumber, hashes: &[ItemHash]| {
-        let tenant = store.tenants.get(number.0 as usize);
+    let mut push = |names: &mut Names<'_>, number: TenantNumber, hashes: &[ItemHash]| {
+        let tenant = names.get(number)?;
         let tenant = tenant.ok_or_else(|| damaged(files, "a key has no tenant"))?;
         ingest.push_absent(shared, tenant, hashes)
     };
     for entry in &former.runs {
-        FormerRun::open(files, entry)?.read(&mut push)?;
+        let mut names = Names::open(files, former, store)?;
+        let run = FormerRun::open(files, entry)?;
+        run.read(&mut |number, hashes| push(&mut names, number, hashes))?;
     }
+    let mut names = Names::open(files, former, store)?;
     for key in &store.keys {
-        push(key.tenant(), &[key.hash()])?;
+        push(&mut names, key.tenant(), &[key.hash()])?;
     }
     let number = shared.take_number()?;
     let name = run_name(number);
