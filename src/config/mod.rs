@@ -222,7 +222,7 @@ pub struct StoreArgs {
     /// Where it is.
     #[command(flatten)]
     pub dir: DataDirArgs,
-    /// Memory: at most half for memtables of recent items, the rest for filters of sorted runs.
+    /// Memory: at most half for memtables of recent items, the rest for filters and cached counts.
     #[arg(long, env, value_name = "SIZE", default_value = "128MiB",
           value_parser = size("MiB", MIB..=16 * GIB))]
     pub memory_mb: usize,

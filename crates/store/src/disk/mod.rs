@@ -151,11 +151,10 @@
 //! # Costs
 //!
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
-//! A compaction needs the disk space of its inputs a second time until it ends. Memtables and
-//! filters take [`DiskOptions::memory_bytes_max`], independent of the number of keys, and the names
-//! in memtables, and while they are sorted, at most half of that. In addition there are the
-//! indexes, 24 to 60 bytes per block of up to 340 keys, and 12 MiB at most for the counts that were
-//! read last.
+//! A compaction needs the disk space of its inputs a second time until it ends. Memtables,
+//! filters and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent
+//! of the number of keys. The names in memtables, and while they are sorted, take at most half of
+//! that in addition, and the indexes 24 to 60 bytes per block of up to 340 keys.
 //!
 //! # Limits
 //!
@@ -241,8 +240,8 @@ use std::time::Duration;
 pub struct DiskOptions {
     /// Memory limit in bytes. Up to half is for keys that are not in a run yet: two memtables, each
     /// with at most the keys of one segment, and a sorted copy during a flush. An open ingest needs
-    /// as much as a memtable and its copy in addition to the limit. The rest is for the filters of
-    /// the runs.
+    /// as much as a memtable and its copy in addition to the limit. A sixteenth, and at most
+    /// 12 MiB, is for the counts that were read last. The rest is for the filters of the runs.
     pub memory_bytes_max: usize,
     /// Size in bytes at which a journal segment ends even if its memtable is not full.
     pub segment_bytes_max: u64,
@@ -258,7 +257,7 @@ pub struct DiskOptions {
 }
 
 /// Two memtables of 917504 keys: about a second of heavy traffic between flushes, with little
-/// memory. Filters of 12 bits per key for 22 million keys, even during a compaction of all of them.
+/// memory. Filters of 12 bits per key for 20 million keys, even during a compaction of all of them.
 pub const MEMORY_BYTES_MAX_DEFAULT: usize = 128 << 20;
 /// It bounds what a start replays, and thereby the size of a memtable: 3.7 million keys.
 pub const SEGMENT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
@@ -304,6 +303,10 @@ const MEMTABLE_SLOTS_MIN: usize = 16;
 /// Minimum memory for the tenants of a memtable, in bytes: a thousand with short names.
 const TENANTS_BYTES_MIN: usize = 64 * 1024;
 
+/// Maximum memory for the counts that were read last: some ten thousand tenants. They are forgotten
+/// at once, and readers wait for that.
+const COUNTS_BYTES_MAX: usize = 12 << 20;
+
 /// Bytes per slot: one slot in each of two memtables, and its hash in the sorted copy.
 const MEMTABLES_SLOT_BYTES: usize = 2 * memtable::SLOT_BYTES + headcount_model::ITEM_HASH_BYTES;
 
@@ -338,10 +341,15 @@ impl DiskOptions {
         bytes.min(disk_space::RESERVE_BYTES_MAX)
     }
 
-    /// Memory for the filters of all runs, in bytes: the part of the limit that the memtables do
-    /// not use, which is at least half.
+    /// Memory for the counts that were read last, in bytes.
+    fn counts_bytes_max(&self) -> usize {
+        (self.memory_bytes_max / 16).min(COUNTS_BYTES_MAX)
+    }
+
+    /// Memory for the filters of all runs, in bytes: the part of the limit that memtables and
+    /// counts do not use, which is at least seven sixteenths.
     fn filters_bytes_max(&self) -> u64 {
-        let memtables_bytes = self.memtable_slots() * MEMTABLES_SLOT_BYTES;
-        self.memory_bytes_max.saturating_sub(memtables_bytes) as u64
+        let used = self.memtable_slots() * MEMTABLES_SLOT_BYTES + self.counts_bytes_max();
+        self.memory_bytes_max.saturating_sub(used) as u64
     }
 }

@@ -13,24 +13,36 @@ use super::shared::SharedMemtable;
 use crate::tenants::long_name_bytes;
 use headcount_model::TenantName;
 
-/// Maximum number of tenants. When there are more, all are forgotten: to read one again costs a few
-/// blocks.
-const TENANTS_MAX: usize = 1 << 16;
-/// The same for the bytes of names that need an allocation.
-const LONG_NAMES_BYTES_MAX: usize = 4 << 20;
+/// The counts of a tenant, and the generation that they are of.
+type Counts = (u64, SmallVec<[u64; 1]>);
+
+/// The most that the table takes for a tenant: a slot and its control byte, in a table that has
+/// just doubled and is 7/16 full, while the table before still exists.
+const TENANT_BYTES_MAX: usize = (size_of::<(TenantName, Counts)>() + 1) * 24 / 7;
 
 /// See the module documentation.
-#[derive(Default)]
 pub(super) struct OlderCounts {
+    /// When the tenants would take more, all are forgotten: to read one again costs a few blocks.
+    bytes_max: usize,
     generation: u64,
     /// The memtable that was frozen when this generation began, until it is flushed.
     frozen: Weak<SharedMemtable>,
-    /// The counts of tenants, each with its generation.
-    counts: HashMap<TenantName, (u64, SmallVec<[u64; 1]>)>,
-    long_names_bytes: usize,
+    counts: HashMap<TenantName, Counts>,
+    bytes: usize,
 }
 
 impl OlderCounts {
+    /// Makes a cache that takes at most `bytes_max`, or one tenant.
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            generation: 0,
+            frozen: Weak::new(),
+            counts: HashMap::new(),
+            bytes: 0,
+        }
+    }
+
     /// The counts of a tenant, if they are known.
     pub(super) fn get(&mut self, generation: u64, tenant: &TenantName) -> Option<&[u64]> {
         let (of, counts) = self.counts.get_mut(tenant)?;
@@ -51,12 +63,13 @@ impl OlderCounts {
         if self.generation != generation {
             return;
         }
-        if self.counts.len() >= TENANTS_MAX || self.long_names_bytes >= LONG_NAMES_BYTES_MAX {
-            (self.counts, self.long_names_bytes) = Default::default();
+        let bytes = TENANT_BYTES_MAX + long_name_bytes(tenant);
+        if self.bytes + bytes > self.bytes_max {
+            (self.counts, self.bytes) = Default::default();
         }
         let counts = (generation, SmallVec::from_slice(counts));
         if self.counts.insert(tenant.clone(), counts).is_none() {
-            self.long_names_bytes += long_name_bytes(tenant);
+            self.bytes += bytes;
         }
     }
 
@@ -67,7 +80,7 @@ impl OlderCounts {
 
     /// Begins a generation with other keys.
     pub(super) fn forget(&mut self, generation: u64) {
-        *self = Self::default();
+        *self = Self::new(self.bytes_max);
         self.freeze(generation, Weak::new());
     }
 }
@@ -77,12 +90,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_names_are_forgotten_sooner() {
-        let name = |number| TenantName::new(&format!("{number:0256}")).expect("valid");
-        let (mut older, fitting) = (OlderCounts::default(), LONG_NAMES_BYTES_MAX / 256);
-        (0..fitting).for_each(|number| older.put(0, &name(number), &[1]));
-        assert_eq!(older.get(0, &name(0)), Some(&[1][..]));
-        older.put(0, &name(fitting), &[1]);
-        assert_eq!(older.get(0, &name(0)), None);
+    fn short_and_long_names_stay_within_the_limit() {
+        const BYTES_MAX: usize = 1 << 20;
+        for width in [8, 256] {
+            let name = |number| TenantName::new(&format!("{number:0width$}")).expect("valid");
+            let (mut older, mut greatest) = (OlderCounts::new(BYTES_MAX), 0);
+            for number in 0..50_000 {
+                older.put(0, &name(number), &[1]);
+                assert_eq!(older.get(0, &name(number)), Some(&[1][..]));
+                let names_bytes = older.counts.len() * long_name_bytes(&name(0));
+                greatest = greatest.max(older.counts.allocation_size() + names_bytes);
+            }
+            assert!(
+                (BYTES_MAX / 4..=BYTES_MAX).contains(&greatest),
+                "{greatest}"
+            );
+        }
     }
 }

@@ -171,7 +171,7 @@ impl Shared {
             committed: RwLock::new(recovered.committed),
             version: RwLock::new(Arc::new(recovered.version)),
             spare_memtable: Mutex::default(),
-            older_counts: Mutex::default(),
+            older_counts: Mutex::new(OlderCounts::new(options.counts_bytes_max())),
             filters: recovered.filters,
             obsolete: Mutex::default(),
             next_number: AtomicU64::new(manifest.next_number),

@@ -228,8 +228,9 @@ proptest! {
     fn filters_get_what_the_tables_leave(memory_bytes_max in 2_usize * 16 * 48..1 << 34) {
         let options = DiskOptions { memory_bytes_max, ..DiskOptions::default() };
         let (memtables, filters) = (memtables_bytes(&options), options.filters_bytes_max());
-        prop_assert_eq!(memtables + filters, memory_bytes_max as u64);
-        prop_assert!(memtables <= filters);
+        let counts = options.counts_bytes_max() as u64;
+        prop_assert_eq!(memtables + counts + filters, memory_bytes_max as u64);
+        prop_assert!(memtables <= counts + filters && 7 * counts <= filters);
         // More than a quarter is for memtables, because otherwise memtables of twice the size would
         // fit, unless a segment has no room for their keys.
         let twice_bytes = 2 * (options.memtable_keys_max() * KEY_BYTES) as u64;
