@@ -58,9 +58,9 @@ pub struct Options {
     /// Directory of the store; emptied first
     #[arg(long)]
     dir: PathBuf,
-    /// Do not empty the directory, which has the result of --epochs with --items 0
+    /// Directory in which stores with only --epochs are kept, so that later runs copy them
     #[arg(long)]
-    keep: bool,
+    templates: Option<PathBuf>,
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
     #[arg(long, default_value_t = 64)]
     memory_mb: usize,
@@ -92,7 +92,7 @@ pub struct Options {
 /// # Errors
 /// The store fails, or its counts are wrong.
 pub fn run(options: &Options) -> Result<()> {
-    if !options.reopen && !options.keep && options.dir.exists() {
+    if !options.reopen && options.dir.exists() {
         fs::remove_dir_all(&options.dir).context("can't empty the directory")?;
     }
     let memory_bytes = options.memory_mb << 20;
@@ -139,11 +139,20 @@ pub fn run(options: &Options) -> Result<()> {
 
 /// Another process writes the epochs, so that neither its memory nor its writes are measured.
 fn add_epochs_apart(options: &Options) -> Result<()> {
-    let mut add = Command::new(std::env::current_exe()?);
-    add.args(["engine", "--items", "0", "--epochs"]);
-    add.arg(options.epochs.to_string());
-    let added = add.arg("--dir").arg(&options.dir).status()?;
-    ensure!(added.success(), "can't add the epochs");
+    let epochs = options.epochs.to_string();
+    let template = options.templates.as_ref().map(|dir| dir.join(&epochs));
+    let dir = template.as_ref().unwrap_or(&options.dir);
+    if !dir.exists() {
+        fs::create_dir_all(dir).context("can't make the directory")?;
+        let mut add = Command::new(std::env::current_exe()?);
+        add.args(["engine", "--items", "0", "--epochs", &epochs, "--dir"]);
+        ensure!(add.arg(dir).status()?.success(), "can't add the epochs");
+    }
+    if template.is_some() {
+        let mut copy = Command::new("cp");
+        let copied = copy.arg("-a").args([dir, &options.dir]).status()?;
+        ensure!(copied.success(), "can't copy the template");
+    }
     ensure!(Command::new("sync").status()?.success(), "can't sync");
     Ok(())
 }

@@ -12,6 +12,21 @@ use crate::workspace::{BUILD_LIMIT, Workspace, output, run};
 /// # Errors
 /// This checkout does not have the commit, or the build fails.
 pub fn build(workspace: &Workspace, commit: &str) -> Result<PathBuf, String> {
+    let args = ["--release", "--bin", "headcount"];
+    build_with(workspace, commit, &args, "release/headcount")
+}
+
+/// Does the same for the `program`, a path in the target directory, that `cargo build` makes with
+/// `args`.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_with(
+    workspace: &Workspace,
+    commit: &str,
+    args: &[&str],
+    program: &str,
+) -> Result<PathBuf, String> {
     let git = || {
         let mut git = Command::new("git");
         git.current_dir(&workspace.root);
@@ -27,7 +42,7 @@ pub fn build(workspace: &Workspace, commit: &str) -> Result<PathBuf, String> {
     })?;
     let dir = workspace.target.join("releases").join(id.trim());
     let target = dir.join("target");
-    let program = target.join("release/headcount");
+    let program = target.join(program);
     if program.exists() {
         return Ok(program);
     }
@@ -38,7 +53,8 @@ pub fn build(workspace: &Workspace, commit: &str) -> Result<PathBuf, String> {
     run(unpack.arg(id.trim()).arg(&sources), BUILD_LIMIT)?;
     let mut cargo = Command::new("cargo");
     cargo
-        .args(["build", "--locked", "--release", "--bin", "headcount"])
+        .args(["build", "--locked"])
+        .args(args)
         .env("CARGO_TARGET_DIR", &target)
         .current_dir(&sources);
     run(&mut cargo, BUILD_LIMIT)?;

@@ -37,15 +37,22 @@ const READ_PAUSE: Duration = Duration::from_millis(500);
 /// fewer items, which is to its advantage.
 const FJALL_SECONDS_MAX: &str = "40";
 
+/// The programs of one commit.
+#[derive(Debug)]
+pub struct Programs {
+    /// The Headcount program.
+    pub headcount: PathBuf,
+    /// The program of the contenders.
+    pub contenders: PathBuf,
+}
+
 /// The programs, and what all measurements share.
 #[derive(Debug)]
 pub struct Tools {
-    /// The Headcount program.
-    pub headcount: PathBuf,
-    /// The same of an earlier commit, if it is a contender.
-    pub before: Option<PathBuf>,
-    /// The program of the contenders.
-    pub contenders: PathBuf,
+    /// The programs of this commit, which also make the load for all contenders.
+    pub present: Programs,
+    /// Those of an earlier commit, if it is a contender.
+    pub before: Option<Programs>,
     /// The scripts that run Redis and PostgreSQL.
     pub peers: PathBuf,
     /// Directory for files of the measurements.
@@ -70,8 +77,8 @@ impl Tools {
         }
         let dir = self.dir("server")?;
         let mut command = match run.contender {
-            "headcount" | "backup" | BEFORE => process::command(self.program(run)),
-            "no-op" | "memory" => Command::new(&self.contenders),
+            "headcount" | "backup" | BEFORE => process::command(&self.programs(run).headcount),
+            "no-op" | "memory" => Command::new(&self.present.contenders),
             peer => return self.peer(peer, run.work, &dir),
         };
         match run.contender {
@@ -81,7 +88,7 @@ impl Tools {
             other => command.arg(other),
         };
         let mut server = start(command, &dir);
-        let url = ready(&mut server, &self.headcount, &self.stop)?;
+        let url = ready(&mut server, &self.present.headcount, &self.stop)?;
         let result = match run.work.fill {
             true => self.load_filled(run, &url, &dir)?,
             false => self.load(run, &url, results)?,
@@ -92,19 +99,25 @@ impl Tools {
         }
     }
 
-    /// The program of Headcount that `run` measures.
-    pub fn program(&self, run: Run<'_>) -> &Path {
+    /// The programs that `run` measures.
+    pub fn programs(&self, run: Run<'_>) -> &Programs {
         let before = self.before.as_ref().filter(|_| run.is_before());
-        before.unwrap_or(&self.headcount)
+        before.unwrap_or(&self.present)
+    }
+
+    /// Duration of a measurement of `work`.
+    fn seconds(&self, work: &Work) -> f64 {
+        work.seconds.unwrap_or(self.seconds)
     }
 
     /// Drives a store alone. A killed one stays, so that the next work can open it.
     fn engine(&self, run: Run<'_>) -> Result<Value, String> {
         let dir = self.scratch.join("engine");
-        let mut command = Command::new(&self.contenders);
+        let mut command = Command::new(&self.programs(run).contenders);
         command
             .args(["engine", "--dir"])
             .arg(&dir)
+            .current_dir(&self.scratch)
             .args(run.work.options.split_whitespace());
         if let Some(option) = &run.work.vary {
             command.args([option, run.contender]);
@@ -126,12 +139,12 @@ impl Tools {
         command
             .arg(self.peers.join(script).with_extension("sh"))
             .current_dir(dir)
-            .envs([("PEERS", &self.peers), ("BENCH", &self.contenders)])
+            .envs([("PEERS", &self.peers), ("BENCH", &self.present.contenders)])
             .envs([("CONTENDER", name), ("TENANTS", TENANTS)])
             .env("CONNECTIONS", work.connections.to_string())
             .env("ITEMS", work.items.to_string())
             .env("PORT", ports::free_port().to_string())
-            .env("DURATION_S", self.seconds.to_string());
+            .env("DURATION_S", self.seconds(work).to_string());
         let result = self.result(command)?;
         remove(dir)?;
         Ok(result)
@@ -139,8 +152,8 @@ impl Tools {
 
     /// Posts to the coordinator at `url`, or reads from it while another process posts.
     fn load(&self, run: Run<'_>, url: &str, results: &Results) -> Result<Value, String> {
-        let work = run.work;
-        let mut command = self.bench(url, work.connections, work.items, self.seconds);
+        let (work, seconds) = (run.work, self.seconds(run.work));
+        let mut command = self.bench(url, work.connections, work.items, seconds);
         command.args(work.options.split_whitespace());
         if run.contender == "no-op" {
             command.args(["--check", "false"]);
@@ -154,7 +167,8 @@ impl Tools {
         let rate = format!("{:.0}", all.median / 2.0);
         let prefix = format!("reads-{}", std::process::id());
         // Runs longer than the readers, which start later.
-        let mut writer = self.bench(url, work.connections, work.items, self.seconds + 2.0);
+        let longer = seconds + 2.0 * READ_PAUSE.as_secs_f64();
+        let mut writer = self.bench(url, work.connections, work.items, longer);
         writer.args(["--check", "false", "--prefix", &prefix]);
         writer.args(["--rate", &rate]);
         let writer = start(writer, &self.scratch);
@@ -167,11 +181,11 @@ impl Tools {
 
     /// Fills the service, then posts single items, beside backups if the contender is that.
     fn load_filled(&self, run: Run<'_>, url: &str, dir: &Path) -> Result<Value, String> {
-        let connections = run.work.connections;
-        let mut filler = self.bench(url, connections, FILLING_ITEMS, self.seconds);
+        let (connections, seconds) = (run.work.connections, self.seconds(run.work));
+        let mut filler = self.bench(url, connections, FILLING_ITEMS, seconds);
         filler.args(["--check", "false"]);
         self.result(filler)?;
-        let posts = self.bench(url, connections, run.work.items, self.seconds);
+        let posts = self.bench(url, connections, run.work.items, seconds);
         let posts = start(posts, &self.scratch);
         let limit = LIMIT + Duration::from_secs_f64(self.seconds);
         let is_over = AtomicBool::new(run.contender != "backup");
@@ -180,7 +194,7 @@ impl Tools {
                 let mut number = 0;
                 while !is_over.load(Ordering::Relaxed) {
                     number += 1;
-                    let mut backup = process::command(&self.headcount);
+                    let mut backup = process::command(&self.present.headcount);
                     let to = dir.join(format!("backup-{number}"));
                     backup.args(["backup", "--url", url, "--to"]).arg(&to);
                     let ran = process::run(&mut backup, "");
@@ -203,7 +217,7 @@ impl Tools {
     }
 
     fn bench(&self, url: &str, connections: u32, items: u32, seconds: f64) -> Command {
-        let mut command = process::command(&self.headcount);
+        let mut command = process::command(&self.present.headcount);
         command
             .args(["bench", "--json", "--url", url, "--tenants", TENANTS])
             .args(["--connections", &connections.to_string()])

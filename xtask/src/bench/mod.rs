@@ -28,13 +28,16 @@ use crate::cluster::{Cluster, Size};
 use crate::releases;
 use crate::tools;
 use crate::workspace::{Workspace, output, run as run_command, stop_signal};
-use measure::{Tools, remove};
+use measure::{Programs, Tools, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;
 
 /// Timeout of a build.
 const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
+
+/// What `cargo build` is told to make the program of the contenders.
+const CONTENDERS: [&str; 2] = ["--release", "--manifest-path=bench/Cargo.toml"];
 
 /// File name of the raw results, in the directory of the report.
 const RESULTS: &str = "results.json";
@@ -50,12 +53,12 @@ pub struct Options {
     billion: bool,
     /// Measure only these rows of the table
     #[arg(long, value_name = "ROW,…", value_delimiter = ',',
-          value_parser = clap::value_parser!(u8).range(1..=18))]
+          value_parser = clap::value_parser!(u8).range(1..=19))]
     rows: Vec<u8>,
-    /// Number of rounds
+    /// Number of rounds, for works that do not have their own
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Duration of each measurement of a rate
+    /// Duration of each measurement of a rate, for works that do not have their own
     #[arg(long, default_value = "5")]
     seconds: f64,
     /// Directory of the report, instead of docs/performance
@@ -67,8 +70,8 @@ pub struct Options {
     /// Measure the last build
     #[arg(long)]
     no_build: bool,
-    /// Compare with the program of an earlier commit instead of the other contenders
-    #[arg(long, value_name = "COMMIT", requires = "output")]
+    /// Also compare with the programs of an earlier commit
+    #[arg(long, value_name = "COMMIT")]
     against: Option<String>,
     /// Only write the report again from its results.json
     #[arg(long)]
@@ -98,11 +101,11 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     };
     let runs = plan.runs(&options.rows, scale, options.against.is_some());
     tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
-    let (headcount, before) = programs(workspace, options)?;
+    let before = options.against.as_ref();
+    let before = before.map(|commit| build_earlier(workspace, commit));
     let tools = Tools {
-        headcount,
-        before,
-        contenders: workspace.target.join("bench/release/headcount-bench"),
+        present: build(workspace, options)?,
+        before: before.transpose()?,
         peers: workspace.root.join("bench/peers"),
         scratch: workspace.target.join("xtask/bench"),
         seconds: options.seconds,
@@ -141,25 +144,6 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     }
 }
 
-/// The program of this commit, and that of the earlier one if there is one. Builds them.
-fn programs(
-    workspace: &Workspace,
-    options: &Options,
-) -> Result<(PathBuf, Option<PathBuf>), String> {
-    // Earlier commits have no other profile that both have.
-    let profile = options.against.as_ref().map_or("dist", |_| "release");
-    if !options.no_build {
-        workspace.build(profile, ["--bin", "headcount"])?;
-        if options.against.is_none() {
-            build(workspace)?;
-        }
-    }
-    let before = options.against.as_ref();
-    let before = before.map(|commit| releases::build(workspace, commit));
-    let headcount = workspace.target.join(profile).join("headcount");
-    Ok((headcount, before.transpose()?))
-}
-
 /// State of one run of the command.
 struct Benchmark<'a> {
     workspace: &'a Workspace,
@@ -183,28 +167,25 @@ impl Benchmark<'_> {
     }
 
     fn rounds(&mut self, runs: &[Run<'_>], url: impl Fn(Run<'_>) -> String) -> Result<(), String> {
-        for round in 1..=self.options.rounds {
-            let is_once = |run: &&Run<'_>| run.work.once || run.work.vary.is_some();
-            for run in runs.iter().filter(|run| round == 1 || !is_once(run)) {
-                check(&self.tools.stop)?;
-                // Writes back the data of the previous work, so that this one does not wait for it.
-                let _ = output(&mut Command::new("sync"));
-                let started = Instant::now();
-                let measured = self.tools.measure(*run, &url(*run), self.results);
-                check(&self.tools.stop)?;
-                let took_s = started.elapsed().as_secs_f64();
-                let key = run.key();
-                match measured {
-                    Ok(result) => {
-                        let rate = |field| result[field].as_f64().unwrap_or(0.0);
-                        let rate = rate("items_per_s").max(rate("requests_per_s"));
-                        println!("round {round}: {key:<30} {rate:>12.0}/s in {took_s:.1} s");
-                        self.results.add(&key, round, result);
-                    }
-                    Err(why) => {
-                        println!("round {round}: {key:<30} failed: {why}");
-                        self.failures.push(format!("{key}, round {round}: {why}"));
-                    }
+        for (round, run) in plan::in_rounds(runs, self.options.rounds) {
+            check(&self.tools.stop)?;
+            // Writes back the data of the previous work, so that this one does not wait for it.
+            let _ = output(&mut Command::new("sync"));
+            let started = Instant::now();
+            let measured = self.tools.measure(run, &url(run), self.results);
+            check(&self.tools.stop)?;
+            let took_s = started.elapsed().as_secs_f64();
+            let key = run.key();
+            match measured {
+                Ok(result) => {
+                    let rate = |field| result[field].as_f64().unwrap_or(0.0);
+                    let rate = rate("items_per_s").max(rate("requests_per_s"));
+                    println!("round {round}: {key:<30} {rate:>12.0}/s in {took_s:.1} s");
+                    self.results.add(&key, round, result);
+                }
+                Err(why) => {
+                    println!("round {round}: {key:<30} failed: {why}");
+                    self.failures.push(format!("{key}, round {round}: {why}"));
                 }
             }
         }
@@ -223,8 +204,8 @@ impl Benchmark<'_> {
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free_port()));
             let dir = tools.scratch.join(format!("cluster-{}", clusters.len()));
             let mut cluster = Cluster::new(self.workspace, &dir, true)?;
-            let started =
-                cluster.start(tools.program(*run), listen, Size::of(counters), &tools.stop);
+            let program = &tools.programs(*run).headcount;
+            let started = cluster.start(program, listen, Size::of(counters), &tools.stop);
             clusters.push((is_before, format!("http://{listen}"), cluster));
             if let Err(why) = started {
                 self.failures.push(format!("{counters} counters: {why}"));
@@ -245,14 +226,32 @@ impl Benchmark<'_> {
     }
 }
 
-/// Builds the contenders.
-fn build(workspace: &Workspace) -> Result<(), String> {
-    let mut cargo = Command::new("cargo");
-    cargo
-        .args("build --locked --release --manifest-path bench/Cargo.toml --target-dir".split(' '))
-        .arg(workspace.target.join("bench"))
-        .current_dir(&workspace.root);
-    run_command(&mut cargo, BUILD_LIMIT)
+/// Builds the programs of this commit, unless the last build is asked for.
+fn build(workspace: &Workspace, options: &Options) -> Result<Programs, String> {
+    let target = workspace.target.join("bench");
+    if !options.no_build {
+        workspace.build("dist", ["--bin", "headcount"])?;
+        let mut cargo = Command::new("cargo");
+        cargo.args(["build", "--locked"]).args(CONTENDERS);
+        cargo.arg("--target-dir").arg(&target);
+        run_command(cargo.current_dir(&workspace.root), BUILD_LIMIT)?;
+    }
+    Ok(Programs {
+        headcount: workspace.target.join("dist/headcount"),
+        contenders: target.join("release/headcount-bench"),
+    })
+}
+
+/// Builds the programs of an earlier commit in the same way.
+fn build_earlier(workspace: &Workspace, commit: &str) -> Result<Programs, String> {
+    // In commits without the profile `dist`, `release` has its settings.
+    let profile = "--config=profile.dist.inherits='release'";
+    let dist = [profile, "--profile=dist", "--bin=headcount"];
+    let build = |args: &[&str], program| releases::build_with(workspace, commit, args, program);
+    Ok(Programs {
+        headcount: build(&dist, "dist/headcount")?,
+        contenders: build(&CONTENDERS, "release/headcount-bench")?,
+    })
 }
 
 fn write_report(plan: &Plan, results: &Results, output: &Path) -> Result<(), String> {

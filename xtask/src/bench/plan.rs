@@ -31,6 +31,7 @@ pub struct Goal {
     pub of: String,
     #[serde(default)]
     pub to: Vec<String>,
+    pub minus: Option<String>,
 }
 
 /// The same measurement of several contenders.
@@ -49,8 +50,10 @@ pub struct Work {
     pub vary: Option<String>,
     #[serde(default)]
     pub scale: Scale,
+    pub rounds: Option<u32>,
+    pub seconds: Option<f64>,
     #[serde(default)]
-    pub once: bool,
+    pub only_against: bool,
     #[serde(default)]
     pub fill: bool,
     pub half: Option<String>,
@@ -119,21 +122,10 @@ impl Plan {
         toml::from_str(include_str!("plan.toml")).map_err(|why| why.to_string())
     }
 
-    /// What to run for `rows`; no rows are all. With `against`, only what compares the services of
-    /// this commit and of an earlier one.
+    /// What to run for `rows`; no rows are all. With `against`, an earlier commit is a contender.
     pub fn runs(&self, rows: &[u8], scale: Scale, against: bool) -> Vec<Run<'_>> {
         let mut runs = self.all_runs(rows, scale);
-        if against {
-            runs.retain(|run| run.contender == "headcount" && run.work.connections > 0);
-            let before = |run| Run {
-                contender: BEFORE,
-                ..run
-            };
-            runs = runs
-                .into_iter()
-                .flat_map(|run| [run, before(run)])
-                .collect();
-        }
+        runs.retain(|run| against || !(run.is_before() || run.work.only_against));
         runs
     }
 
@@ -160,6 +152,28 @@ impl Plan {
     }
 }
 
+/// The order in which `runs` are measured, each with its round. `usual` is the number of rounds of
+/// a work that has none of its own.
+pub fn in_rounds<'a>(runs: &[Run<'a>], usual: u32) -> Vec<(u32, Run<'a>)> {
+    let mut order = Vec::new();
+    for runs in runs.chunk_by(|a, b| a.work.name == b.work.name) {
+        let Some(Run { work, .. }) = runs.first() else {
+            continue;
+        };
+        let unset = if work.vary.is_some() { 1 } else { usual };
+        for round in 1..=work.rounds.unwrap_or(unset) {
+            let first = order.len();
+            order.extend(runs.iter().map(|run| (round, *run)));
+            // Such works look for small differences, which being the first could cause too.
+            if work.rounds.is_some() && round % 2 == 0 {
+                order[first..].reverse();
+            }
+        }
+    }
+    order.sort_by_key(|(round, _)| *round);
+    order
+}
+
 /// The tools that `runs` need.
 pub fn needed(runs: &[Run<'_>]) -> Vec<&'static str> {
     ["cc"]
@@ -181,9 +195,9 @@ mod tests {
             .works
             .iter()
             .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=18).collect());
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=19).collect());
         let keys: Vec<String> = plan
-            .runs(&[], Scale::Billion, false)
+            .runs(&[], Scale::Billion, true)
             .iter()
             .map(Run::key)
             .collect();
@@ -193,17 +207,17 @@ mod tests {
     #[test]
     fn every_row_with_a_number_has_a_goal_and_measures_what_it_compares() {
         let plan = Plan::read().expect("a plan");
-        for row in (1..=9).chain(11..=15) {
+        for row in (1..=9).chain(11..=15).chain(17..=19) {
             assert!(plan.goals.iter().any(|goal| goal.row == row), "{row}");
         }
         for goal in &plan.goals {
             assert!(goal.least.is_some() != goal.most.is_some(), "{}", goal.what);
             let keys: Vec<String> = plan
-                .runs(&[goal.row], Scale::Billion, false)
+                .runs(&[goal.row], Scale::Billion, true)
                 .iter()
                 .map(Run::key)
                 .collect();
-            for of in goal.to.iter().chain([&goal.of]) {
+            for of in goal.to.iter().chain(&goal.minus).chain([&goal.of]) {
                 let key = of.split(' ').next().expect("a key").to_owned();
                 assert!(keys.contains(&key), "{}: {key}", goal.what);
             }
@@ -211,14 +225,34 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_commit_runs_beside_this_one() {
+    fn an_earlier_commit_runs_beside_this_one_if_it_is_asked_for() {
         let plan = Plan::read().expect("a plan");
-        let keys: Vec<String> = plan
-            .runs(&[3], Scale::Usual, true)
-            .iter()
-            .map(Run::key)
-            .collect();
-        assert_eq!(keys, ["one-64/headcount", "one-64/before"]);
+        let keys = |row, against| -> Vec<String> {
+            let runs = plan.runs(&[row], Scale::Usual, against);
+            runs.iter().map(Run::key).collect()
+        };
+        let (before, ours) = (
+            "cluster-thousand-16/before",
+            "cluster-thousand-16/headcount",
+        );
+        assert_eq!(keys(7, true), [before, ours]);
+        assert_eq!(keys(7, false), [ours]);
+        assert_eq!(keys(19, false), ["one-64/headcount"]);
+    }
+
+    #[test]
+    fn a_work_with_its_own_rounds_alternates_its_contenders() {
+        let plan = Plan::read().expect("a plan");
+        let rounds = |row| -> Vec<(u32, &str)> {
+            let order = in_rounds(&plan.runs(&[row], Scale::Full, false), 2);
+            let order = order.iter().map(|(round, run)| (*round, run.contender));
+            order.collect()
+        };
+        let (one, many) = ("1", "1000000");
+        assert_eq!(rounds(14)[..4], [(1, one), (1, many), (2, many), (2, one)]);
+        assert_eq!(rounds(14).len(), 60);
+        assert_eq!(rounds(15), [(1, "headcount")]);
+        assert_eq!(rounds(7), [(1, "headcount"), (2, "headcount")]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! its rounds. A goal that was not measured is neither met nor missed.
 
 use super::plan::{Goal, Plan};
-use super::results::{Results, Summary, best, ratio, summary};
+use super::results::{MANY_ROUNDS, Results, Summary, best, difference, ratio, summary};
 
 /// The complete report.
 pub fn markdown(plan: &Plan, results: &Results) -> String {
@@ -23,14 +23,17 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     for (name, value) in &results.machine {
         text += &format!("| {name} | {value} |\n");
     }
-    text += &comparison(results);
-    text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the \
-             highest value. Ratios are computed within a round.\n\
-             [profiles.md](profiles.md) explains the missed goals.\n\n\
-             | row | work | goal | measured | met |\n|---|---|---|---|---|\n";
+    text += &format!(
+        "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the highest \
+         value; from {MANY_ROUNDS} rounds on, with\nthe 95 % interval of the median instead. \
+         Ratios are computed within a round.\n\
+         [profiles.md](profiles.md) explains the missed goals.\n\n\
+         | row | work | goal | measured | met |\n|---|---|---|---|---|\n"
+    );
     for goal in &plan.goals {
         text += &goal_line(goal, results);
     }
+    text += &comparison(results);
     text += "\n## Measurements\n";
     for work in &plan.works {
         let prefix = format!("{}/", work.name);
@@ -74,7 +77,11 @@ fn comparison(results: &Results) -> String {
         let Some(work) = run.key.strip_suffix("/before") else {
             continue;
         };
-        for field in ["requests_per_s", "settled_items_per_s"] {
+        let rate = match run.result.get("requests_per_s") {
+            Some(_) => "requests_per_s",
+            None => "items_per_s",
+        };
+        for field in [rate, "settled_items_per_s"] {
             let of = |contender| results.series(&format!("{work}/{contender} {field}"));
             if let Some(measured) = summary(&ratio(&of("headcount"), &of("before"))) {
                 let measured = spread(measured, |value| number(value, "×"));
@@ -86,7 +93,7 @@ fn comparison(results: &Results) -> String {
         "" => lines,
         lines => format!(
             "\n## Against the earlier commit\n\nEach number is the median of the ratios within a \
-             round, with the lowest and the highest one.\n\n\
+             round, with its spread as above.\n\n\
              | work | number | ratio |\n|---|---|---|\n{lines}"
         ),
     }
@@ -96,6 +103,9 @@ fn goal_line(goal: &Goal, results: &Results) -> String {
     let mut series = results.series(&goal.of);
     if !goal.to.is_empty() {
         series = ratio(&series, &best(goal.to.iter().map(|of| results.series(of))));
+    }
+    if let Some(less) = &goal.minus {
+        series = difference(&series, &results.series(less));
     }
     let number = |value| number(value, &goal.unit);
     let (bound, least) = match (goal.least, goal.most) {
@@ -137,7 +147,7 @@ fn spread(summary: Summary, write: impl Fn(f64) -> String) -> String {
 fn number(value: f64, unit: &str) -> String {
     match unit {
         "×" | "s" => format!("{value:.2} {unit}"),
-        "B" | "ms" => format!("{value:.1} {unit}"),
+        "B" | "ms" | "MB" => format!("{value:.1} {unit}"),
         _ => format!("{} {unit}", grouped(value)),
     }
 }
@@ -151,7 +161,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 17] = [
+const COLUMNS: [(&str, &[&str]); 24] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -164,6 +174,13 @@ const COLUMNS: [(&str, &[&str]); 17] = [
     ("p99 µs during compaction", &["commit_merging_us/p99"]),
     ("p99.9 µs during compaction", &["commit_merging_us/p999"]),
     ("max µs of reads meanwhile", &["meanwhile_us/max"]),
+    ("p99 µs of a count", &["reads/count_us/p99"]),
+    ("the same, not cached", &["reads/cold_count_us/p99"]),
+    ("p99 µs of a page", &["reads/page_us/p99"]),
+    ("the same, not cached", &["reads/cold_page_us/p99"]),
+    ("old duplicates/s", &["replayed/items_per_s"]),
+    ("opened after s", &["open_seconds"]),
+    ("resident MB", &["rss_max_bytes", "rss_bytes"]),
     ("disk B for each id", &["disk_bytes_per_id"]),
     ("rewrites of each id", &["rewritten_per_id"]),
     ("not exact", &["not_exact"]),
@@ -196,13 +213,11 @@ fn table(results: &Results, keys: &[&str]) -> Option<String> {
     for key in keys {
         text += &format!("| {} |", key.rsplit('/').next().unwrap_or(key));
         for (_, fields) in &columns {
-            let is_fraction = fields.iter().any(|field| field.ends_with("_per_id"));
-            let write = |value| {
-                if is_fraction {
-                    format!("{value:.1}")
-                } else {
-                    grouped(value)
-                }
+            let write = |value: f64| match fields.first().and_then(|one| one.rsplit('_').next()) {
+                Some("id") => format!("{value:.1}"),
+                Some("seconds") => format!("{value:.2}"),
+                Some("bytes") => grouped(value / 1e6),
+                _ => grouped(value),
             };
             let written = cell(key, fields).map(|summary| spread(summary, write));
             text += &format!(" {} |", written.unwrap_or_default());

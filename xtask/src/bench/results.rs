@@ -12,6 +12,9 @@ use serde_json::Value;
 /// Version of the file format.
 pub const VERSION: u32 = 1;
 
+/// Number of rounds from which on the extremes say less than the interval of the median.
+pub const MANY_ROUNDS: usize = 20;
+
 /// All measurements of one run of the command.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
@@ -50,9 +53,9 @@ pub type Series = BTreeMap<u32, f64>;
 pub struct Summary {
     /// The middle one, or the mean of the two in the middle.
     pub median: f64,
-    /// The least.
+    /// The least, or from [`MANY_ROUNDS`] on the lower end of the median's 95 % interval.
     pub min: f64,
-    /// The greatest.
+    /// The greatest, or the upper end of that interval.
     pub max: f64,
 }
 
@@ -106,10 +109,17 @@ pub fn summary(series: &Series) -> Option<Summary> {
     let mut values: Vec<f64> = series.values().copied().collect();
     values.sort_by(f64::total_cmp);
     let (last, middle) = (values.len().checked_sub(1)?, values.len() / 2);
+    // The number of values below the true median is binomial, with a deviation of √n / 2 (Conover,
+    // Practical Nonparametric Statistics, section 3.2).
+    let rounds = values.len() as f64;
+    let outside = match values.len() < MANY_ROUNDS {
+        true => 0,
+        false => (rounds / 2.0 - 0.98 * rounds.sqrt() - 0.5) as usize,
+    };
     Some(Summary {
         median: f64::midpoint(values[last / 2], values[middle]),
-        min: values[0],
-        max: values[last],
+        min: values[outside],
+        max: values[last - outside],
     })
 }
 
@@ -119,6 +129,12 @@ pub fn ratio(of: &Series, to: &Series) -> Series {
         Some((*round, value / to.get(round).filter(|to| **to > 0.0)?))
     };
     of.iter().filter_map(quotient).collect()
+}
+
+/// The differences of the rounds that both have.
+pub fn difference(of: &Series, less: &Series) -> Series {
+    let difference = |(round, value): (&u32, &f64)| Some((*round, value - less.get(round)?));
+    of.iter().filter_map(difference).collect()
 }
 
 /// The one with the greatest median.
@@ -162,10 +178,21 @@ mod tests {
     }
 
     #[test]
+    fn many_rounds_have_the_interval_of_their_median() {
+        // The ranks are those of the binomial distribution's table.
+        for (rounds, interval) in [(19, (1.0, 19.0)), (20, (6.0, 15.0)), (100, (40.0, 61.0))] {
+            let ranks: Vec<f64> = (1..=rounds).map(f64::from).collect();
+            let summary = summary(&series(&ranks)).expect("some");
+            assert_eq!((summary.min, summary.max), interval);
+        }
+    }
+
+    #[test]
     fn ratios_pair_the_rounds() {
         let of = Series::from([(1, 10.0), (2, 30.0), (3, 7.0)]);
         let to = Series::from([(1, 5.0), (2, 10.0), (4, 1.0)]);
         assert_eq!(ratio(&of, &to), Series::from([(1, 2.0), (2, 3.0)]));
+        assert_eq!(difference(&of, &to), Series::from([(1, 5.0), (2, 20.0)]));
         assert!(ratio(&of, &series(&[0.0, 0.0])).is_empty());
     }
 
