@@ -64,7 +64,7 @@ impl OlderCounts {
             return;
         }
         let bytes = TENANT_BYTES_MAX + long_name_bytes(tenant);
-        if self.bytes + bytes > self.bytes_max {
+        if self.bytes + bytes > self.bytes_max && !self.counts.contains_key(tenant) {
             (self.counts, self.bytes) = Default::default();
         }
         let counts = (generation, SmallVec::from_slice(counts));
