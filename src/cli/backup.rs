@@ -152,6 +152,13 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
             "{damage}. No item is lost by that, but old tokens may be unknown."
         );
     }
+    if salvaged.items_doubled > 0 {
+        let doubled = salvaged.items_doubled;
+        let _ = writeln!(
+            text,
+            "{doubled} items had counted twice, and now count once."
+        );
+    }
     let more = match salvaged.damaged.is_empty() {
         true => "",
         false => ", and an unknown number more is lost with what was committed later",

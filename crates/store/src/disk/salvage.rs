@@ -7,7 +7,10 @@
 //! journal, the commits before its first damage are kept, because later ones build on earlier ones.
 //! Without the checkpoint the store forgets which batches it has applied. That is harmless alone:
 //! no log delivers them again.
+//!
+//! A wrong filter lets an item in a second time. Of such an item only one key is kept.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,9 +22,12 @@ use super::checkpoint::{self, Image};
 use super::epoch_file;
 use super::file_kind::last_segment;
 use super::filters::Filters;
+use super::ingest_keys::KeyBuffer;
 use super::journal::{self, Journal, SegmentReader};
+use super::lookup::Lookups;
 use super::manifest::{Manifest, RunEntry};
-use super::run::{self, block_at};
+use super::merge_iter::KEYS_AT_ONCE;
+use super::run::{self, Run, block_at};
 use super::run_writer::RunWriter;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
 use crate::vfs::Files;
@@ -35,6 +41,8 @@ const COPIED_BYTES: u64 = 1 << 20;
 pub struct Salvaged {
     /// The number of items in damaged blocks.
     pub items_lost: u64,
+    /// The number of keys that were dropped because the store had their item twice.
+    pub items_doubled: u64,
     /// Why the checkpoint or the cold epochs could not be read, which costs no item.
     pub position_lost: Option<StoreError>,
     /// Why the journal was not read to its end. Nobody can know how many items followed.
@@ -76,30 +84,38 @@ pub(super) fn salvage_files(
 ) -> Result<Salvaged, StoreError> {
     let manifest = Manifest::read(&**from)?;
     manifest.refuse_former(&**from)?;
+    let mut journaled = Journaled::default();
+    let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
+    journaled
+        .keys
+        .values_mut()
+        .for_each(|hashes| hashes.sort_unstable());
     let filters = Filters::new(options.filters_bytes_max());
-    let mut committed = CommittedState::new(manifest.partitioning);
-    let mut runs = Vec::new();
+    let mut copies = Copies {
+        journaled: journaled.keys,
+        runs: Vec::new(),
+        lookups: Lookups::default(),
+        committed: CommittedState::new(manifest.partitioning),
+        keys_read: 0,
+    };
     for entry in &manifest.runs {
         let filter = filters.make(entry.keys);
-        let mut writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
-        read_intact(&**from, entry.number, |tenant, hashes| {
-            committed.add_ingested(tenant, hashes.len() as u64);
-            writer.push(tenant, hashes)
-        })?;
-        let run = writer.finish()?;
+        let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
+        let run = copies.copy(&**from, entry.number, writer)?;
         match run.keys {
             0 => to.remove_file(&run::name(entry.number))?,
-            _ => runs.push(RunEntry::from(&run)),
+            _ => copies.runs.push(run),
         }
     }
+    let runs = copies.runs.iter().map(RunEntry::from).collect();
+    let mut committed = copies.committed;
     let keys: u64 = manifest.runs.iter().map(|run| run.keys).sum();
     let mut salvaged = Salvaged {
-        items_lost: keys.saturating_sub(committed.items()),
-        ..Salvaged::default()
+        items_lost: keys.saturating_sub(copies.keys_read),
+        items_doubled: copies.keys_read - committed.items(),
+        position_lost: None,
+        damaged: of_journal.into_iter().collect(),
     };
-    let mut journaled = Position::default();
-    let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
-    salvaged.damaged.extend(of_journal);
     let mut epochs = 0;
     if manifest.checkpoint > 0 {
         match copy_position(&**from, &**to, &manifest, &mut committed)? {
@@ -107,7 +123,7 @@ pub(super) fn salvage_files(
             Some(damage) => {
                 salvaged.position_lost = Some(damage);
                 // The runs have the batches before those of the journal.
-                committed.end_ingest(&journaled, true)?;
+                committed.end_ingest(&journaled.position, true)?;
             }
         }
         Image::of(&committed, manifest.commit).write(&**to, manifest.checkpoint)?;
@@ -119,6 +135,68 @@ pub(super) fn salvage_files(
     }
     .write(&**to)?;
     Ok(salvaged)
+}
+
+/// What the intact commits of the journal have.
+#[derive(Default)]
+struct Journaled {
+    /// Their batches, and all earlier ones of their epochs.
+    position: Position,
+    keys: BTreeMap<TenantName, Vec<ItemHash>>,
+}
+
+/// The runs of the new store.
+struct Copies {
+    /// The keys of the journal, ascending.
+    journaled: BTreeMap<TenantName, Vec<ItemHash>>,
+    runs: Vec<Run>,
+    lookups: Lookups,
+    committed: CommittedState,
+    /// The number of keys in intact blocks.
+    keys_read: u64,
+}
+
+impl Copies {
+    /// Writes the intact keys of the run `number` that neither the journal nor an earlier run has.
+    fn copy(
+        &mut self,
+        from: &dyn Files,
+        number: u64,
+        mut writer: RunWriter,
+    ) -> Result<Run, StoreError> {
+        let mut buffer = KeyBuffer::default();
+        read_intact(from, number, |tenant, hashes| {
+            self.keys_read += hashes.len() as u64;
+            let journaled = self.journaled.get(tenant).map_or(&[][..], Vec::as_slice);
+            let mut hashes = hashes.to_vec();
+            hashes.retain(|hash| journaled.binary_search(hash).is_err());
+            buffer.push(tenant, &hashes);
+            match buffer.keys.len() < KEYS_AT_ONCE {
+                true => Ok(()),
+                false => self.write_absent(&mut buffer, &mut writer),
+            }
+        })?;
+        self.write_absent(&mut buffer, &mut writer)?;
+        writer.finish()
+    }
+
+    /// Empties `buffer`, and writes those of its keys that no earlier run has.
+    fn write_absent(
+        &mut self,
+        buffer: &mut KeyBuffer,
+        writer: &mut RunWriter,
+    ) -> Result<(), StoreError> {
+        let mut keys = std::mem::take(&mut buffer.keys);
+        self.lookups
+            .remove_known(&buffer.asked(), &mut keys, &self.runs)?;
+        buffer.keys = keys;
+        for (tenant, hashes) in buffer.groups() {
+            self.committed.add_ingested(tenant, hashes.len() as u64);
+            writer.push(tenant, &hashes)?;
+        }
+        buffer.clear();
+        Ok(())
+    }
 }
 
 /// Adds the live epochs to `committed`, and copies the file of the cold ones. Returns the damage
@@ -144,14 +222,13 @@ fn copy_position(
     Ok(None)
 }
 
-/// Copies the journal up to its first damage, which is returned. `journaled` gets its batches, and
-/// all earlier ones of their epochs.
+/// Copies the journal up to its first damage, which is returned.
 fn copy_journal(
     from: &dyn Files,
     to: &dyn Files,
     manifest: &Manifest,
     options: &DiskOptions,
-    journaled: &mut Position,
+    journaled: &mut Journaled,
 ) -> Result<Option<StoreError>, StoreError> {
     let mut base = manifest.commit.saturating_add(1);
     for segment in manifest.first_segment..=last_segment(from)?.max(manifest.first_segment) {
@@ -186,11 +263,23 @@ pub(super) fn open_segment(
     }
 }
 
-fn read_commits(reader: &mut SegmentReader, journaled: &mut Position) -> Result<(), StoreError> {
+fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result<(), StoreError> {
+    let mut tenants = Vec::new();
     while let Some(commit) = reader.next()? {
+        tenants.extend(commit.tenants);
+        for key in commit.keys {
+            // The opening of the new store refuses a key without a tenant.
+            if let Some(tenant) = tenants.get(key.tenant().0 as usize) {
+                journaled
+                    .keys
+                    .entry(tenant.clone())
+                    .or_default()
+                    .push(key.hash());
+            }
+        }
         for (id, last_checksum) in commit.records {
             let sequences = Sequences::up_to(id.sequence);
-            journaled.set(
+            journaled.position.set(
                 id.partition,
                 id.epoch,
                 EpochPosition {

@@ -62,8 +62,8 @@ fn a_damaged_block_and_a_damaged_filter_are_both_found() {
     assert!(found.items_lost > 0);
 }
 
-#[test]
-fn a_filter_with_a_valid_checksum_that_lacks_keys_is_found() {
+/// A closed store whose largest run has a filter with a valid checksum that denies every key.
+pub(super) fn with_a_wrong_filter() -> SimFiles {
     let (files, run) = closed();
     let file = files.open(&run).expect("there");
     let foot_at = file.len().expect("known") - FOOT_BYTES;
@@ -75,7 +75,12 @@ fn a_filter_with_a_valid_checksum_that_lacks_keys_is_found() {
     foot.filter_crc = crc32fast::hash(&empty);
     file.write_at(&empty, at).expect("written");
     file.write_at(&foot.seal(), foot_at).expect("written");
-    let found = examine(&files, 64);
+    files
+}
+
+#[test]
+fn a_filter_with_a_valid_checksum_that_lacks_keys_is_found() {
+    let found = examine(&with_a_wrong_filter(), 64);
     assert!(found.damaged > 0, "{found:?}");
     assert_eq!(found.items_lost, 0, "the items can be read");
 }

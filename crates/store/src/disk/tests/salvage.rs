@@ -11,6 +11,7 @@ use super::super::manifest::Manifest;
 use super::super::salvage::{Salvaged, salvage_files};
 use super::super::sim_disk::SimFiles;
 use super::super::{DiskReader, DiskStore};
+use super::examine::with_a_wrong_filter;
 use super::sample::{ITEMS, count, open, options, sample};
 use crate::verify::recount;
 use crate::vfs::Files;
@@ -154,4 +155,27 @@ fn a_missing_run_costs_its_items_only() {
     let (salvaged, store) = salvage(&files);
     assert!(salvaged.items_lost > 0);
     assert_eq!(recounted(&store.reader()), ITEMS - salvaged.items_lost);
+}
+
+#[test]
+fn items_that_a_wrong_filter_let_in_twice_count_once_again() {
+    let files = with_a_wrong_filter();
+    let mut store = open(&files).expect("opened");
+    let mut count_all = |items: std::ops::Range<u64>| {
+        for item in items {
+            count(&mut store, item).expect("counted");
+            store.settle().expect("settled");
+        }
+        store.reader().committed().items()
+    };
+    // New items fill the memtable, so the first keys reach a run. The others stay in the journal.
+    let in_runs = count_all(0..80) - ITEMS;
+    count_all(ITEMS..ITEMS + 40);
+    let doubled = count_all(80..ITEMS) - (ITEMS + 40);
+    assert!(0 < in_runs && in_runs < doubled, "{in_runs}, {doubled}");
+    assert_eq!(store.reader().stats().runs, 3);
+    drop(store);
+    let (salvaged, store) = salvage(&files);
+    assert_eq!((salvaged.items_lost, salvaged.items_doubled), (0, doubled));
+    assert_eq!(recounted(&store.reader()), ITEMS + 40);
 }
