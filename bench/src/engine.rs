@@ -15,7 +15,7 @@ use headcount_store::StoreReader;
 use serde_json::{Value, json};
 
 use crate::latency_json;
-use crate::reads::{ReadsMeanwhile, read_all};
+use crate::reads::{Meanwhile, read_all};
 use crate::stores::{Contender, Fjall, Headcount};
 use crate::workload::Workload;
 
@@ -160,10 +160,12 @@ fn add_epochs_apart(options: &Options) -> Result<()> {
 fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> Result<Value> {
     let started = Instant::now();
     let meanwhile = store.reader().filter(|_| options.read_meanwhile);
-    let meanwhile = meanwhile.map(|reader| ReadsMeanwhile::start(reader, options.tenants));
+    let meanwhile = meanwhile.map(|reader| Meanwhile::reads(reader, options.tenants));
+    let sleeps = options.read_meanwhile.then(Meanwhile::sleeps);
     let mut result = insert_all(store, work, (options.items, options))?;
     let inserted = Instant::now();
-    let meanwhile = meanwhile.map(ReadsMeanwhile::stop).transpose()?;
+    let meanwhile = meanwhile.map(Meanwhile::stop).transpose()?;
+    result["sleep_us"] = json!(sleeps.map(Meanwhile::stop).transpose()?);
     store.settle()?;
     let settle_seconds = inserted.elapsed().as_secs_f64();
     let (rss_max_bytes, rss_bytes) = (status_bytes("VmHWM:")?, status_bytes("VmRSS:")?);

@@ -20,21 +20,37 @@ use crate::workload::{below, mix, tenant_name};
 /// Interval of the reads beside insertions.
 const INTERVAL: Duration = Duration::from_millis(1);
 
+/// Duration of a sleep beside insertions.
+const SLEEP: Duration = Duration::from_millis(10);
+
 /// Tenants in a measured page.
 const PAGE_TENANTS: usize = 1000;
 
 /// Counts for each page.
 const COUNTS_PER_PAGE: u32 = 100;
 
-/// A thread that reads counts at a constant rate.
-pub struct ReadsMeanwhile {
+/// A thread that does something at a constant rate, and measures how long that takes.
+pub struct Meanwhile {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Result<Histogram<u64>>>,
 }
 
-impl ReadsMeanwhile {
-    /// Begins to read.
-    pub fn start(reader: DiskReader, tenants: u32) -> Self {
+impl Meanwhile {
+    /// Begins to read counts.
+    pub fn reads(reader: DiskReader, tenants: u32) -> Self {
+        Self::start(INTERVAL, move |draw| read_count(&reader, tenants, draw))
+    }
+
+    /// Begins to sleep. A sleep does not touch the store, so a long one shows that the whole
+    /// machine stood still.
+    pub fn sleeps() -> Self {
+        Self::start(Duration::ZERO, |_| {
+            thread::sleep(SLEEP);
+            Ok(())
+        })
+    }
+
+    fn start(pause: Duration, step: impl Fn(u32) -> Result<()> + Send + 'static) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let is_stopped = Arc::clone(&is_over);
         let thread = thread::spawn(move || {
@@ -43,8 +59,8 @@ impl ReadsMeanwhile {
                 if is_stopped.load(Ordering::Relaxed) {
                     break;
                 }
-                record(&mut latencies, || read_count(&reader, tenants, draw))?;
-                thread::sleep(INTERVAL);
+                record(&mut latencies, || step(draw))?;
+                thread::sleep(pause);
             }
             Ok(latencies)
         });

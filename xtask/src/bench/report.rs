@@ -161,7 +161,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 24] = [
+const COLUMNS: [(&str, &[&str]); 25] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -174,6 +174,7 @@ const COLUMNS: [(&str, &[&str]); 24] = [
     ("p99 µs during compaction", &["commit_merging_us/p99"]),
     ("p99.9 µs during compaction", &["commit_merging_us/p999"]),
     ("max µs of reads meanwhile", &["meanwhile_us/max"]),
+    ("max µs of a sleep of 10 ms meanwhile", &["sleep_us/max"]),
     ("p99 µs of a count", &["reads/count_us/p99"]),
     ("the same, not cached", &["reads/cold_count_us/p99"]),
     ("p99 µs of a page", &["reads/page_us/p99"]),
