@@ -6,6 +6,7 @@
 use serde_json::json;
 
 use crate::node::{Node, items, run};
+use headcount_testkit::wait::long;
 
 const FLAGS: [&str; 2] = ["--partitions", "3"];
 
@@ -42,6 +43,40 @@ async fn a_divided_service_answers_like_another_also_after_a_crash() {
         sizes.iter().all(|size| (250..420).contains(size)),
         "{sizes:?}"
     );
+}
+
+/// Posts the ids below `ids`, each for the tenant that `tenant` gives it.
+async fn post_all(node: &Node, ids: u64, tenant: fn(u64) -> String) {
+    const PER_POST: u64 = 10_000;
+    for first in (0..ids).step_by(PER_POST as usize) {
+        let line = |id| format!("{{\"id\":\"{id}\",\"tenant\":\"{}\"}}\n", tenant(id));
+        let lines: String = (first..first + PER_POST).map(line).collect();
+        let answer = node.post_as(Some("application/x-ndjson"), lines).await;
+        assert_eq!(answer.status, 200, "{}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_with_half_of_all_ids_spreads_over_the_partitions() {
+    let ids = if long() { 20_000_000 } else { 100_000 };
+    let node = Node::start(&["--partitions", "16"]);
+    post_all(&node, ids, |_| "large".to_owned()).await;
+    let counters = node.get("/counters").await;
+    let counters = counters.json["counters"].as_array().expect("a list").iter();
+    let sizes: Vec<u64> = counters.filter_map(|it| it["items"].as_u64()).collect();
+    eprintln!("items of each partition: {sizes:?}");
+    let is_even = sizes.iter().all(|size| size.abs_diff(ids / 16) < ids / 160);
+    assert!(sizes.len() == 16 && is_even, "{sizes:?}");
+    post_all(&node, ids, |id| format!("small-{}", id % 1_000)).await;
+    assert_eq!(node.count("large").await, ids);
+    let page = node.get("/tenants?limit=2").await;
+    let small = json!({"tenant": "small-0", "count": ids / 1_000});
+    let expected = json!([{"tenant": "large", "count": ids}, small]);
+    assert_eq!(page.json["tenants"], expected, "{}", page.text);
+    for id in (0..2 * ids).step_by(ids as usize / 100) {
+        let item = node.get(&format!("/items/large/ids/{id}")).await;
+        assert_eq!(item.json["counted"], id < ids, "{}", item.text);
+    }
 }
 
 #[tokio::test]
