@@ -13,9 +13,13 @@ use crate::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_each_process_in_turn_loses_and_doubles_nothing() {
-    let mut cluster = Cluster::start(Setup::new()).await;
+    kill_each(Setup::new()).await;
+}
+
+async fn kill_each(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
-    for name in ["c1", "c2", "c3"] {
+    for name in &cluster.running() {
         cluster.counter(name).process.kill();
         load.runs_for(wait::step()).await;
         cluster.counter(name).process.restart();
@@ -45,7 +49,11 @@ async fn a_counter_alone_is_killed_and_loses_and_doubles_nothing() {
 /// one. One direction is worse, because the other side continues.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_and_cut_links_lose_and_double_nothing() {
-    let mut cluster = Cluster::start(Setup::new()).await;
+    stall_links(Setup::new()).await;
+}
+
+async fn stall_links(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
     for (there, back) in [
         (Forwarding::Stall, Forwarding::Stall),
@@ -74,13 +82,17 @@ async fn stalled_and_cut_links_lose_and_double_nothing() {
 /// The coordinator does not learn that the broker has the batch, and publishes it again.
 #[tokio::test(flavor = "multi_thread")]
 async fn swallowed_confirms_and_deliveries_lose_and_double_nothing() {
-    let mut cluster = Cluster::start(Setup::new()).await;
+    swallow_frames(Setup::new()).await;
+}
+
+async fn swallow_frames(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
     for _ in 0..3 {
         let link = cluster.coordinator(0).links.first();
         link.swallow(BASIC_ACK).await;
         load.flows().await;
-        for name in ["c1", "c2", "c3"] {
+        for name in &cluster.running() {
             cluster
                 .counter(name)
                 .links
@@ -96,7 +108,11 @@ async fn swallowed_confirms_and_deliveries_lose_and_double_nothing() {
 /// The broker still reserves deliveries for a consumer whose host is gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_half_open_consumer_hides_nothing() {
-    let mut cluster = Cluster::start(Setup::new()).await;
+    leave_a_consumer_half_open(Setup::new()).await;
+}
+
+async fn leave_a_consumer_half_open(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
     cluster.counter("c1").process.pause();
     load.runs_for(wait::step()).await;
@@ -109,8 +125,11 @@ async fn a_half_open_consumer_hides_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_and_a_restarted_broker_and_a_memory_alarm_lose_and_double_nothing() {
-    let broker = Broker::private();
-    let mut cluster = Cluster::start(Setup::on(broker)).await;
+    disturb_the_broker(Setup::on(Broker::private())).await;
+}
+
+async fn disturb_the_broker(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
     cluster.broker.kill_and_restart();
     load.flows().await;
@@ -133,8 +152,11 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_of_three_nodes_goes_on_with_two() {
-    let broker = Broker::of_three();
-    let mut cluster = Cluster::start(Setup::on(broker)).await;
+    lose_broker_nodes(Setup::on(Broker::of_three())).await;
+}
+
+async fn lose_broker_nodes(setup: Setup) {
+    let mut cluster = Cluster::start(setup).await;
     let mut load = Load::start(&cluster).await;
     for number in 0..3 {
         cluster.broker.node(number).kill();
@@ -150,4 +172,43 @@ async fn a_broker_of_three_nodes_goes_on_with_two() {
     cluster.broker.reunite(0);
     load.flows().await;
     load.finish(&mut cluster).await;
+}
+
+/// The same faults in a cluster whose counters share the items.
+mod with_partitions {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killing_each_process_in_turn_loses_and_doubles_nothing() {
+        kill_each(Setup::new().divided()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "the gate has no time for it: by hand"]
+    async fn stalled_and_cut_links_lose_and_double_nothing() {
+        stall_links(Setup::new().divided()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "the gate has no time for it: by hand"]
+    async fn swallowed_confirms_and_deliveries_lose_and_double_nothing() {
+        swallow_frames(Setup::new().divided()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_half_open_consumer_hides_nothing() {
+        leave_a_consumer_half_open(Setup::new().divided()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "the gate has no time for it: by hand"]
+    async fn a_killed_and_a_restarted_broker_and_a_memory_alarm_lose_and_double_nothing() {
+        disturb_the_broker(Setup::on(Broker::private()).divided()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "the gate has no time for it: by hand"]
+    async fn a_broker_of_three_nodes_goes_on_with_two() {
+        lose_broker_nodes(Setup::on(Broker::of_three()).divided()).await;
+    }
 }

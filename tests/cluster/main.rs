@@ -30,6 +30,7 @@ mod lagging;
 mod limits;
 mod locked;
 mod loss_acceptance;
+mod moves;
 mod operator;
 mod panics;
 mod partitions;

@@ -3,15 +3,13 @@
 //! Invariant: clients see no difference, except that more counters hold more items.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Setup};
 use crate::ending;
 use crate::invariant_checker::Load;
-use crate::node::items;
+use crate::node::{ApiResponse, items};
 use crate::wait;
 use headcount_testkit::browser::Browser;
 
@@ -29,62 +27,113 @@ fn sizes(counters: BTreeMap<String, Value>) -> BTreeMap<String, u64> {
     sizes.collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_counter_holds_its_share_of_one_tenant() {
-    const ITEMS: u64 = 40_000;
-    let mut cluster = Cluster::start(setup()).await;
-    for first in (0..ITEMS).step_by(10_000) {
+/// Posts `all` items of one tenant. Each counter must have its share of them, and of the disk.
+async fn check_shares(setup: Setup, all: u64) {
+    let mut cluster = Cluster::start(setup).await;
+    for first in (0..all).step_by(10_000) {
         cluster.post_surely(0, &items("asd", first, 10_000)).await;
     }
-    cluster.shows(0, "asd", ITEMS, "").await;
-    let replicas = wait::until("two replicas of each item", async || {
-        let replicas = sizes(cluster.counters(0).await?);
-        match replicas.values().sum::<u64>() {
-            sum if sum == 2 * ITEMS => Ok(replicas),
-            _ => Err(format!("{replicas:?}")),
-        }
-    })
-    .await;
-    assert_eq!(replicas.len(), 8);
-    for name in COUNTERS {
-        let own = replicas
-            .iter()
-            .filter(|(listed, _)| listed.starts_with(name));
-        let share: u64 = own.map(|(_, items)| items).sum();
-        assert!(share.abs_diff(ITEMS / 2) < ITEMS / 20, "{replicas:?}");
+    cluster.shows(0, "asd", all, "").await;
+    let (replicas, names) = (cluster.replicas_hold(all).await, cluster.running());
+    for field in ["items", "disk_bytes"] {
+        let share = |name: &String| -> u64 {
+            let own = replicas.iter().filter(|(it, _)| it.starts_with(name));
+            own.map(|(_, it)| it[field].as_u64().expect("a number"))
+                .sum()
+        };
+        let shares: Vec<u64> = names.iter().map(share).collect();
+        let mean = shares.iter().sum::<u64>() / names.len() as u64;
+        eprintln!("{field} of each counter: {shares:?}");
+        let is_even = shares.iter().all(|share| share.abs_diff(mean) < mean / 10);
+        assert!(is_even, "{field}: {shares:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_counter_holds_its_share_of_one_tenant() {
+    check_shares(setup(), 40_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "128 queues take minutes: by hand"]
+async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
+    let names = ["c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8"];
+    check_shares(Setup::new().counters(&names).partitions(64, 2), 2_000_000).await;
+}
+
+/// Posts the items from `first` to `first + 99`, and reads the count. Nothing is tried again.
+async fn post_and_count(cluster: &mut Cluster, first: u64, options: &str) -> ApiResponse {
+    let url = format!("{}/items", cluster.coordinator(0).process.url());
+    let posted = ApiResponse::of(cluster.http.post(url).json(&items("asd", first, 100))).await;
+    assert_eq!(posted.status, 200, "{}", posted.text);
+    cluster.get(0, &format!("/items/asd/count?{options}")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_counter_may_be_away() {
-    let mut cluster = Cluster::start(setup()).await;
-    for (number, name) in (1..).zip(COUNTERS) {
-        cluster.counter(name).process.kill();
-        let posted = cluster
-            .post_surely(0, &items("asd", 50 * (number - 1), 50))
-            .await;
-        cluster.shows(0, "asd", 50 * number, "").await;
-        let token = posted.json["token"].as_str().expect("a token").to_owned();
-        let options = format!("after={token}");
-        cluster.shows(0, "asd", 50 * number, &options).await;
-        cluster.counter(name).process.restart();
-        cluster.wait_for_state(name, "complete").await;
+    for replicas in [2, 3] {
+        let setup = Setup::new().counters(&COUNTERS);
+        let setup = setup.partitions(Setup::tested_partitions(), replicas);
+        let mut cluster = Cluster::start(setup.patient()).await;
+        for (first, name) in (0..).step_by(200).zip(COUNTERS) {
+            cluster.counter(name).process.kill();
+            let session = post_and_count(&mut cluster, first, "timeout_ms=30000").await;
+            assert_eq!(session.json["exact"], true, "{}", session.text);
+            assert_eq!(session.json["count"], first + 100);
+            // A majority of two is both.
+            let has_majority = replicas > 2;
+            let timeout_ms = if has_majority { 30_000 } else { 500 };
+            let options = format!("consistency=strong&timeout_ms={timeout_ms}");
+            let strong = post_and_count(&mut cluster, first + 100, &options).await;
+            match has_majority {
+                true => assert_eq!(strong.json["count"], first + 200, "{}", strong.text),
+                false => assert_eq!(strong.status, 503, "{}", strong.text),
+            }
+            let posted = cluster.post_surely(0, &items("asd", first, 200)).await;
+            let options = format!("after={}", posted.json["token"].as_str().expect("a token"));
+            cluster.shows(0, "asd", first + 200, &options).await;
+            cluster.counter(name).process.restart();
+            cluster.replicas_hold(first + 200).await;
+        }
+        cluster.shows(0, "asd", 800, "consistency=strong").await;
     }
-    cluster.shows(0, "asd", 200, "consistency=strong").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_two_counters_reads_name_what_only_they_hold() {
+    let mut cluster = Cluster::start(Setup::new().divided().patient()).await;
+    let listed = cluster.replicas_hold(0).await;
+    let holders = |partition: u16| -> Vec<&str> {
+        let (suffix, names) = (format!("-p{partition}"), listed.keys());
+        names
+            .filter_map(|name| name.strip_suffix(&suffix))
+            .collect()
+    };
+    let away = holders(0);
+    let partitions = 0..Setup::tested_partitions();
+    let missing: Vec<u16> = partitions.filter(|it| holders(*it) == away).collect();
+    away.iter()
+        .for_each(|name| cluster.counter(name).process.kill());
+    let answer = post_and_count(&mut cluster, 0, "timeout_ms=5000").await;
+    assert_eq!(answer.json["exact"], false, "{}", answer.text);
+    assert_eq!(answer.json["missing_partitions"], json!(missing));
+    cluster.counter(away[0]).process.restart();
+    cluster.shows(0, "asd", 100, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn risk_4_an_item_that_only_one_counter_took_is_in_every_answer() {
-    let mut cluster = Cluster::start(setup()).await;
+    let mut cluster = Cluster::start(Setup::new().divided()).await;
     for name in ["c2", "c3", "c4"] {
         cluster.counter(name).process.terminate();
     }
     cluster.post_surely(0, &items("asd", 0, 50)).await;
-    let answer = cluster.get(0, "/items/asd/count?timeout_ms=500").await;
+    let answer = cluster.get(0, "/items/asd/count?timeout_ms=5000").await;
     assert_eq!(answer.json["exact"], false, "{}", answer.text);
     let missing = answer.json["missing_partitions"].as_array();
-    // c1 has a replica of two partitions of four.
-    assert_eq!(missing.map(Vec::len), Some(2), "{}", answer.text);
+    // c1 has a replica of half of the partitions.
+    let half = usize::from(Setup::tested_partitions() / 2);
+    assert_eq!(missing.map(Vec::len), Some(half), "{}", answer.text);
     let strong = "/items/asd/count?timeout_ms=500&consistency=strong";
     assert_eq!(cluster.get(0, strong).await.status, 503);
     for name in ["c2", "c3", "c4"] {
@@ -228,99 +277,6 @@ async fn a_directory_of_another_partition_is_refused() {
     std::fs::rename(&other, one).expect("moved");
     member.process.restart();
     cluster.wait_for_state("c1", "complete").await;
-}
-
-/// Restarts nodes one after the other, under a load that goes on.
-async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
-    for name in names {
-        let member = cluster.members().find(|(member, _)| member == name);
-        let (_, member) = member.expect("a node");
-        member.process.terminate();
-        member.process.restart();
-        load.flows().await;
-    }
-}
-
-/// Waits until only these counters hold partitions, and all replicas are complete.
-async fn settles(cluster: &mut Cluster, names: &[&str]) {
-    const MOVED_MAX: Duration = Duration::from_secs(240);
-    for coordinator in 0..2 {
-        wait::until_within("partitions that have moved", MOVED_MAX, async || {
-            let listed = cluster.counters(coordinator).await?;
-            let is_right = |(listed, replica): (&String, &Value)| {
-                let is_named = names
-                    .iter()
-                    .any(|name| listed.starts_with(&format!("{name}-")));
-                is_named && replica["state"] == "complete"
-            };
-            match listed.len() == 8 && listed.iter().all(is_right) {
-                true => Ok(()),
-                false => Err(format!("{listed:?}")),
-            }
-        })
-        .await;
-    }
-}
-
-/// In any order of restarts: a replica runs until those that follow it have everything.
-#[tokio::test(flavor = "multi_thread")]
-async fn counters_join_and_leave_under_load() {
-    const COORDINATORS: [&str; 2] = ["coordinator-0", "coordinator-1"];
-    let mut cluster = Cluster::start(setup().coordinators(2)).await;
-    let mut load = Load::start(&cluster).await;
-    cluster.name_counters("c1,c2,c3,c4,+c5");
-    restart(&mut cluster, &mut load, &["c1", "c2"]).await;
-    cluster.start_counter("c5", &[]);
-    restart(&mut cluster, &mut load, &COORDINATORS).await;
-    restart(&mut cluster, &mut load, &["c3", "c4"]).await;
-    settles(&mut cluster, &["c1", "c2", "c3", "c4", "c5"]).await;
-    load.flows().await;
-
-    let former = fs::read_dir(cluster.data_dir("c2")).expect("listed");
-    let former = former.map(|entry| entry.expect("an entry").path());
-    let former = former
-        .into_iter()
-        .find(|path| path.is_dir())
-        .expect("a replica");
-    cluster.name_counters("c1,c2,c3,c4,+c5,-c2");
-    restart(&mut cluster, &mut load, &["c5", "c4", "c3", "c1"]).await;
-    restart(&mut cluster, &mut load, &COORDINATORS).await;
-    restart(&mut cluster, &mut load, &["c2"]).await;
-    settles(&mut cluster, &["c1", "c3", "c4", "c5"]).await;
-    let member = cluster.counter("c2");
-    member.process.terminate();
-    // What a crash leaves while the replica is deleted.
-    let ended = former.with_extension("ended");
-    fs::create_dir(&ended).expect("made");
-    member.process.restart();
-    wait::until("the rest of a replica that ended", async || {
-        match ended.exists() {
-            true => Err("it is still there"),
-            false => Ok(()),
-        }
-    })
-    .await;
-    member.process.terminate();
-    member.process.restart();
-    assert_eq!(member.process.wait().code(), Some(2));
-    assert!(member.process.log_tail().contains("has left the cluster"));
-    load.flows().await;
-    let ledger = load.settle(&cluster).await;
-    let differences = ending::differences_of_coordinators(&mut cluster, &ledger).await;
-    assert_eq!(differences, []);
-
-    // A coordinator with the former setting would not publish to those that hold the items now.
-    cluster.name_counters("c1,c2,c3,c4,+c5");
-    let member = cluster.coordinator(0);
-    member.process.terminate();
-    member.process.restart();
-    assert_eq!(member.process.wait().code(), Some(1));
-    assert!(
-        member
-            .process
-            .log_tail()
-            .contains("append the later changes")
-    );
 }
 
 /// The broker keeps a change for ever, so a wrong name must be found before.

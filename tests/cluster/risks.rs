@@ -15,7 +15,7 @@ const READ_LIMIT: Duration = Duration::from_secs(5);
 
 /// A cluster in which each counter holds everything, and one in which each holds a part.
 fn setups() -> [Setup; 2] {
-    [Setup::new(), Setup::new().partitions(4, 2)]
+    [Setup::new(), Setup::new().divided()]
 }
 
 /// Posts `count` items of tenant `asd` in batches. Every post must be acknowledged.
@@ -60,14 +60,15 @@ async fn risk_1_a_counters_memory_does_not_grow_with_its_items() {
 async fn risk_2_a_lost_hop_loses_no_item() {
     for setup in setups() {
         let mut cluster = Cluster::start(setup).await;
+        let names = cluster.running();
         post(&mut cluster, 0, 10).await;
-        for name in ["c1", "c2", "c3"] {
+        for name in &names {
             cluster.counter(name).links.down();
         }
         post(&mut cluster, 10, 10).await;
         cluster.coordinator(0).links.cut();
         post(&mut cluster, 20, 10).await;
-        for name in ["c1", "c2", "c3"] {
+        for name in &names {
             cluster.counter(name).links.up();
         }
         cluster.shows(0, "asd", 30, "").await;
@@ -78,8 +79,9 @@ async fn risk_2_a_lost_hop_loses_no_item() {
 async fn risk_3_all_counters_down_loses_nothing() {
     for setup in setups() {
         let mut cluster = Cluster::start(setup).await;
+        let names = cluster.running();
         post(&mut cluster, 0, 10).await;
-        for name in ["c1", "c2", "c3"] {
+        for name in &names {
             cluster.counter(name).process.kill();
         }
         post(&mut cluster, 10, 10).await;
@@ -87,7 +89,7 @@ async fn risk_3_all_counters_down_loses_nothing() {
         let answer = cluster.get(0, "/items/asd/count?timeout_ms=500").await;
         assert_eq!(answer.status, 503, "{}", answer.text);
         assert!(asked.elapsed() < READ_LIMIT, "{:?}", asked.elapsed());
-        for name in ["c1", "c2", "c3"] {
+        for name in &names {
             cluster.counter(name).process.restart();
         }
         cluster.shows(0, "asd", 20, "").await;

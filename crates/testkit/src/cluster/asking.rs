@@ -105,11 +105,40 @@ impl Cluster {
         .await;
     }
 
+    /// Waits until the replicas of a cluster with partitions are complete, and each of `items`
+    /// items is in all of its own. Returns the replicas by name.
+    pub async fn replicas_hold(&mut self, items: u64) -> BTreeMap<String, Value> {
+        let all = items * self.setup.replicas.expect("partitions");
+        wait::until(&format!("replicas with {all} items"), async || {
+            let replicas = self.counters(0).await?;
+            let complete = replicas.values().filter(|it| it["state"] == "complete");
+            let held: u64 = complete.filter_map(|it| it["items"].as_u64()).sum();
+            match held == all {
+                true => Ok(replicas),
+                false => Err(format!("{held}: {replicas:?}")),
+            }
+        })
+        .await
+    }
+
+    /// The queues of a counter: with partitions, one for each of its directories.
+    fn queues(&self, name: &str) -> Vec<String> {
+        if self.setup.replicas.is_none() {
+            return vec![Self::queue(name)];
+        }
+        let entries = std::fs::read_dir(self.data_dir(name)).expect("listed");
+        let dirs = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        let queue = |dir: String| {
+            let (partition, _) = dir.split_once("of")?;
+            Some(format!("headcount.{dir}.items.0.{name}-{partition}"))
+        };
+        dirs.filter_map(queue).collect()
+    }
+
     /// Waits until every counter's queue has `count` voting members, so that a node of the broker
     /// may be lost. Asks node `number`.
     pub async fn wait_for_members(&self, number: usize, count: u64) {
-        for name in self.counters.keys() {
-            let queue = Self::queue(name);
+        for queue in self.counters.keys().flat_map(|name| self.queues(name)) {
             let node = self.broker.node(number);
             wait::until(&format!("{count} members of {queue}"), async || match self
                 .vhost

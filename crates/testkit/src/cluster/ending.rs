@@ -1,12 +1,13 @@
 //! The final checks of a load: the cluster has exactly the posted items, whichever node answers.
 //!
 //! Invariant: every coordinator, and every running counter alone, returns the same counts, the same
-//! items and the same pages.
+//! items and the same pages. With partitions, so do the counters without any one of them.
 
 use serde_json::{Value, json};
 
 use crate::checker::Ledger;
 use crate::cluster::Cluster;
+use crate::node::run;
 use crate::wait;
 
 /// Number of tenants on a page.
@@ -37,6 +38,9 @@ pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Differen
         return found;
     }
     let total: u64 = ledger.tenants().map(|(_, attempted)| attempted).sum();
+    if cluster.setup.replicas.is_some() {
+        return differences_without_each(cluster, ledger, total).await;
+    }
     let names = cluster.running();
     wait::until("counters that hold everything", async || {
         let seen = cluster.counters(0).await?;
@@ -61,6 +65,24 @@ pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Differen
         for other in names.iter().filter(|other| *other != name) {
             cluster.counter(other).process.resume();
         }
+    }
+    found
+}
+
+/// Asks a cluster with partitions while each counter in turn is away. With two replicas, that asks
+/// each of them alone.
+async fn differences_without_each(
+    cluster: &mut Cluster,
+    ledger: &Ledger,
+    total: u64,
+) -> Vec<Difference> {
+    cluster.replicas_hold(total).await;
+    let mut found = Vec::new();
+    for name in cluster.running() {
+        cluster.counter(&name).process.pause();
+        let who = format!("all but {name}");
+        found.extend(difference(cluster, 0, "session", ledger, &who).await);
+        cluster.counter(&name).process.resume();
     }
     found
 }
@@ -165,6 +187,44 @@ async fn difference(
 }
 
 impl Cluster {
+    /// Stops everything as an operator does. Then a recount of each data directory must find
+    /// `items` items of `tenants` tenants. With partitions, all together must find each replica.
+    pub fn stop_and_verify(&mut self, tenants: usize, items: u64) {
+        for member in &mut self.coordinators {
+            if member.process.runs() {
+                assert_eq!(member.process.terminate().code(), Some(0), "a clean stop");
+            }
+        }
+        let mut in_partitions = 0;
+        for (name, member) in &mut self.counters {
+            if !member.process.runs() {
+                continue;
+            }
+            assert_eq!(
+                member.process.terminate().code(),
+                Some(0),
+                "{name}: a clean stop"
+            );
+            let data_dir = member.data_dir.display().to_string();
+            let verified = run(&["verify", "--data-dir", &data_dir]);
+            let report = format!("{name}: {}{}", verified.stdout, verified.stderr);
+            assert!(verified.status.success(), "{report}");
+            match verified.stdout.split_once("are here and intact: ") {
+                Some((_, total)) => {
+                    let number = total.split(' ').next().and_then(|word| word.parse().ok());
+                    in_partitions += number.unwrap_or(0);
+                }
+                None => assert_eq!(
+                    verified.stdout,
+                    format!("{tenants} tenants, {items} items: all counts agree\n"),
+                    "{report}"
+                ),
+            }
+        }
+        assert_eq!(in_partitions, self.setup.replicas.unwrap_or(0) * items);
+        self.assert_no_password();
+    }
+
     /// Waits until the queue of a counter has `count` consumers.
     fn consumers(&self, name: &str, count: u64) {
         let node = self.broker.nodes().last().expect("a node");

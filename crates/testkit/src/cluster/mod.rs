@@ -169,7 +169,7 @@ impl Cluster {
         let scheme = if is_encrypted { "https" } else { "http" };
         let advertised = format!("{scheme}://127.0.0.1:{}", door.port());
         command.args(["--advertise-url", &advertised]);
-        if self.setup.has_partitions {
+        if self.setup.replicas.is_some() {
             let history = self.setup.history.clone();
             let names = history.unwrap_or_else(|| self.setup.counters.join(","));
             command.args(["--counters", &names]);
@@ -316,35 +316,6 @@ impl Cluster {
             ran.stderr
         );
         ran
-    }
-
-    /// Stops everything as an operator does. Then a recount of each data directory must find
-    /// `items` items of `tenants` tenants.
-    pub fn stop_and_verify(&mut self, tenants: usize, items: u64) {
-        for member in &mut self.coordinators {
-            if member.process.runs() {
-                assert_eq!(member.process.terminate().code(), Some(0), "a clean stop");
-            }
-        }
-        for (name, member) in &mut self.counters {
-            if !member.process.runs() {
-                continue;
-            }
-            assert_eq!(
-                member.process.terminate().code(),
-                Some(0),
-                "{name}: a clean stop"
-            );
-            let data_dir = member.data_dir.display().to_string();
-            let verified = run(&["verify", "--data-dir", &data_dir]);
-            assert_eq!(
-                verified.stdout,
-                format!("{tenants} tenants, {items} items: all counts agree\n"),
-                "{name}: {}",
-                verified.stderr
-            );
-        }
-        self.assert_no_password();
     }
 
     /// A password in a log would remain in every copy of the log.

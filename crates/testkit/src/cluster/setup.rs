@@ -20,8 +20,8 @@ pub struct Setup {
     pub flags: Vec<String>,
     /// How long a coordinator tries to make a post durable.
     pub accept_timeout_ms: u64,
-    /// Whether there are several partitions, so that each counter needs the names of all.
-    pub has_partitions: bool,
+    /// The number of counters that have each item, if there are several partitions.
+    pub replicas: Option<u64>,
     /// The names of the counters with their changes, if they have changed.
     pub(super) history: Option<String>,
     /// Whether the broker's addresses are in files, which can change.
@@ -51,7 +51,7 @@ impl Setup {
             coordinators: 1,
             flags: Vec::new(),
             accept_timeout_ms: 3_000,
-            has_partitions: false,
+            replicas: None,
             history: None,
             address_files: false,
             program: None,
@@ -78,11 +78,25 @@ impl Setup {
     }
 
     /// Divides the items into partitions, each on this number of counters.
-    pub fn partitions(mut self, partitions: u16, replicas: usize) -> Self {
-        self.has_partitions = true;
+    pub fn partitions(mut self, partitions: u16, replicas: u64) -> Self {
+        self.replicas = Some(replicas);
         let flags = format!("--partitions {partitions} --replicas {replicas}");
         self.flags.extend(flags.split(' ').map(str::to_owned));
         self
+    }
+
+    /// Four counters with [`Self::tested_partitions`], each of them on two counters.
+    pub fn divided(self) -> Self {
+        let counters = ["c1", "c2", "c3", "c4"];
+        self.counters(&counters)
+            .partitions(Self::tested_partitions(), 2)
+    }
+
+    /// `HEADCOUNT_TEST_PARTITIONS`, or 4: several clusters with 16 that start at once are too much
+    /// for a broker on two cores.
+    pub fn tested_partitions() -> u16 {
+        let number = std::env::var("HEADCOUNT_TEST_PARTITIONS");
+        number.map_or(4, |number| number.parse().expect("a number of partitions"))
     }
 
     /// Gives the broker's addresses to nodes in files.

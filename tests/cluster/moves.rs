@@ -1,0 +1,156 @@
+//! Partitions that move to a new counter and from a leaving one, while every process is killed.
+//!
+//! Invariant: no item is lost or doubled, and every exact answer is within its bounds.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, Setup};
+use crate::ending;
+use crate::invariant_checker::Load;
+use crate::node::ApiResponse;
+use crate::wait;
+
+/// Kills nodes one after the other and starts them again, under a load that goes on.
+async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
+    for name in names {
+        let member = cluster.members().find(|(member, _)| member == name);
+        let (_, member) = member.expect("a node");
+        member.process.kill();
+        member.process.restart();
+        // The load does not wait for a counter, and the next one must not be away with it.
+        member.process.url();
+        load.flows().await;
+    }
+}
+
+/// Waits until only these counters hold partitions, and all replicas are complete. Checks
+/// how many of them are not among those `before`.
+async fn settles(cluster: &mut Cluster, before: &mut Vec<String>, names: &[&str]) {
+    const MOVED_MAX: Duration = Duration::from_secs(240);
+    for coordinator in 0..2 {
+        wait::until_within("partitions that have moved", MOVED_MAX, async || {
+            let listed = cluster.counters(coordinator).await?;
+            let is_right = |(listed, replica): (&String, &Value)| {
+                let is_named = names
+                    .iter()
+                    .any(|name| listed.starts_with(&format!("{name}-")));
+                is_named && replica["state"] == "complete"
+            };
+            match listed.len() == 8 && listed.iter().all(is_right) {
+                true => Ok(()),
+                false => Err(format!("{listed:?}")),
+            }
+        })
+        .await;
+    }
+    let now = replicas(cluster).await;
+    let moved = now.iter().filter(|name| !before.contains(name)).count();
+    eprintln!("{moved} of {} replicas moved", now.len());
+    assert!((1..=2).contains(&moved), "{before:?}, then {now:?}");
+    *before = now;
+}
+
+async fn replicas(cluster: &mut Cluster) -> Vec<String> {
+    let listed = cluster.counters(0).await.expect("they are listed");
+    listed.into_keys().collect()
+}
+
+/// Kills each of these counters in turn. Meanwhile a client of the first coordinator posts and
+/// reads; the long form checks for how long it was refused, which depends on the machine.
+async fn restart_counters(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
+    const REFUSED_MAX: Duration = Duration::from_secs(2);
+    while cluster.exact_count(0, "t000", "").await == 0 {
+        load.flows().await;
+    }
+    let (url, http) = (cluster.coordinator(0).process.url(), cluster.http.clone());
+    let is_done = Arc::new(AtomicBool::new(false));
+    let is_asked_to_end = Arc::clone(&is_done);
+    let client = tokio::spawn(async move {
+        let (mut longest, mut served) = (Duration::ZERO, Instant::now());
+        while !is_asked_to_end.load(Ordering::SeqCst) {
+            // The load has posted this item before, so its ledger stays right.
+            let item = json!({"tenant": "t000", "id": "i0"});
+            let posted = ApiResponse::of(http.post(format!("{url}/items")).json(&item)).await;
+            let read = ApiResponse::of(http.get(format!("{url}/items/t000/count"))).await;
+            longest = longest.max(served.elapsed());
+            if posted.status == 200 && read.json["exact"] == true {
+                served = Instant::now();
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        longest
+    });
+    restart(cluster, load, names).await;
+    is_done.store(true, Ordering::SeqCst);
+    let longest = client.await.expect("the coordinator answered");
+    eprintln!("{names:?} killed: at most {longest:?} from one post and exact read to the next");
+    assert!(longest <= REFUSED_MAX || !wait::long(), "{longest:?}");
+}
+
+/// In any order of restarts: a replica runs until those that follow it have everything.
+#[tokio::test(flavor = "multi_thread")]
+async fn counters_join_and_leave_under_load() {
+    const COORDINATORS: [&str; 2] = ["coordinator-0", "coordinator-1"];
+    let setup = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
+    let mut cluster = Cluster::start(setup.partitions(4, 2).coordinators(2)).await;
+    let mut load = Load::start(&cluster).await;
+    let mut held = replicas(&mut cluster).await;
+    cluster.name_counters("c1,c2,c3,c4,+c5");
+    restart_counters(&mut cluster, &mut load, &["c1", "c2"]).await;
+    cluster.start_counter("c5", &[]);
+    restart(&mut cluster, &mut load, &COORDINATORS).await;
+    restart_counters(&mut cluster, &mut load, &["c5", "c3", "c4"]).await;
+    settles(&mut cluster, &mut held, &["c1", "c2", "c3", "c4", "c5"]).await;
+    load.flows().await;
+
+    let former = fs::read_dir(cluster.data_dir("c2")).expect("listed");
+    let former = former.map(|entry| entry.expect("an entry").path());
+    let former = former
+        .into_iter()
+        .find(|path| path.is_dir())
+        .expect("a replica");
+    cluster.name_counters("c1,c2,c3,c4,+c5,-c2");
+    restart_counters(&mut cluster, &mut load, &["c5", "c4", "c3", "c1"]).await;
+    restart(&mut cluster, &mut load, &COORDINATORS).await;
+    restart_counters(&mut cluster, &mut load, &["c2"]).await;
+    settles(&mut cluster, &mut held, &["c1", "c3", "c4", "c5"]).await;
+    let member = cluster.counter("c2");
+    member.process.terminate();
+    // What a crash leaves while the replica is deleted.
+    let ended = former.with_extension("ended");
+    fs::create_dir(&ended).expect("made");
+    member.process.restart();
+    wait::until("the rest of a replica that ended", async || {
+        match ended.exists() {
+            true => Err("it is still there"),
+            false => Ok(()),
+        }
+    })
+    .await;
+    member.process.terminate();
+    member.process.restart();
+    assert_eq!(member.process.wait().code(), Some(2));
+    assert!(member.process.log_tail().contains("has left the cluster"));
+    load.flows().await;
+    let ledger = load.settle(&cluster).await;
+    let differences = ending::differences_of_coordinators(&mut cluster, &ledger).await;
+    assert_eq!(differences, []);
+
+    // A coordinator with the former setting would not publish to those that hold the items now.
+    cluster.name_counters("c1,c2,c3,c4,+c5");
+    let member = cluster.coordinator(0);
+    member.process.terminate();
+    member.process.restart();
+    assert_eq!(member.process.wait().code(), Some(1));
+    assert!(
+        member
+            .process
+            .log_tail()
+            .contains("append the later changes")
+    );
+}
