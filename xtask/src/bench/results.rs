@@ -125,16 +125,17 @@ pub fn summary(series: &Series) -> Option<Summary> {
 
 /// The quotients of the rounds that both have.
 pub fn ratio(of: &Series, to: &Series) -> Series {
-    let quotient = |(round, value): (&u32, &f64)| {
-        Some((*round, value / to.get(round).filter(|to| **to > 0.0)?))
-    };
-    of.iter().filter_map(quotient).collect()
+    paired(of, to, |of, to| (to > 0.0).then(|| of / to))
 }
 
 /// The differences of the rounds that both have.
 pub fn difference(of: &Series, less: &Series) -> Series {
-    let difference = |(round, value): (&u32, &f64)| Some((*round, value - less.get(round)?));
-    of.iter().filter_map(difference).collect()
+    paired(of, less, |of, less| Some(of - less))
+}
+
+fn paired(one: &Series, other: &Series, combine: fn(f64, f64) -> Option<f64>) -> Series {
+    let pair = |(round, value): (&u32, &f64)| Some((*round, combine(*value, *other.get(round)?)?));
+    one.iter().filter_map(pair).collect()
 }
 
 /// The one with the greatest median.
