@@ -23,19 +23,28 @@ pub(super) fn head(name: &str, skipped: usize) -> u64 {
     bytes.fold(0, |head, (byte, at)| head | u64::from(byte) << (8 * at))
 }
 
+/// Number of heads for each one in the sample: four cache lines.
+const SAMPLE_STEP: usize = 32;
+
 /// The heads of ascending names.
 #[derive(Default)]
 pub(super) struct NameHeads {
     prefix: Box<[u8]>,
     heads: Box<[u64]>,
+    /// The last head of each [`SAMPLE_STEP`]. Among all heads, each of the first steps of a search
+    /// would need another page of memory.
+    sample: Box<[u64]>,
 }
 
 impl NameHeads {
     pub(super) fn of(names: &[TenantName]) -> Self {
         let prefix = common_prefix(names);
         let heads = names.iter().map(|name| head(name.as_str(), prefix.len()));
+        let heads: Box<[u64]> = heads.collect();
+        let sample = heads.iter().skip(SAMPLE_STEP - 1).step_by(SAMPLE_STEP);
         Self {
-            heads: heads.collect(),
+            sample: sample.copied().collect(),
+            heads,
             prefix: prefix.into(),
         }
     }
@@ -45,10 +54,15 @@ impl NameHeads {
     pub(super) fn search(&self, names: &[TenantName], searches: &mut [Search<'_>]) {
         debug_assert_eq!(names.len(), self.heads.len());
         for search in &mut *searches {
-            let name = search.tenant.as_str();
-            search.head = head(name, self.prefix.len());
-            search.range = match name.as_bytes() {
-                bytes if bytes.starts_with(&self.prefix) => 0..names.len(),
+            search.head = head(search.tenant.as_str(), self.prefix.len());
+            search.range = 0..self.sample.len();
+        }
+        narrow(searches, &self.sample, |head, search| *head <= search.head);
+        for search in &mut *searches {
+            let first = search.range.end * SAMPLE_STEP;
+            let end = names.len().min(first + SAMPLE_STEP - 1);
+            search.range = match search.tenant.as_str().as_bytes() {
+                bytes if bytes.starts_with(&self.prefix) => first..end,
                 bytes if *bytes < *self.prefix => 0..0,
                 _ => names.len()..names.len(),
             };
@@ -79,7 +93,7 @@ impl NameHeads {
 
     /// Its memory in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.prefix.len() + size_of_val(&*self.heads)
+        self.prefix.len() + size_of_val(&*self.heads) + size_of_val(&*self.sample)
     }
 }
 
@@ -98,7 +112,10 @@ pub(super) mod tests {
     proptest! {
         #[test]
         fn a_search_by_heads_finds_what_one_by_names_does(
-            names in prop::collection::btree_set(name(), 0..6),
+            names in prop_oneof![
+                prop::collection::btree_set(name(), 0..6),
+                prop::collection::btree_set(name(), SAMPLE_STEP - 1..3 * SAMPLE_STEP),
+            ],
             wanted in name(),
         ) {
             let names = Vec::from_iter(names);
