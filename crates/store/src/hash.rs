@@ -48,24 +48,28 @@ fn padded(bytes: &[u8]) -> u128 {
     bytes.fold(0, |sum, byte| sum << 8 | u128::from(*byte))
 }
 
+/// Set once seeds repeat.
+#[cfg(feature = "test-util")]
+static REPEATING: std::sync::Once = std::sync::Once::new();
+
 #[cfg(feature = "test-util")]
 thread_local! {
-    /// How many numbers this thread has drawn, if they repeat.
-    static DRAWN: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+    /// How many numbers that repeat this thread has drawn.
+    static DRAWN: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Lets this thread draw the same seeds in every process, so that its work can be counted: in a
-/// full hash table, it varies by a tenth with them.
+/// Lets each thread draw the same seeds in every process, so that work can be counted: in a full
+/// hash table, it varies by a tenth with them. The thread of flushes makes memtables, too.
 #[cfg(feature = "test-util")]
 pub fn repeat_seeds() {
-    DRAWN.set(Some(0));
+    REPEATING.call_once(|| ());
 }
 
 /// Returns a random number that differs for every process and every call.
 pub(crate) fn random() -> u64 {
     #[cfg(feature = "test-util")]
-    if let Some(drawn) = DRAWN.get() {
-        DRAWN.set(Some(drawn + 1));
+    if REPEATING.is_completed() {
+        let drawn = DRAWN.replace(DRAWN.get() + 1);
         return std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::new().hash_one(drawn);
     }
     // Uses the random state of the standard library, because that cannot fail.
