@@ -35,6 +35,11 @@ const PERSISTENT: u8 = 2;
 /// that are being closed.
 const CHANNELS_MIN: u16 = 16;
 
+/// The `frame_max` of a node with several partitions, in bytes: the least that RabbitMQ 4.1 allows.
+/// lapin keeps 64 frames for each connection, which are 8 MiB with the broker's default, and such
+/// a node has connections for each partition.
+const PARTITIONED_FRAME_BYTES: u32 = 8_192;
+
 /// Runs one operation on the broker within [`OPERATION_TIMEOUT`].
 pub(super) async fn timed<T>(
     operation: impl Future<Output = lapin::Result<T>>,
@@ -222,6 +227,9 @@ pub(super) async fn connect(
     let mut uri = url.uri().clone();
     uri.query.connection_timeout = Some(options.connect_timeout.as_millis() as u64);
     uri.query.heartbeat = Some(options.heartbeat.as_secs().clamp(1, 600) as u16);
+    if options.layout.is_some() {
+        uri.query.frame_max.get_or_insert(PARTITIONED_FRAME_BYTES);
+    }
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
     #[cfg(feature = "tls")]
