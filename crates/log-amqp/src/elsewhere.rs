@@ -21,6 +21,10 @@ use headcount_model::CounterName;
 
 /// How long a counter waits before it checks again whether the cluster is bootstrapped.
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
+/// Each so many partitions add one such interval, since each of their replicas checks.
+const PARTITIONS_OF_AN_INTERVAL: u16 = 12;
+/// Number of checks of the bootstrap's marker alone; see [`wait_for_bootstrap`].
+const MARKER_LOOKS: usize = 8;
 /// How often the other addresses are checked while this one does not carry the cluster.
 const ELSEWHERE_INTERVAL: Duration = Duration::from_secs(2);
 /// How often generation queues are checked before they count as empty: a counter that reads its own
@@ -133,7 +137,10 @@ fn first_if_other(broker: &Broker) -> Option<&AmqpUrl> {
 /// # Errors
 /// When the broker has more addresses, because the cluster may be bootstrapped at the next one.
 pub(super) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerError> {
-    tokio::time::sleep(FOUNDED_INTERVAL).await;
+    let layout = options.layout.as_ref();
+    let partitions = layout.map_or(1, |layout| layout.partitioning.count());
+    let intervals = partitions.div_ceil(PARTITIONS_OF_AN_INTERVAL);
+    tokio::time::sleep(FOUNDED_INTERVAL * u32::from(intervals)).await;
     match options.urls.len() {
         0 | 1 => Ok(()),
         _ => Err(BrokerError::Undone(
@@ -142,6 +149,23 @@ pub(super) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerE
                 .to_owned(),
         )),
     }
+}
+
+/// Waits before a counter reads all facts again that it needs to start. Each absent marker costs a
+/// channel and a line in the broker's log, so the replicas of many partitions would delay the
+/// bootstrap that they wait for. They look at its marker alone, but not for ever: with a wrong
+/// number of partitions it never comes, and only the other facts tell so.
+///
+/// # Errors
+/// Like [`wait_or_move_on`], or if the broker fails.
+pub(super) async fn wait_for_bootstrap(broker: &mut Broker) -> Result<(), BrokerError> {
+    for _ in 0..MARKER_LOOKS {
+        wait_or_move_on(&broker.options).await?;
+        if broker.options.layout.is_none() || broker.has(&Marker::Founded).await? {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Waits until another address proves to carry the cluster while the address of `broker` does not.

@@ -267,7 +267,7 @@ impl ConsumerSession {
                         elsewhere::check(broker, Silent::MayKnow).await?;
                         broker.mark(&Marker::Replaced).await?;
                     }
-                    elsewhere::wait_or_move_on(&broker.options).await?;
+                    elsewhere::wait_for_bootstrap(broker).await?;
                     continue;
                 }
                 Decision::Listen => {
