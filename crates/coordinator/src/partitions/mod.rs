@@ -6,6 +6,7 @@
 
 mod losses;
 mod read;
+mod shared_counts;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -22,6 +23,7 @@ use super::{Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
 use headcount_telemetry as telemetry;
+use shared_counts::Rounds;
 
 /// The coordinators of all partitions; cheap to clone.
 #[derive(Clone)]
@@ -31,6 +33,8 @@ pub struct PartitionedCoordinator {
     parts: Arc<[Coordinator]>,
     /// Places for posts that wait to become durable in any partition.
     places: Arc<Semaphore>,
+    /// Reads of counts that share their queries.
+    rounds: Arc<Rounds>,
 }
 
 /// As many places for posts as the coordinator of one partition allows.
@@ -46,6 +50,7 @@ impl From<Coordinator> for PartitionedCoordinator {
             partitioning: Partitioning::SINGLE,
             places: places(&only),
             parts: [only].into(),
+            rounds: Arc::new(Rounds::new()),
         }
     }
 }
@@ -61,6 +66,7 @@ impl PartitionedCoordinator {
             partitioning,
             places: places(parts.first()?),
             parts: parts.into(),
+            rounds: Arc::new(Rounds::new()),
         })
     }
 

@@ -20,9 +20,20 @@ pub trait Divide: Combine {
 
     /// Combines the answers of the partitions that it concerns.
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output;
+
+    /// The query, if it is one for counts, and the answer to it as its own.
+    fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Self::Output>)> {
+        None
+    }
 }
 
+type FromCounts<T> = fn(Vec<u64>) -> T;
+
 impl Divide for CountsQuery {
+    fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Vec<u64>>)> {
+        Some((self, std::convert::identity))
+    }
+
     fn sum(&self, answers: Vec<Vec<u64>>) -> Vec<u64> {
         let mut sums = vec![0; self.0.len()];
         for counts in answers {
@@ -79,10 +90,34 @@ impl PartitionedCoordinator {
             return only.read(query, options).await;
         }
         // Boxed, because it would enlarge the future of a read from one partition.
-        Box::pin(self.read_each(query, options)).await
+        Box::pin(self.read_several(query, options)).await
     }
 
-    async fn read_each<Q: Divide>(
+    async fn read_several<Q: Divide>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+    ) -> Result<Read<Q::Output>, ReadError>
+    where
+        dyn Replica: Answers<Q>,
+    {
+        let read = match query.as_counts() {
+            Some((counts, own)) => self.read_counts(counts, options).await.map(|read| Read {
+                value: own(read.value),
+                exact: read.exact,
+                missing: read.missing,
+            }),
+            None => self.read_each(query, options).await,
+        };
+        if matches!(read, Ok(_) | Err(ReadError::NotCovered)) {
+            let exact = read.as_ref().is_ok_and(|read| read.exact);
+            let meters = &self.part(Partition(0)).inner.meters;
+            meters.reads(options.consistency, exact).increment(1);
+        }
+        read
+    }
+
+    pub(super) async fn read_each<Q: Divide>(
         &self,
         query: &Q,
         options: &ReadOptions,
@@ -99,7 +134,7 @@ impl PartitionedCoordinator {
                 after: token.and_then(|token| token.in_partition(partition)),
                 ..options.clone()
             };
-            let read = match part.read(query, &options).await {
+            let read = match part.read_noting(query, &options, None).await {
                 Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,
                 read => Some(read?),
             };
