@@ -62,7 +62,7 @@ fn parse_counters(text: &str) -> Result<usize, String> {
 }
 
 /// How large a cluster is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
     /// Number of counters, at most eight.
     pub counters: usize,
@@ -73,16 +73,6 @@ pub struct Size {
 }
 
 impl Size {
-    /// Every counter holds everything.
-    #[must_use]
-    pub fn of(counters: usize) -> Self {
-        Self {
-            counters,
-            partitions: 1,
-            replicas: counters,
-        }
-    }
-
     fn names(self) -> &'static [&'static str] {
         &COUNTERS[..self.counters]
     }
@@ -325,8 +315,9 @@ mod tests {
         let (data, listen) = (Path::new("data"), SocketAddr::from(LISTEN));
         let mut ours = coordinator_settings(data, listen, &["c1"]);
         let divided = Size {
+            counters: 3,
             partitions: 2,
-            ..Size::of(3)
+            replicas: 3,
         };
         ours.extend(divided.settings());
         ours.extend(counter_settings(data, "c1", listen));

@@ -53,7 +53,7 @@ pub struct Options {
     billion: bool,
     /// Measure only these rows of the table
     #[arg(long, value_name = "ROW,…", value_delimiter = ',',
-          value_parser = clap::value_parser!(u8).range(1..=19))]
+          value_parser = clap::value_parser!(u8).range(1..=20))]
     rows: Vec<u8>,
     /// Number of rounds, for works that do not have their own
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -157,9 +157,9 @@ struct Benchmark<'a> {
 impl Benchmark<'_> {
     /// Does all works: those that follow one another on the same cluster, or on none, in rounds.
     fn measure(&mut self, runs: &[Run<'_>]) -> Result<(), String> {
-        for runs in runs.chunk_by(|a, b| a.counters == b.counters) {
-            match runs.first().and_then(|run| run.counters) {
-                Some(counters) => self.with_cluster(runs, counters)?,
+        for runs in runs.chunk_by(Run::is_beside) {
+            match runs.first().and_then(|run| run.cluster) {
+                Some(_) => self.with_clusters(runs)?,
                 None => self.rounds(runs, |_| String::new())?,
             }
         }
@@ -192,29 +192,30 @@ impl Benchmark<'_> {
         Ok(())
     }
 
-    fn with_cluster(&mut self, runs: &[Run<'_>], counters: usize) -> Result<(), String> {
+    fn with_clusters(&mut self, runs: &[Run<'_>]) -> Result<(), String> {
         let tools = self.tools;
-        let mut clusters: Vec<(bool, String, Cluster)> = Vec::new();
+        let needs = |run: &Run<'_>| (run.is_before(), run.cluster);
+        let mut clusters: Vec<((bool, Option<Size>), String, Cluster)> = Vec::new();
         let mut outcome = Ok(());
         // Contenders that are compared within a round need their clusters at the same time.
-        for is_before in [false, true] {
-            let Some(run) = runs.iter().find(|run| run.is_before() == is_before) else {
+        for run in runs {
+            let is_new = clusters.iter().all(|(of, ..)| *of != needs(run));
+            let Some(size) = run.cluster.filter(|_| is_new) else {
                 continue;
             };
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free_port()));
             let dir = tools.scratch.join(format!("cluster-{}", clusters.len()));
             let mut cluster = Cluster::new(self.workspace, &dir, true)?;
             let program = &tools.programs(*run).headcount;
-            let started = cluster.start(program, listen, Size::of(counters), &tools.stop);
-            clusters.push((is_before, format!("http://{listen}"), cluster));
+            let started = cluster.start(program, listen, size, &tools.stop);
+            clusters.push((needs(run), format!("http://{listen}"), cluster));
             if let Err(why) = started {
-                self.failures.push(format!("{counters} counters: {why}"));
+                self.failures.push(format!("{}: {why}", run.key()));
                 outcome = Err(why);
             }
         }
         let url = |run: Run<'_>| {
-            let mut urls = clusters.iter();
-            let url = urls.find(|(is_before, ..)| run.is_before() == *is_before);
+            let url = clusters.iter().find(|(of, ..)| *of == needs(&run));
             url.map(|(_, url, _)| url.clone()).unwrap_or_default()
         };
         let outcome = match outcome {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use crate::cluster::Size;
+
 /// The contents of `plan.toml`, which describes the fields.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,6 +49,8 @@ pub struct Work {
     #[serde(default = "one")]
     pub items: u32,
     pub counters: Option<usize>,
+    pub partitions: Option<u16>,
+    pub replicas: Option<usize>,
     pub vary: Option<String>,
     #[serde(default)]
     pub scale: Scale,
@@ -87,8 +91,23 @@ pub struct Run<'a> {
     pub work: &'a Work,
     /// The contender.
     pub contender: &'a str,
-    /// Number of counters of the cluster that it needs.
-    pub counters: Option<usize>,
+    /// The cluster that it needs.
+    pub cluster: Option<Size>,
+}
+
+impl Work {
+    /// The cluster of a contender.
+    fn cluster(&self, contender: &str) -> Option<Size> {
+        let varied = |option| Some(contender).filter(|_| self.vary.as_deref() == Some(option));
+        let counters = varied("counters").and_then(|it| it.parse().ok());
+        let partitions = varied("partitions").and_then(|it| it.parse().ok());
+        let counters = counters.or(self.counters)?;
+        Some(Size {
+            counters,
+            partitions: partitions.or(self.partitions).unwrap_or(1),
+            replicas: self.replicas.unwrap_or(counters),
+        })
+    }
 }
 
 impl Run<'_> {
@@ -102,10 +121,20 @@ impl Run<'_> {
         self.contender == BEFORE
     }
 
+    /// Whether the next run is measured in the same rounds, so that their clusters run at the same
+    /// time: it needs the same one, or both vary the same setting of it in rounds.
+    pub fn is_beside(&self, next: &Self) -> bool {
+        let varies = |run: &Self| run.cluster.is_some() && run.work.rounds.is_some();
+        match (&self.work.vary, &next.work.vary) {
+            (Some(one), Some(other)) if varies(self) && varies(next) => one == other,
+            _ => self.cluster == next.cluster,
+        }
+    }
+
     /// The tool that it needs in addition to those for building.
     fn needs(&self) -> Option<&'static str> {
         match self.contender {
-            _ if self.counters.is_some() => Some("rabbitmq"),
+            _ if self.cluster.is_some() => Some("rabbitmq"),
             name if name.starts_with("redis") => Some("redis"),
             "postgres" => Some("postgresql"),
             _ => None,
@@ -134,16 +163,10 @@ impl Plan {
         for work in self.works.iter().filter(|work| work.scale <= scale) {
             for (contender, needed_by) in &work.contenders {
                 if rows.is_empty() || needed_by.iter().any(|row| rows.contains(row)) {
-                    let varied = work.vary.as_deref() == Some("counters");
-                    let counters = if varied {
-                        contender.parse().ok()
-                    } else {
-                        work.counters
-                    };
                     runs.push(Run {
                         work,
                         contender,
-                        counters,
+                        cluster: work.cluster(contender),
                     });
                 }
             }
@@ -195,7 +218,7 @@ mod tests {
             .works
             .iter()
             .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=19).collect());
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=20).collect());
         let keys: Vec<String> = plan
             .runs(&[], Scale::Billion, true)
             .iter()
@@ -207,7 +230,7 @@ mod tests {
     #[test]
     fn every_row_with_a_number_has_a_goal_and_measures_what_it_compares() {
         let plan = Plan::read().expect("a plan");
-        for row in (1..=9).chain(11..=15).chain(17..=19) {
+        for row in (1..=9).chain(11..=15).chain(17..=20) {
             assert!(plan.goals.iter().any(|goal| goal.row == row), "{row}");
         }
         for goal in &plan.goals {
@@ -253,6 +276,20 @@ mod tests {
         assert_eq!(rounds(14).len(), 60);
         assert_eq!(rounds(15), [(1, "headcount")]);
         assert_eq!(rounds(7), [(1, "headcount"), (2, "headcount")]);
+    }
+
+    #[test]
+    fn clusters_that_are_compared_run_at_the_same_time() {
+        let plan = Plan::read().expect("a plan");
+        let runs = plan.runs(&[20], Scale::Full, false);
+        let sizes = |runs: &[Run<'_>]| -> BTreeSet<_> {
+            let sizes = runs.iter().filter_map(|run| run.cluster);
+            let sizes = sizes.map(|it| (it.counters, it.partitions, it.replicas));
+            sizes.collect()
+        };
+        let together: Vec<_> = runs.chunk_by(Run::is_beside).map(sizes).collect();
+        let by_counters = [(2, 16, 2), (4, 16, 2), (8, 16, 2)].into();
+        assert_eq!(together, [by_counters, [(3, 1, 3), (3, 16, 3)].into()]);
     }
 
     #[test]

@@ -59,10 +59,13 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
 fn plot(results: &Results, varied: &str, keys: &[&str]) -> String {
     let points = keys.iter().filter_map(|key| {
         let rate = summary(&results.series(&format!("{key} items_per_s")))?;
-        Some((key.rsplit('/').next()?, (1e9 / rate.median).round() as u64))
+        let time_ns = (rate.median > 0.0).then(|| (1e9 / rate.median).round() as u64)?;
+        Some((key.rsplit('/').next()?, time_ns))
     });
     let (values, times_ns): (Vec<&str>, Vec<u64>) = points.unzip();
-    let most = times_ns.iter().max().unwrap_or(&0);
+    let Some(most) = times_ns.iter().max() else {
+        return String::new();
+    };
     format!(
         "\n```mermaid\nxychart-beta\n    x-axis {:?} {values:?}\n    \
          y-axis \"ns for each item\" 0 --> {most}\n    line {times_ns:?}\n```\n",
