@@ -45,12 +45,15 @@ async fn post_slowly(cluster: &mut Cluster, items: Range<u64>, copies: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn risk_1_a_counters_memory_does_not_grow_with_its_items() {
-    for (setup, copies) in setups().into_iter().zip([3, 2]) {
+    // The buffers of each replica and its connections take memory when they are first used.
+    let divided_first = 100_000 * u64::from(Setup::tested_partitions().div_ceil(4));
+    for (setup, (copies, first)) in setups().into_iter().zip([(3, 100_000), (2, divided_first)]) {
         let mut cluster = Cluster::start(setup).await;
-        post_slowly(&mut cluster, 0..100_000, copies).await;
+        post_slowly(&mut cluster, 0..first, copies).await;
         let before = cluster.counter("c1").process.resident_bytes();
-        post_slowly(&mut cluster, 100_000..500_000, copies).await;
+        post_slowly(&mut cluster, first..first + 400_000, copies).await;
         let after = cluster.counter("c1").process.resident_bytes();
+        eprintln!("{before} bytes resident after {first} items, {after} after 400,000 more");
         let a_copy = 400_000 * 16;
         assert!(after < before + a_copy, "{before} bytes, then {after}");
     }
