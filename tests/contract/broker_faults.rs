@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use lapin::options::{BasicAckOptions, QueueDeclareOptions};
 use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::FieldTable;
-use lapin::{Connection, Result};
+use lapin::{Channel, Connection, Result};
 
 use crate::broker::{
     bind, confirming, consume, declare_exchange, declare_queue, get, next, publish, refusal,
@@ -22,6 +22,9 @@ use crate::broker::{
 const HELD_UP: Duration = Duration::from_secs(1);
 /// Time in which a leader that stays confirms, once it has a majority again.
 const CONFIRM_MAX: Duration = Duration::from_secs(30);
+/// How often, and how many times, a queue is asked for its number of consumers.
+const CONSUMER_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const CONSUMER_LOOKS_MAX: usize = 1_000;
 
 /// The machine of a broker, and its operator.
 pub trait Host {
@@ -196,6 +199,7 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     }
     all.push(next(&mut consumer, true).await);
     channel.close(REPLY_SUCCESS, "OK".into()).await?;
+    wait_for_no_consumer(&publisher, queue).await?;
     publish(&publisher, "", queue, "4").await;
     let channel = other.create_channel().await?;
     let mut consumer = consume(&channel, queue).await?;
@@ -203,4 +207,18 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
         all.push(next(&mut consumer, true).await);
     }
     Ok(Some(all.join(", ")))
+}
+
+/// The broker confirms that a channel is closed before its queues know it. Until then, they deliver
+/// new messages to its consumers.
+async fn wait_for_no_consumer(channel: &Channel, queue: &str) -> Result<()> {
+    let options = QueueDeclareOptions::default().passive();
+    for _ in 0..CONSUMER_LOOKS_MAX {
+        let declared = channel.queue_declare(queue.into(), options, FieldTable::default());
+        if declared.await?.consumer_count() == 0 {
+            return Ok(());
+        }
+        tokio::time::sleep(CONSUMER_LOOK_INTERVAL).await;
+    }
+    Err(std::io::Error::other("the consumer of a closed channel stays").into())
 }
