@@ -120,8 +120,14 @@ async fn salvage_keeps_what_can_be_read() {
         parent.path().join("salvaged"),
     );
     let to = to.display().to_string();
-    let before = contents(&data_dir);
     let salvage = || run(&["salvage", "--data-dir", &from, "--to", &to]);
+    let manifest = data_dir.join("MANIFEST");
+    let intact = fs::read(&manifest).expect("read");
+    fs::write(&manifest, &intact[1..]).expect("written");
+    assert_eq!(salvage().status.code(), Some(1));
+    assert!(!Path::new(&to).exists(), "it would refuse the next attempt");
+    fs::write(&manifest, intact).expect("written");
+    let before = contents(&data_dir);
     let salvaged = salvage();
     assert_eq!(salvaged.status.code(), Some(0), "{}", salvaged.stderr);
     let told = format!("{to} has 3 items of 1 tenants; 5 items could not be read.");

@@ -61,6 +61,8 @@ pub fn salvage(
 ) -> Result<Salvaged, StoreError> {
     let identity = from.identity();
     identity.check_store(&*from.files())?;
+    // Before `to` is made, which would then refuse the next attempt.
+    Manifest::read(&*from.files())?.refuse_former(&*from.files())?;
     let owner = ExpectedOwner {
         cluster: Some(identity.cluster),
         counter: identity.counter.clone(),
