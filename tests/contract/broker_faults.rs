@@ -8,10 +8,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lapin::options::{BasicAckOptions, QueueDeclareOptions};
+use lapin::options::{BasicAckOptions, BasicQosOptions, QueueDeclareOptions};
 use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::FieldTable;
-use lapin::{Channel, Connection, Result};
+use lapin::{Connection, Result};
 
 use crate::broker::{
     bind, confirming, consume, declare_exchange, declare_queue, get, next, publish, refusal,
@@ -22,9 +22,6 @@ use crate::broker::{
 const HELD_UP: Duration = Duration::from_secs(1);
 /// Time in which a leader that stays confirms, once it has a majority again.
 const CONFIRM_MAX: Duration = Duration::from_secs(30);
-/// How often, and how many times, a queue is asked for its number of consumers.
-const CONSUMER_LOOK_INTERVAL: Duration = Duration::from_millis(20);
-const CONSUMER_LOOKS_MAX: usize = 1_000;
 
 /// The machine of a broker, and its operator.
 pub trait Host {
@@ -54,7 +51,7 @@ pub async fn differences_without_majority(host: &impl Host) -> Result<Vec<String
     Ok(that_differ([(
         "without a majority a queue accepts everything, and does nothing before it has one",
         answers,
-        "2, held up, held up, held up, routed, 3, 2 again, 4",
+        "2, held up, held up, held up, routed, 3, 2 again, 3 again",
     )]))
 }
 
@@ -139,12 +136,12 @@ async fn purge(host: &impl Host, queue_type: &str) -> Result<String> {
     let mut all = vec![get(&channel, "schedule.purged").await?];
     host.purge("schedule.purged");
     channel.close(REPLY_SUCCESS, "OK".into()).await?;
-    publish(&publisher, "", "schedule.purged", "3").await;
     let channel = other.create_channel().await?;
     let mut consumer = consume(&channel, "schedule.purged").await?;
-    for _ in 0..2 {
-        all.push(next(&mut consumer, true).await);
-    }
+    // The queue hears of the close after the client does, so a new message could overtake this one.
+    all.push(next(&mut consumer, true).await);
+    publish(&publisher, "", "schedule.purged", "3").await;
+    all.push(next(&mut consumer, true).await);
     Ok(all.join(", "))
 }
 
@@ -175,6 +172,9 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     for message in ["1", "2"] {
         publish(&publisher, "", queue, message).await;
     }
+    // The broker does not confirm an acknowledgement, and a channel that closes can lose one. With
+    // this limit, the third delivery shows that the queue has applied it.
+    channel.basic_qos(2, BasicQosOptions::default()).await?;
     let mut consumer = consume(&channel, queue).await?;
     let first = consumer.next().await.transpose()?;
     let mut all = vec![next(&mut consumer, false).await];
@@ -197,28 +197,12 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
         Ok(answer) => all.push(answer),
         Err(_) => return Ok(None),
     }
-    all.push(next(&mut consumer, true).await);
+    all.push(next(&mut consumer, false).await);
     channel.close(REPLY_SUCCESS, "OK".into()).await?;
-    wait_for_no_consumer(&publisher, queue).await?;
-    publish(&publisher, "", queue, "4").await;
     let channel = other.create_channel().await?;
     let mut consumer = consume(&channel, queue).await?;
     for _ in 0..2 {
         all.push(next(&mut consumer, true).await);
     }
     Ok(Some(all.join(", ")))
-}
-
-/// The broker confirms that a channel is closed before its queues know it. Until then, they deliver
-/// new messages to its consumers.
-async fn wait_for_no_consumer(channel: &Channel, queue: &str) -> Result<()> {
-    let options = QueueDeclareOptions::default().passive();
-    for _ in 0..CONSUMER_LOOKS_MAX {
-        let declared = channel.queue_declare(queue.into(), options, FieldTable::default());
-        if declared.await?.consumer_count() == 0 {
-            return Ok(());
-        }
-        tokio::time::sleep(CONSUMER_LOOK_INTERVAL).await;
-    }
-    Err(std::io::Error::other("the consumer of a closed channel stays").into())
 }
