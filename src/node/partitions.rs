@@ -9,7 +9,7 @@ use super::NodeError;
 use super::partition_dirs::{another_dir, dir_name, place, refuse_part, refuse_undivided};
 use crate::config::DivisionArgs;
 use headcount_coordinator::CoordinatorOptions;
-use headcount_log_amqp::{AmqpOptions, Layout, PlacedReplica};
+use headcount_log_amqp::{AmqpOptions, Layout, PlacedReplica, SMALL_FRAME_BYTES};
 use headcount_model::{CounterName, Epoch, Holders, Partition, Partitioning};
 use headcount_store::{Store, StoreReader};
 
@@ -170,6 +170,7 @@ impl ClusterPart {
         let layout = self.partition.map(|_| self.layout.clone());
         AmqpOptions {
             prefix: prefix_of(&amqp.prefix, self.partition, self.layout.partitioning),
+            frame_bytes_max: self.partition.map(|_| SMALL_FRAME_BYTES),
             layout,
             ..amqp
         }

@@ -306,6 +306,11 @@ impl Cluster {
 
     /// Publishes bytes to every counter that no coordinator would publish.
     pub async fn publish(&self, bytes: &[u8]) {
+        self.publish_with(bytes, BasicProperties::default()).await;
+    }
+
+    /// The same, with properties such as headers.
+    pub async fn publish_with(&self, bytes: &[u8], properties: BasicProperties) {
         let channel = self.channel().await;
         let confirms = channel.confirm_select(ConfirmSelectOptions::default());
         confirms.await.expect("confirms");
@@ -315,7 +320,7 @@ impl Cluster {
             "".into(),
             BasicPublishOptions::default(),
             bytes,
-            BasicProperties::default(),
+            properties,
         );
         published
             .await

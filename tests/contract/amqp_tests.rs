@@ -7,11 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, StoreStatus, wire};
-use headcount_log_amqp::{Poison, SkipOutcome, depths, skip_poison};
+use headcount_log_amqp::{Poison, SMALL_FRAME_BYTES, SkipOutcome, depths, skip_poison};
 use headcount_model::{Batch, BatchId, Partition};
+use lapin::BasicProperties;
+use lapin::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
 
 use crate::amqp::{Cluster, append, name, reports};
+use crate::counter::Counter;
 use crate::log::{TEST_TIMEOUT, batch};
 use headcount_testkit::wait;
 
@@ -242,23 +245,7 @@ async fn what_cannot_be_read_ends_the_consuming_and_stays() {
         "{stopped:?}"
     );
     assert_eq!(counter.next().await, stopped, "asked again, the same");
-    // The counter still runs, but neither consumes nor reconnects.
-    counter.deliveries.leave();
-    assert_eq!(counter.next().await, Ok(None));
-    let mut status = counter.deliveries.status();
-    let ended = status.wait_for(|status| !status.connected && !status.consuming);
-    let ended = tokio::time::timeout(TEST_TIMEOUT, ended).await;
-    ended.expect("in time").expect("it says so before it ends");
-    // Acknowledged batches are gone. The undecodable message and the batch behind it are back in
-    // the queue.
-    let expected = Ok(vec![(name("c1"), Some(2))]);
-    wait::until("two messages", async || {
-        match depths(cluster.options.clone(), &[name("c1")]).await {
-            known if known == expected => Ok(()),
-            known => Err(known),
-        }
-    })
-    .await;
+    leaves_two_messages(&cluster, &mut counter).await;
     let store = Arc::clone(&counter.store_status);
     let (asked, answers) = std::sync::mpsc::channel();
     let refuse = move |poison: &Poison| asked.send(poison.clone()).is_err();
@@ -270,6 +257,52 @@ async fn what_cannot_be_read_ends_the_consuming_and_stays() {
     let again = skip_poison(cluster.options.clone(), &name("c1"), |_| true).await;
     assert_eq!(again, Ok(SkipOutcome::NothingToSkip));
     let mut counter = cluster.counter_over("c1", store);
+    assert_eq!(counter.takes(1).await, [behind]);
+}
+
+/// Ends the consuming of `c1`, which has stopped at a message, and waits until that message and the
+/// batch behind it are back in the queue.
+async fn leaves_two_messages(cluster: &Cluster, counter: &mut Counter) {
+    // The counter still runs, but neither consumes nor reconnects.
+    counter.deliveries.leave();
+    assert_eq!(counter.next().await, Ok(None));
+    let mut status = counter.deliveries.status();
+    let ended = status.wait_for(|status| !status.connected && !status.consuming);
+    let ended = tokio::time::timeout(TEST_TIMEOUT, ended).await;
+    ended.expect("in time").expect("it says so before it ends");
+    let expected = Ok(vec![(name("c1"), Some(2))]);
+    wait::until("two messages", async || {
+        match depths(cluster.options.clone(), &[name("c1")]).await {
+            known if known == expected => Ok(()),
+            known => Err(known),
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn headers_that_exceed_small_frames_do_not_block_a_queue() {
+    let mut cluster = Cluster::new();
+    cluster.options.frame_bytes_max = Some(SMALL_FRAME_BYTES);
+    let log = cluster.coordinator(&["c1"]);
+    let mut counter = cluster.counter("c1");
+    counter.begins().await;
+    let mut headers = FieldTable::default();
+    let long = "x".repeat(2 * SMALL_FRAME_BYTES as usize);
+    headers.insert("trace".into(), AMQPValue::LongString(long.into()));
+    let properties = BasicProperties::default().with_headers(headers);
+    cluster.publish_with(b"of a stranger", properties).await;
+    let behind = append(&log, 1, 1).await;
+    let stopped = counter.next().await;
+    let is_named = matches!(stopped, Err(DeliveryError::Undecodable { .. }));
+    assert!(is_named, "{stopped:?}");
+    leaves_two_messages(&cluster, &mut counter).await;
+    let skipped = skip_poison(cluster.options.clone(), &name("c1"), |_| true).await;
+    assert!(
+        matches!(skipped, Ok(SkipOutcome::Skipped(_))),
+        "{skipped:?}"
+    );
+    let mut counter = cluster.counter_over("c1", counter.store_status);
     assert_eq!(counter.takes(1).await, [behind]);
 }
 

@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
+use lapin::protocol::AMQPHardError;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::ShortString;
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Event, PublisherConfirm};
@@ -38,7 +39,7 @@ const CHANNELS_MIN: u16 = 16;
 /// The `frame_max` of a node with several partitions, in bytes: the least that RabbitMQ 4.1 allows.
 /// lapin keeps 64 frames for each connection, which are 8 MiB with the broker's default, and such
 /// a node has connections for each partition.
-const PARTITIONED_FRAME_BYTES: u32 = 8_192;
+pub const SMALL_FRAME_BYTES: u32 = 8_192;
 
 /// Runs one operation on the broker within [`OPERATION_TIMEOUT`].
 pub(super) async fn timed<T>(
@@ -137,6 +138,24 @@ impl Dialer {
         self.clear_error();
     }
 
+    /// Makes the next connections use the broker's `frame_max`. A header cannot be split, so only
+    /// such a connection can receive every message that the broker has accepted.
+    pub(crate) fn allow_large_frames(&mut self) {
+        Arc::make_mut(&mut self.options).frame_bytes_max = None;
+    }
+
+    /// Closes a connection. If a frame was too large for it, the next ones allow large frames.
+    pub(crate) async fn hang_up(&mut self, mut link: Link) {
+        while let Some(Some(event)) = link.events.next().now_or_never() {
+            if let Event::Error(error) = event
+                && BrokerError::from(error).is(AMQPHardError::FRAMEERROR)
+            {
+                self.allow_large_frames();
+            }
+        }
+        link.close().await;
+    }
+
     /// Records that an operation on a connection failed, and logs it, but an outage not often.
     pub(crate) fn note_failure(&mut self, error: &BrokerError) {
         self.set_error(error);
@@ -227,9 +246,7 @@ pub(super) async fn connect(
     let mut uri = url.uri().clone();
     uri.query.connection_timeout = Some(options.connect_timeout.as_millis() as u64);
     uri.query.heartbeat = Some(options.heartbeat.as_secs().clamp(1, 600) as u16);
-    if options.layout.is_some() {
-        uri.query.frame_max.get_or_insert(PARTITIONED_FRAME_BYTES);
-    }
+    uri.query.frame_max = options.frame_bytes_max;
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
     #[cfg(feature = "tls")]

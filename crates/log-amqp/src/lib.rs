@@ -71,6 +71,7 @@ mod witnesses;
 pub use access::{AccessSource, BrokerAccess};
 pub use announcement::{Announcement, Nodes, Role, Sighting, not_reached};
 pub use conflicts::ConflictDetector;
+pub use connection::SMALL_FRAME_BYTES;
 pub use consumer::{AmqpDeliveries, ConsumerStatus};
 pub use discovery::Presence;
 pub use health::BrokerHealth;
@@ -115,6 +116,8 @@ pub struct AmqpOptions {
     pub prefix: String,
     /// How the cluster is divided, if these options are those of one of several partitions.
     pub layout: Option<Layout>,
+    /// The `frame_max` that connections ask for, in bytes; with none, the broker's.
+    pub frame_bytes_max: Option<u32>,
     /// The id of the cluster. Announcements of other clusters are ignored; with none, those of all
     /// clusters are accepted.
     pub cluster_id: Option<String>,
@@ -171,6 +174,7 @@ impl AmqpOptions {
             access: AccessSource::default(),
             prefix: "headcount".to_owned(),
             layout: None,
+            frame_bytes_max: None,
             cluster_id: None,
             secret: None,
             partitioning: Partitioning::SINGLE,

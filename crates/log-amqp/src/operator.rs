@@ -59,6 +59,7 @@ pub(super) async fn connect(
     purpose: &str,
 ) -> Result<(Link, Broker), OperatorError> {
     let mut dialer = Dialer::new(Arc::clone(options), purpose);
+    dialer.allow_large_frames();
     let mut imported = None;
     let mut last = OperatorError::Broker("no broker address is configured".to_owned());
     for _ in 0..options.urls.len() {

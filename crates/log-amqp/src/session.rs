@@ -163,7 +163,7 @@ pub(super) async fn run(
         // The next broker may be another one.
         session.status.send_modify(|status| status.started = None);
         drop(consuming);
-        link.close().await;
+        dialer.hang_up(link).await;
     }
 }
 
