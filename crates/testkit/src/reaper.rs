@@ -64,6 +64,18 @@ pub fn signal(child: &Child, signal: Signal) {
     let _ = kill_process_group(Pid::from_child(child), signal);
 }
 
+/// Pauses or resumes the process with this number that [`spawn`] started, with its children.
+/// Returns whether they still exist.
+pub fn set_paused(id: u32, is_paused: bool) -> bool {
+    let signal = if is_paused {
+        Signal::STOP
+    } else {
+        Signal::CONT
+    };
+    let group = id.try_into().ok().and_then(Pid::from_raw);
+    group.is_some_and(|group| kill_process_group(group, signal).is_ok())
+}
+
 /// Kills a process that [`spawn`] started, with its children, and waits for its end.
 pub fn kill(child: &mut Child) -> std::process::ExitStatus {
     signal(child, Signal::KILL);

@@ -11,12 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use headcount_testkit::{ports, process};
+use headcount_testkit::ports;
+use headcount_testkit::process::{self, Process};
 use serde_json::Value;
 
 use super::plan::{BEFORE, Run, Work};
 use super::processes::{ready, result, start};
 use super::results::{Results, summary};
+use super::turns::Side;
 
 /// Number of tenants for single items and for bodies of 1000 items.
 const TENANTS: &str = "1000";
@@ -38,7 +40,7 @@ const READ_PAUSE: Duration = Duration::from_millis(500);
 const FJALL_SECONDS_MAX: &str = "40";
 
 /// The programs of one commit.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Programs {
     /// The Headcount program.
     pub headcount: PathBuf,
@@ -47,7 +49,7 @@ pub struct Programs {
 }
 
 /// The programs, and what all measurements share.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Tools {
     /// The programs of this commit, which also make the load for all contenders.
     pub present: Programs,
@@ -61,6 +63,8 @@ pub struct Tools {
     pub seconds: f64,
     /// Set when everything must stop.
     pub stop: Arc<AtomicBool>,
+    /// The contender to which the started processes belong.
+    pub side: Side,
 }
 
 impl Tools {
@@ -87,7 +91,7 @@ impl Tools {
                 .arg(dir.join("data")),
             other => command.arg(other),
         };
-        let mut server = start(command, &dir);
+        let mut server = self.start(command, &dir);
         let url = ready(&mut server, &self.present.headcount, &self.stop)?;
         let result = match run.work.fill {
             true => self.load_filled(run, &url, &dir)?,
@@ -97,6 +101,26 @@ impl Tools {
             status if status.success() => remove(&dir).map(|()| result),
             status => Err(format!("the server ended with {status}")),
         }
+    }
+
+    /// Does the work of `run` as one `side` of several, in a directory of its own.
+    ///
+    /// # Errors
+    /// As for [`measure`](Self::measure).
+    pub fn measure_in_turns(
+        &self,
+        run: Run<'_>,
+        side: Side,
+        results: &Results,
+    ) -> Result<Value, String> {
+        let scratch = self.scratch.join(format!("side-{}", run.contender));
+        create(&scratch)?;
+        let tools = Self {
+            scratch,
+            side,
+            ..self.clone()
+        };
+        tools.measure(run, "", results)
     }
 
     /// The programs that `run` measures.
@@ -124,7 +148,7 @@ impl Tools {
         } else if run.contender == "fjall" {
             command.args(["--store", "fjall", "--seconds-max", FJALL_SECONDS_MAX]);
         }
-        let result = result(start(command, &self.scratch), ENGINE_LIMIT, &self.stop)?;
+        let result = result(self.start(command, &self.scratch), ENGINE_LIMIT, &self.stop)?;
         if !run.work.options.contains("--kill-after") {
             remove(&dir)?;
         }
@@ -164,14 +188,14 @@ impl Tools {
         };
         let rate = summary(&results.series(&format!("{half} requests_per_s")));
         let all = rate.ok_or_else(|| format!("there is no rate of {half}"))?;
-        let rate = format!("{:.0}", all.median / 2.0);
+        let rate = format!("{:.0}", all.median / 2.0 / f64::from(self.side.sharers));
         let prefix = format!("reads-{}", std::process::id());
         // Runs longer than the readers, which start later.
         let longer = seconds + 2.0 * READ_PAUSE.as_secs_f64();
         let mut writer = self.bench(url, work.connections, work.items, longer);
         writer.args(["--check", "false", "--prefix", &prefix]);
         writer.args(["--rate", &rate]);
-        let writer = start(writer, &self.scratch);
+        let writer = self.start(writer, &self.scratch);
         thread::sleep(READ_PAUSE);
         command.args(["--check", "false", "--prefix", &prefix]);
         let mut read = self.result(command)?;
@@ -186,7 +210,7 @@ impl Tools {
         filler.args(["--check", "false"]);
         self.result(filler)?;
         let posts = self.bench(url, connections, run.work.items, seconds);
-        let posts = start(posts, &self.scratch);
+        let posts = self.start(posts, &self.scratch);
         let limit = LIMIT + Duration::from_secs_f64(self.seconds);
         let is_over = AtomicBool::new(run.contender != "backup");
         thread::scope(|scope| {
@@ -226,18 +250,32 @@ impl Tools {
         command
     }
 
+    fn start(&self, command: Command, dir: &Path) -> Process {
+        let process = start(command, dir);
+        self.side.add(process.id());
+        process
+    }
+
     fn result(&self, command: Command) -> Result<Value, String> {
         let limit = LIMIT + Duration::from_secs_f64(self.seconds);
-        result(start(command, &self.scratch), limit, &self.stop)
+        result(self.start(command, &self.scratch), limit, &self.stop)
     }
 
     /// Creates an empty directory.
     fn dir(&self, name: &str) -> Result<PathBuf, String> {
         let dir = self.scratch.join(name);
         remove(&dir)?;
-        fs::create_dir_all(&dir).map_err(|why| format!("can't make {}: {why}", dir.display()))?;
+        create(&dir)?;
         Ok(dir)
     }
+}
+
+/// Creates a directory and its parents, unless it exists.
+///
+/// # Errors
+/// The operating system refuses.
+pub fn create(dir: &Path) -> Result<(), String> {
+    fs::create_dir_all(dir).map_err(|why| format!("can't make {}: {why}", dir.display()))
 }
 
 /// Removes a directory and its contents, if it exists.

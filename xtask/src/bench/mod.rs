@@ -13,6 +13,7 @@ mod plan;
 mod processes;
 mod report;
 mod results;
+mod turns;
 
 use std::env;
 use std::fs;
@@ -23,15 +24,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use headcount_testkit::ports;
+use serde_json::Value;
 
 use crate::cluster::{Cluster, Size};
 use crate::releases;
 use crate::tools;
 use crate::workspace::{Workspace, output, run as run_command, stop_signal};
-use measure::{Programs, Tools, remove};
+use measure::{Programs, Tools, create, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;
+use turns::Side;
 
 /// Timeout of a build.
 const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -104,15 +107,16 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let before = options.against.as_ref();
     let before = before.map(|commit| build_earlier(workspace, commit));
     let tools = Tools {
-        present: build(workspace, options)?,
         before: before.transpose()?,
+        present: build(workspace, options)?,
         peers: workspace.root.join("bench/peers"),
         scratch: workspace.target.join("xtask/bench"),
         seconds: options.seconds,
         stop: stop_signal()?,
+        side: Side::one_of(1),
     };
     for dir in [report, &tools.scratch] {
-        fs::create_dir_all(dir).map_err(|why| format!("can't make {}: {why}", dir.display()))?;
+        create(dir)?;
     }
     let args: Vec<String> = env::args().skip(1).collect();
     let mut results = Results {
@@ -167,29 +171,48 @@ impl Benchmark<'_> {
     }
 
     fn rounds(&mut self, runs: &[Run<'_>], url: impl Fn(Run<'_>) -> String) -> Result<(), String> {
-        for (round, run) in plan::in_rounds(runs, self.options.rounds) {
+        let order = plan::in_rounds(runs, self.options.rounds);
+        let take_turns = |one: &(u32, Run<'_>), next: &(u32, Run<'_>)| {
+            one.1.work.turns && (one.0, &one.1.work.name) == (next.0, &next.1.work.name)
+        };
+        for together in order.chunk_by(take_turns) {
             check(&self.tools.stop)?;
             // Writes back the data of the previous work, so that this one does not wait for it.
             let _ = output(&mut Command::new("sync"));
-            let started = Instant::now();
-            let measured = self.tools.measure(run, &url(run), self.results);
+            let (tools, results, started) = (self.tools, &*self.results, Instant::now());
+            let measured = match together {
+                [(_, run)] => vec![tools.measure(*run, &url(*run), results)],
+                several => turns::measure(several, |(_, run), side| {
+                    tools.measure_in_turns(*run, side, results)
+                }),
+            };
             check(&self.tools.stop)?;
-            let took_s = started.elapsed().as_secs_f64();
-            let key = run.key();
-            match measured {
-                Ok(result) => {
-                    let rate = |field| result[field].as_f64().unwrap_or(0.0);
-                    let rate = rate("items_per_s").max(rate("requests_per_s"));
-                    println!("round {round}: {key:<30} {rate:>12.0}/s in {took_s:.1} s");
-                    self.results.add(&key, round, result);
-                }
-                Err(why) => {
-                    println!("round {round}: {key:<30} failed: {why}");
-                    self.failures.push(format!("{key}, round {round}: {why}"));
-                }
+            for (run, measured) in together.iter().zip(measured) {
+                self.record(*run, measured, started.elapsed());
             }
         }
         Ok(())
+    }
+
+    fn record(
+        &mut self,
+        (round, run): (u32, Run<'_>),
+        measured: Result<Value, String>,
+        took: Duration,
+    ) {
+        let key = run.key();
+        match measured {
+            Ok(result) => {
+                let rate = |field| result[field].as_f64().unwrap_or(0.0);
+                let rate = rate("items_per_s").max(rate("requests_per_s"));
+                println!("round {round}: {key:<30} {rate:>12.0}/s in {took:.1?}");
+                self.results.add(&key, round, result);
+            }
+            Err(why) => {
+                println!("round {round}: {key:<30} failed: {why}");
+                self.failures.push(format!("{key}, round {round}: {why}"));
+            }
+        }
     }
 
     fn with_clusters(&mut self, runs: &[Run<'_>]) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! The works and the goals of `plan.toml`.
 //!
-//! Invariant: within a round, all contenders of a work run once, one after the other, so that a
-//! slow phase of the machine does not affect only one of them.
+//! Invariant: within a round, all contenders of a work run once, one after the other or in
+//! turns, so that a slow phase of the machine does not affect only one of them.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +60,8 @@ pub struct Work {
     pub only_against: bool,
     #[serde(default)]
     pub fill: bool,
+    #[serde(default)]
+    pub turns: bool,
     pub half: Option<String>,
     pub contenders: BTreeMap<String, Vec<u8>>,
 }
@@ -273,7 +275,7 @@ mod tests {
         };
         let (one, many) = ("1", "1000000");
         assert_eq!(rounds(14)[..4], [(1, one), (1, many), (2, many), (2, one)]);
-        assert_eq!(rounds(14).len(), 60);
+        assert_eq!(rounds(14).len(), 40);
         assert_eq!(rounds(15), [(1, "headcount")]);
         assert_eq!(rounds(7), [(1, "headcount"), (2, "headcount")]);
     }
