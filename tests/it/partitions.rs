@@ -45,6 +45,20 @@ async fn a_divided_service_answers_like_another_also_after_a_crash() {
     );
 }
 
+#[tokio::test]
+async fn a_read_counts_once_in_the_metrics_with_any_number_of_partitions() {
+    for flags in [&[][..], &FLAGS] {
+        let node = Node::start(flags);
+        node.post(&items("asd", 0, 100)).await;
+        for path in ["/items/asd/count", "/items/asd/ids/7", "/tenants"] {
+            node.get(&format!("{path}?consistency=strong")).await;
+        }
+        let metrics = node.get("/metrics").await.text;
+        let reads = r#"headcount_reads_total{consistency="strong",exact="true"} 3"#;
+        assert!(metrics.lines().any(|line| line == reads), "{metrics}");
+    }
+}
+
 /// Posts the ids below `ids`, each for the tenant that `tenant` gives it.
 async fn post_all(node: &Node, ids: u64, tenant: fn(u64) -> String) {
     const PER_POST: u64 = 10_000;

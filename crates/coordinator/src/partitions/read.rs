@@ -86,11 +86,17 @@ impl PartitionedCoordinator {
     where
         dyn Replica: Answers<Q>,
     {
-        if let [only] = &*self.parts {
-            return only.read(query, options).await;
+        let read = match &*self.parts {
+            [only] => only.read(query, options).await,
+            // Boxed, because it would enlarge the future of a read from one partition.
+            _ => Box::pin(self.read_several(query, options)).await,
+        };
+        if matches!(read, Ok(_) | Err(ReadError::NotCovered)) {
+            let exact = read.as_ref().is_ok_and(|read| read.exact);
+            let meters = &self.part(Partition(0)).inner.meters;
+            meters.reads(options.consistency, exact).increment(1);
         }
-        // Boxed, because it would enlarge the future of a read from one partition.
-        Box::pin(self.read_several(query, options)).await
+        read
     }
 
     async fn read_several<Q: Divide>(
@@ -101,20 +107,14 @@ impl PartitionedCoordinator {
     where
         dyn Replica: Answers<Q>,
     {
-        let read = match query.as_counts() {
+        match query.as_counts() {
             Some((counts, own)) => self.read_counts(counts, options).await.map(|read| Read {
                 value: own(read.value),
                 exact: read.exact,
                 missing: read.missing,
             }),
             None => self.read_each(query, options).await,
-        };
-        if matches!(read, Ok(_) | Err(ReadError::NotCovered)) {
-            let exact = read.as_ref().is_ok_and(|read| read.exact);
-            let meters = &self.part(Partition(0)).inner.meters;
-            meters.reads(options.consistency, exact).increment(1);
         }
-        read
     }
 
     pub(super) async fn read_each<Q: Divide>(
@@ -134,7 +134,7 @@ impl PartitionedCoordinator {
                 after: token.and_then(|token| token.in_partition(partition)),
                 ..options.clone()
             };
-            let read = match part.read_noting(query, &options, None).await {
+            let read = match part.read(query, &options).await {
                 Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,
                 read => Some(read?),
             };

@@ -24,7 +24,6 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use super::meters::Meters;
 use headcount_model::{Partition, Partitioning, Token};
 use headcount_rpc::{Answers, Replica};
 
@@ -106,23 +105,10 @@ impl Coordinator {
     ///
     /// # Errors
     /// If no counter answers in time, or too many reads are waiting.
-    pub fn read<Q: Combine>(
+    pub async fn read<Q: Combine>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> impl Future<Output = Result<Read<Q::Output>, ReadError>>
-    where
-        dyn Replica: Answers<Q>,
-    {
-        self.read_noting(query, options, Some(&self.inner.meters))
-    }
-
-    /// Reads, and counts the answer in `meters` unless it is only a part of one.
-    pub(crate) async fn read_noting<Q: Combine>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        meters: Option<&Meters>,
     ) -> Result<Read<Q::Output>, ReadError>
     where
         dyn Replica: Answers<Q>,
@@ -171,9 +157,6 @@ impl Coordinator {
         }
         if is_session {
             session.note_exact(exact);
-        }
-        if let Some(meters) = meters {
-            meters.reads(options.consistency, exact).increment(1);
         }
         if !exact && options.consistency == Consistency::Strong {
             return Err(ReadError::NotCovered);
