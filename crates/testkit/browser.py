@@ -244,6 +244,16 @@ def run_cluster(browser, url, name):
     check_accessible(page, "the overview with a dead counter")
 
 
+def run_move(browser, url, name, way, partitions):
+    page = new_page(browser, [])
+    page.goto(url)
+    expect(page.get_by_text(f"Counter {name} is {way} partition {partitions}.")).to_be_visible()
+    check_accessible(page, "the overview during a move")
+    page.get_by_role("link", name="Counters").click()
+    card = page.get_by_role("article", name=f"Counter {name}")
+    expect(card.get_by_text(f"{way} partitions")).to_be_visible()
+
+
 def run_pictures(browser, url, directory):
     for scheme in ["light", "dark"]:
         page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 760})
@@ -257,6 +267,7 @@ with sync_playwright() as playwright:
     what, arguments = sys.argv[1], sys.argv[2:]
     quiet = ["--disable-background-networking", "--disable-component-update", "--disable-quic"]
     browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
-    {"open": run_open, "keys": run_keys, "cluster": run_cluster, "pictures": run_pictures}[what](browser, *arguments)
+    scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move, "pictures": run_pictures}
+    scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -49,7 +49,8 @@ struct ClusterStatus {
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Note {
     counter: String,
-    /// What it is about: `reason`, `catch-up`, `problem`, `warning`, `lag` or `last catch-up`.
+    /// What it is about: `reason`, `catch-up`, `problem`, `warning`, `lag`, `move` or
+    /// `last catch-up`.
     about: &'static str,
     text: String,
 }
@@ -133,6 +134,7 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
         ("problem", counter.problem.clone()),
         ("warning", counter.warning.clone()),
         ("lag", lag(counter)),
+        ("move", moving(counter).map(str::to_owned)),
         ("last catch-up", last_catch_up(counter)),
     ];
     let notes = notes.into_iter().filter_map(|(about, text)| {
@@ -179,6 +181,21 @@ fn lag(counter: &CounterStatus) -> Option<String> {
          disk, CPU and network",
         lag_ms / 1_000
     ))
+}
+
+/// What a move of its partition waits for at a counter.
+fn moving(counter: &CounterStatus) -> Option<&'static str> {
+    match counter.moving.as_deref()? {
+        "joining" => Some(
+            "it is joining; once it is complete, restart the coordinators with the new setting \
+             counters",
+        ),
+        "leaving" => Some(
+            "it is leaving; it ends by itself once its counter and all coordinators run with the \
+             new setting counters, and the other replicas have everything that it has",
+        ),
+        _ => None,
+    }
 }
 
 /// What a counter lacked and has received in the last minutes.

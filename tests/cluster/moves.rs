@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Setup};
+use crate::cluster::Cluster;
 use crate::ending;
 use crate::invariant_checker::Load;
-use crate::node::ApiResponse;
+use crate::node::{ApiResponse, run};
+use crate::partitions::setup;
 use crate::wait;
+use headcount_testkit::browser::Browser;
 
 /// Kills nodes one after the other and starts them again, under a load that goes on.
 async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
@@ -92,12 +94,46 @@ async fn restart_counters(cluster: &mut Cluster, load: &mut Load, names: &[&str]
     assert!(longest <= REFUSED_MAX || !wait::long(), "{longest:?}");
 }
 
+/// Waits until the coordinator lists one moving replica, which moves this `way`. Then `status` and
+/// the dashboard must show it. Returns its partition.
+async fn shows_move(cluster: &mut Cluster, way: &str) -> Value {
+    let (name, partition) = wait::until("one replica that moves", async || {
+        let mut listed = cluster.counters(0).await?;
+        listed.retain(|_, replica| !replica["moving"].is_null());
+        match listed.pop_first() {
+            Some((name, it)) if listed.is_empty() && it["moving"] == way => {
+                Ok((name, it["partition"].clone()))
+            }
+            first => Err(format!("{first:?}, {listed:?}")),
+        }
+    })
+    .await;
+    let url = cluster.coordinator(0).process.url();
+    let status = run(&["status", "--url", &url]).stdout;
+    let note = format!("{name} move: it is {way}");
+    assert!(status.contains(&note), "{status}");
+    let (counter, _) = name.split_once('-').expect("the name of a replica");
+    Browser::start("move", &[&url, counter, way, &partition.to_string()]).expect("ok");
+    partition
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_see_which_replica_joins_and_which_leaves() {
+    let mut cluster = Cluster::start(setup()).await;
+    cluster.wait_until_complete().await;
+    cluster.name_counters("c1,c2,c3,c4,+c5");
+    cluster.start_counter("c5", &[]);
+    let partition = shows_move(&mut cluster, "joining").await;
+    cluster.coordinator(0).process.terminate();
+    cluster.coordinator(0).process.restart();
+    assert_eq!(shows_move(&mut cluster, "leaving").await, partition);
+}
+
 /// In any order of restarts: a replica runs until those that follow it have everything.
 #[tokio::test(flavor = "multi_thread")]
 async fn counters_join_and_leave_under_load() {
     const COORDINATORS: [&str; 2] = ["coordinator-0", "coordinator-1"];
-    let setup = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
-    let mut cluster = Cluster::start(setup.partitions(4, 2).coordinators(2)).await;
+    let mut cluster = Cluster::start(setup().coordinators(2)).await;
     let mut load = Load::start(&cluster).await;
     let mut held = replicas(&mut cluster).await;
     cluster.name_counters("c1,c2,c3,c4,+c5");

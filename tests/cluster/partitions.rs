@@ -16,7 +16,7 @@ use headcount_testkit::browser::Browser;
 const COUNTERS: [&str; 4] = ["c1", "c2", "c3", "c4"];
 
 /// Four counters with four partitions, each of them on two counters.
-fn setup() -> Setup {
+pub(crate) fn setup() -> Setup {
     Setup::new().counters(&COUNTERS).partitions(4, 2)
 }
 

@@ -56,6 +56,9 @@ pub struct CounterStatus {
     /// The partition that it holds, if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<u16>,
+    /// `joining` or `leaving` while that partition moves to it or from it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moving: Option<String>,
     /// `complete`, `incomplete` or `unreachable`.
     pub state: String,
     /// Why it is unreachable or incomplete.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::remotes::{Connect, Remotes, detect_conflicts};
 use headcount_coordinator::{
-    Coordinator, CoordinatorOptions, LogState, MaintainOptions, Neighbour, NeighbourRole,
+    Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, NeighbourRole,
 };
 use headcount_log_amqp::{
     AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, Nodes, Presence, Role, Sighting,
@@ -78,6 +78,8 @@ impl CoordinatorNode {
             epoch: Some(settings.epoch),
             ..settings.own
         };
+        let is_divided = settings.amqp.layout.is_some();
+        let former = is_divided.then(|| own.former.clone());
         let counters = (settings.counters, settings.former);
         // While a partition moves, only its former counters may have a generation.
         let witnesses = counters.0.iter().chain(&counters.1).cloned();
@@ -100,6 +102,7 @@ impl CoordinatorNode {
             coordinator: coordinator.clone(),
             remotes,
             configured: named,
+            former,
         };
         supervisor.spawn(
             Task::Members,
@@ -172,6 +175,8 @@ struct Membership {
     remotes: Arc<Remotes>,
     /// The names in the settings. They stay members.
     configured: Vec<String>,
+    /// The names that these have replaced; `None` if there is one partition, which never moves.
+    former: Option<Vec<String>>,
 }
 
 impl Membership {
@@ -200,6 +205,14 @@ impl Membership {
         }
     }
 
+    fn moving(&self, name: &String) -> Option<Moving> {
+        match self.former.as_ref()?.contains(name) {
+            _ if self.configured.contains(name) => None,
+            true => Some(Moving::Leaving),
+            false => Some(Moving::Joining),
+        }
+    }
+
     fn update(&self, nodes: &Nodes) {
         let coordinator = &self.coordinator;
         coordinator.note_neighbours(nodes.values().filter_map(neighbour).collect());
@@ -209,6 +222,7 @@ impl Membership {
                 coordinator.note_reported_state(&node.name, |state| {
                     state.seen_at = Some(sighting.seen_at);
                     state.url = Some(node.url.clone());
+                    state.moving = self.moving(&node.name);
                 });
             }
         }

@@ -32,7 +32,7 @@ mod tests;
 pub use admission::{AdmissionLimits, LogState};
 use losses::Planned;
 pub use losses::{Aftermath, StillIncomplete};
-pub use members::{CounterInfo, ReportedState};
+pub use members::{CounterInfo, Moving, ReportedState};
 pub use neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
 pub use partitions::{Divide, PartitionedCoordinator};
 pub use queue_placement::QueuePlacement;

@@ -40,6 +40,17 @@ pub struct CounterInfo {
     pub url: Option<String>,
     /// The broker nodes that hold its queue, if this is monitored.
     pub placement: Option<QueuePlacement>,
+    /// Its part in a move of its partition, if it has one.
+    pub moving: Option<Moving>,
+}
+
+/// The part of a replica in a move of its partition, by the settings of this coordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moving {
+    /// The settings do not name it yet.
+    Joining,
+    /// The settings name others in its place. It ends once they have everything that it has.
+    Leaving,
 }
 
 /// What is known about a counter without querying it.
@@ -55,6 +66,8 @@ pub struct ReportedState {
     pub url: Option<String>,
     /// The broker nodes that hold its queue.
     pub placement: Option<QueuePlacement>,
+    /// Its part in a move of its partition.
+    pub moving: Option<Moving>,
 }
 
 /// The counters at one moment.
@@ -268,6 +281,7 @@ impl Coordinator {
             last_seen_ms_ago: state.seen_at.map(|at| at.elapsed().as_millis() as u64),
             url: state.url,
             placement: state.placement,
+            moving: state.moving,
         }
     }
 }

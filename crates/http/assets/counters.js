@@ -5,6 +5,8 @@ import { bytes, count, duration, h, name, refill, sentence, setText, trouble } f
 /** What a card lists: a label, and the text of a counter. */
 const FACTS = [
   ["Partitions", (counter) => counter.partitions],
+  ["Joining partitions", (counter) => counter.joining],
+  ["Leaving partitions", (counter) => counter.leaving],
   ["Items", (counter) => count(counter.items)],
   ["Tenants", (counter) => count(counter.tenants)],
   ["Duplicates", (counter) => count(counter.duplicates)],
@@ -22,6 +24,13 @@ const NOTES = ["problem", "reason", "catch_up", "warning"];
 
 /** The states of a counter, the worst first. */
 const STATES = ["unreachable", "incomplete", "complete"];
+
+/** The parts of a replica in a move of its partition. */
+const MOVES = ["joining", "leaving"];
+
+/** What a counter joins and leaves, as sentences. */
+export const moves = (counter) =>
+  MOVES.filter((way) => counter[way] != null).map((way) => `Counter ${counter.name} is ${way} partition ${counter[way]}.`);
 
 /** The counters. Where they share the items, each is one for all partitions that it holds. */
 export function byName(replicas) {
@@ -54,10 +63,13 @@ function together(name, replicas) {
   const isSame = replicas.every((replica) => replica.state === state);
   const partitions = replicas.map((replica) =>
     isSame || replica.state === "complete" ? replica.partition : `${replica.partition} (${replica.state})`);
+  const moving = (way) =>
+    replicas.filter((replica) => replica.moving === way).map(({ partition }) => partition).join(", ") || null;
   return {
     name,
     state,
     partitions: partitions.join(", "),
+    ...fields(MOVES, moving),
     ...fields(NOTES, said),
     ...fields(["items", "duplicates", "lag_batches", "disk_bytes", "memory_bytes"], sum),
     ...fields(["tenants", "commit_us", "lag_ms", "last_seen_ms_ago"], most),

@@ -1,6 +1,6 @@
 // The overview: whether the service works, how much it does, and what is wrong.
 
-import { byName } from "./counters.js";
+import { byName, moves } from "./counters.js";
 import { clock, count, duration, h, name, rate, refill, repeat, request, sentence, setText, trouble } from "./dom.js";
 
 /** Seconds between two points of a chart. */
@@ -156,6 +156,7 @@ export function overview(session) {
     append: tile("Durable within", "99 of 100 batches were durable within this time"),
   };
   const wrong = h("section", { "aria-label": "Problems", hidden: true });
+  const moving = h("p", { class: "hint", hidden: true });
   const rates = chart("Items per second", [["Posted here", "posted"], ["New", "new"]], rate);
   const times = chart("Time until a batch is durable", [["99 of 100", "append_p99_ms"], ["Half", "append_p50_ms"]], duration);
   const fastest = growing(session);
@@ -164,7 +165,7 @@ export function overview(session) {
   const element = h("div", {},
     h("h1", { class: "hidden" }, "Overview"),
     h("div", { class: "checks", role: "status" }, writes.element, reads.element),
-    wrong, first,
+    wrong, moving, first,
     h("dl", { class: "tiles" }, Object.values(tiles).map((tile) => tile.element)),
     h("div", { class: "charts" }, rates.element, times.element),
     fastest.element);
@@ -191,7 +192,10 @@ export function overview(session) {
     setText(tiles.duplicates.value, rate(live.now.duplicates));
     setText(tiles.append.value, duration(live.now.append_p99_ms));
     first.hidden = live.items !== 0;
-    const found = byName(live.counters).flatMap(troubles);
+    const counters = byName(live.counters);
+    setText(moving, counters.flatMap(moves).join(" "));
+    moving.hidden = moving.textContent === "";
+    const found = counters.flatMap(troubles);
     refill(wrong, found.map(([title, detail]) => trouble(title, detail)));
     wrong.hidden = found.length === 0;
     const last = recent.at(-1) ?? points?.at(-1);

@@ -9,7 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{App, Whole, json};
-use headcount_coordinator::CounterInfo;
+use headcount_coordinator::{CounterInfo, Moving};
 use headcount_runtime::clock::now_ms;
 
 /// The counters that a coordinator knows.
@@ -30,6 +30,16 @@ pub(crate) enum CounterState {
     /// It does not answer.
     #[default]
     Unreachable,
+}
+
+/// The part of a counter in a move of its partition.
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum CounterMove {
+    /// It gets the partition, and this coordinator's setting `counters` does not have that change.
+    Joining,
+    /// Others have taken its place. It ends once they have everything that it has.
+    Leaving,
 }
 
 /// One counter.
@@ -66,6 +76,10 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     partition: Option<u16>,
+    /// Its part in a move of that partition; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    moving: Option<CounterMove>,
     /// The state of the counter.
     state: CounterState,
     /// Why it is unreachable or incomplete, or that batches are missing.
@@ -221,6 +235,10 @@ impl From<CounterInfo> for CounterAnswer {
         let mut answer = Self {
             name: view.name,
             partition: view.partition.map(|partition| partition.0),
+            moving: view.moving.map(|moving| match moving {
+                Moving::Joining => CounterMove::Joining,
+                Moving::Leaving => CounterMove::Leaving,
+            }),
             last_seen_ms: view
                 .last_seen_ms_ago
                 .map(|ago_ms| now_ms().saturating_sub(ago_ms)),

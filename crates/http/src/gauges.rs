@@ -165,6 +165,7 @@ mod tests {
             last_seen_ms_ago: Some(250),
             url: Some("http://c".into()),
             placement: None,
+            moving: None,
         }
     }
 

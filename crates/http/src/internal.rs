@@ -332,6 +332,7 @@ async fn get_metrics(State(app): State<Arc<CounterApp>>) -> Response {
         last_seen_ms_ago: None,
         url: None,
         placement: None,
+        moving: None,
     });
     let own: Vec<CounterInfo> = own.collect();
     own.iter().for_each(gauges::report);
