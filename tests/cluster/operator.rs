@@ -80,6 +80,14 @@ fn skip(cluster: &mut Cluster, name: &str) {
     assert!(!refused.status.success(), "it runs: {}", refused.stdout);
     let status = cluster.counter(name).process.terminate();
     assert_eq!(status.code(), Some(0), "a clean stop");
+    // The queue hears of the closed connection after the counter has ended.
+    let (node, queue) = (cluster.broker.node(0), Cluster::queue(name));
+    wait::until_blocking("no consumer", || {
+        match cluster.vhost.consumers(node, &queue) {
+            Ok(0) => Ok(()),
+            seen => Err(seen),
+        }
+    });
     let ran = cluster.operate(&args);
     assert!(ran.stdout.contains("Skipped"), "{}", ran.stdout);
     cluster.counter(name).process.restart();

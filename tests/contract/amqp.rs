@@ -25,6 +25,7 @@ use crate::log::{TEST_TIMEOUT, batch};
 use headcount_testkit::broker::Broker;
 use headcount_testkit::tcp_proxy::TcpProxy;
 use headcount_testkit::vhost::Vhost;
+use headcount_testkit::wait;
 
 pub fn name(text: &str) -> CounterName {
     CounterName::new(text).expect("valid")
@@ -199,6 +200,22 @@ impl Cluster {
         let queue = format!("{}.items.0.{counter}", self.options.prefix);
         let broker = Broker::shared();
         self.vhost.set_queue_state(broker.node(0), &queue, state);
+    }
+
+    /// Waits until a counter's queue has this many ready messages, and no consumer. A queue hears
+    /// of a closed connection after its client does, and a slow one is reported as empty.
+    pub async fn is_idle_with(&self, counter: &str, messages: u32) {
+        let queue = format!("{}.items.0.{counter}", self.options.prefix);
+        let channel = self.channel().await;
+        wait::until("a queue without a consumer", async || {
+            let passive = QueueDeclareOptions::default().passive();
+            let name = queue.as_str().into();
+            let known = channel.queue_declare(name, passive, FieldTable::default());
+            let known = known.await.expect("it exists");
+            let counts = (known.message_count(), known.consumer_count());
+            (counts == (messages, 0)).then_some(()).ok_or(counts)
+        })
+        .await;
     }
 
     /// The name of a counter's generation queue.

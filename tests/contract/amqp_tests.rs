@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, StoreStatus, wire};
-use headcount_log_amqp::{Poison, SMALL_FRAME_BYTES, SkipOutcome, depths, skip_poison};
+use headcount_log_amqp::{Poison, SMALL_FRAME_BYTES, SkipOutcome, skip_poison};
 use headcount_model::{Batch, BatchId, Partition};
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable};
@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use crate::amqp::{Cluster, append, name, reports};
 use crate::counter::Counter;
 use crate::log::{TEST_TIMEOUT, batch};
-use headcount_testkit::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_appended_before_any_counter_starts_reaches_all() {
@@ -252,8 +251,10 @@ async fn what_cannot_be_read_ends_the_consuming_and_stays() {
     let left = skip_poison(cluster.options.clone(), &name("c1"), refuse).await;
     let poison = answers.recv().expect("asked");
     assert_eq!(left, Ok(SkipOutcome::Left(poison.clone())));
+    cluster.is_idle_with("c1", 2).await;
     let skipped = skip_poison(cluster.options.clone(), &name("c1"), |_| true).await;
     assert_eq!(skipped, Ok(SkipOutcome::Skipped(poison)));
+    cluster.is_idle_with("c1", 1).await;
     let again = skip_poison(cluster.options.clone(), &name("c1"), |_| true).await;
     assert_eq!(again, Ok(SkipOutcome::NothingToSkip));
     let mut counter = cluster.counter_over("c1", store);
@@ -270,14 +271,7 @@ async fn leaves_two_messages(cluster: &Cluster, counter: &mut Counter) {
     let ended = status.wait_for(|status| !status.connected && !status.consuming);
     let ended = tokio::time::timeout(TEST_TIMEOUT, ended).await;
     ended.expect("in time").expect("it says so before it ends");
-    let expected = Ok(vec![(name("c1"), Some(2))]);
-    wait::until("two messages", async || {
-        match depths(cluster.options.clone(), &[name("c1")]).await {
-            known if known == expected => Ok(()),
-            known => Err(known),
-        }
-    })
-    .await;
+    cluster.is_idle_with("c1", 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,6 +296,7 @@ async fn headers_that_exceed_small_frames_do_not_block_a_queue() {
         matches!(skipped, Ok(SkipOutcome::Skipped(_))),
         "{skipped:?}"
     );
+    cluster.is_idle_with("c1", 1).await;
     let mut counter = cluster.counter_over("c1", counter.store_status);
     assert_eq!(counter.takes(1).await, [behind]);
 }

@@ -120,8 +120,7 @@ async fn a_silent_counter_that_others_replaced_gets_every_batch() {
     let cluster = Cluster::new();
     let before = cluster.coordinator(&["c1", "c4"]);
     append(&before, 1, 1).await;
-    let known = depths(cluster.options.clone(), &[name("c4")]).await;
-    assert_eq!(known, Ok(vec![(name("c4"), Some(1))]));
+    cluster.is_idle_with("c4", 1).await;
     let options = cluster.options.clone();
     let log = cluster.coordinator_after(options, &["c1"], &["c4", "never-was"]);
     reports(&log, |status| status.depths.contains(&(name("c4"), 1))).await;
@@ -129,8 +128,7 @@ async fn a_silent_counter_that_others_replaced_gets_every_batch() {
     append(&log, 2, 1).await;
     let reached = [name("c1"), name("c4")].into();
     reports(&log, |status| status.reached == reached).await;
-    let known = depths(cluster.options.clone(), &[name("c4")]).await;
-    assert_eq!(known, Ok(vec![(name("c4"), Some(2))]));
+    cluster.is_idle_with("c4", 2).await;
 }
 
 /// The coordinator still remembers the counter's announcements when the broker loses its disk.
