@@ -301,7 +301,7 @@ async fn listen(
             }
             Err(error) => dialer.note_failure(&error),
         }
-        link.close().await;
+        dialer.hang_up(link).await;
     }
 }
 
