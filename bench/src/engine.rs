@@ -64,6 +64,9 @@ pub struct Options {
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
     #[arg(long, default_value_t = 64)]
     memory_mb: usize,
+    /// Milliseconds from the start to the first item at least, so that two runs begin together
+    #[arg(long, default_value_t = 0)]
+    begin_ms: u64,
     /// Stop after this many measured seconds, regardless of the number of items
     #[arg(long, default_value_t = u64::MAX)]
     seconds_max: u64,
@@ -92,6 +95,7 @@ pub struct Options {
 /// # Errors
 /// The store fails, or its counts are wrong.
 pub fn run(options: &Options) -> Result<()> {
+    let begin = Instant::now() + Duration::from_millis(options.begin_ms);
     if !options.reopen && options.dir.exists() {
         fs::remove_dir_all(&options.dir).context("can't empty the directory")?;
     }
@@ -127,6 +131,7 @@ pub fn run(options: &Options) -> Result<()> {
             "rss_bytes": rss_bytes,
         })
     } else {
+        std::thread::sleep(begin.saturating_duration_since(Instant::now()));
         drive(&mut *store, &mut work, options)?
     };
     println!("{result}");
@@ -224,12 +229,15 @@ fn insert_all(
     let mut batch_us = Histogram::<u64>::new(3)?;
     let mut commit_us = batch_us.clone();
     let mut commit_merging_us = batch_us.clone();
+    let mut generate_ns = batch_us.clone();
     let mut part_rates = Vec::new();
     let (mut items, mut total) = (0, Duration::ZERO);
     let mut part = (items, total);
     while items < all && total.as_secs() < options.seconds_max {
         let size = options.batch.min(all - items);
+        let generating = Instant::now();
         let batch = work.next_batch(size as usize)?;
+        generate_ns.record(generating.elapsed().as_nanos() as u64)?;
         let merging = store.is_merging();
         let started = Instant::now();
         let new = store.apply(&batch)?;
@@ -250,9 +258,12 @@ fn insert_all(
             part = (items, total);
         }
     }
+    // By the median, which a pause of the process does not change.
+    let generate_seconds = (generate_ns.value_at_quantile(0.5) * generate_ns.len()) as f64 / 1e9;
     Ok(json!({
         "items": items,
         "seconds": total.as_secs_f64(),
+        "generate_seconds": generate_seconds,
         "items_per_s": items as f64 / total.as_secs_f64(),
         "part_items_per_s": part_rates,
         "batch_us": latency_json(&batch_us),

@@ -281,6 +281,14 @@ mod tests {
     }
 
     #[test]
+    fn no_cluster_takes_turns() {
+        let plan = Plan::read().expect("a plan");
+        for run in plan.runs(&[], Scale::Billion, true) {
+            assert!(!run.work.turns || run.cluster.is_none(), "{}", run.key());
+        }
+    }
+
+    #[test]
     fn clusters_that_are_compared_run_at_the_same_time() {
         let plan = Plan::read().expect("a plan");
         let runs = plan.runs(&[20], Scale::Full, false);

@@ -4,12 +4,12 @@
 //! follow each other cannot show a difference of a few percent. Turns give each contender the same
 //! share of every second.
 //!
-//! Invariant: all contenders get turns of the same length until the last one has finished, and no
+//! Invariant: all contenders get the same time until the last one has finished, and no
 //! process stays paused afterwards.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headcount_testkit::reaper;
 use serde_json::{Map, Value};
@@ -73,14 +73,19 @@ pub fn measure<C: Sync>(
         let both = contenders.iter().zip(&sides);
         let threads = both.map(|(it, side)| scope.spawn(move || measure(it, side.clone())));
         let threads: Vec<_> = threads.collect();
+        // A busy contender delays the end of its turn. Its next one is shorter by that.
+        let mut turns = vec![(Duration::ZERO, Duration::ZERO); sides.len()];
         for turn in (0..sides.len()).cycle() {
             if threads.iter().all(thread::ScopedJoinHandle::is_finished) {
                 break;
             }
             let others = sides.iter().enumerate().filter(|(at, _)| *at != turn);
             others.for_each(|(_, side)| side.set_paused(true));
+            let ((due, had), began) = (&mut turns[turn], Instant::now());
+            *due += TURN;
             sides[turn].set_paused(false);
-            thread::sleep(TURN);
+            thread::sleep(due.saturating_sub(*had));
+            *had += began.elapsed();
         }
         let results = threads.into_iter().map(|thread| {
             let result = thread.join().unwrap_or(Err("a panic".to_owned()))?;
@@ -94,7 +99,7 @@ pub fn measure<C: Sync>(
 fn of_own_turns(result: &Value, sharers: u32) -> Value {
     let rates = RATES.into_iter().filter_map(|field| {
         let rate = result[field].as_f64()? * f64::from(sharers);
-        Some((field, rate.into()))
+        Some((field, engine_rate(result, sharers).unwrap_or(rate).into()))
     });
     let untimed = UNTIMED.into_iter();
     let untimed = untimed.filter_map(|field| Some((field, result.get(field)?.clone())));
@@ -103,6 +108,14 @@ fn of_own_turns(result: &Value, sharers: u32) -> Value {
     let fields = rates.chain(untimed).chain(written);
     let fields = fields.map(|(field, value)| (field.to_owned(), value));
     Value::Object(fields.collect::<Map<_, _>>())
+}
+
+/// The items per second of an engine. Its own rate leaves out the time in which it generates
+/// batches, and with it a random number of pauses.
+fn engine_rate(result: &Value, sharers: u32) -> Option<f64> {
+    let number = |field| result[field].as_f64();
+    let own_seconds = number("wall_seconds")? / f64::from(sharers);
+    Some(number("items")? / (own_seconds - number("generate_seconds")?))
 }
 
 #[cfg(test)]
@@ -124,6 +137,13 @@ mod tests {
         });
         let own = json!({"requests_per_s": 20.0, "refused": 1, "written": {"items_per_s": 6.0}});
         assert_eq!(of_own_turns(&result, 2), own);
+        let engine = json!({
+            "items": 12,
+            "items_per_s": 1.0,
+            "wall_seconds": 8.0,
+            "generate_seconds": 1.0,
+        });
+        assert_eq!(of_own_turns(&engine, 2), json!({"items_per_s": 4.0}));
     }
 
     #[test]
