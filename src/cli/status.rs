@@ -187,8 +187,8 @@ fn lag(counter: &CounterStatus) -> Option<String> {
 fn moving(counter: &CounterStatus) -> Option<&'static str> {
     match counter.moving.as_deref()? {
         "joining" => Some(
-            "it is joining; once it is complete, restart the coordinators with the new setting \
-             counters",
+            "it is joining; once all joining replicas are complete, restart the coordinators with \
+             the new setting counters",
         ),
         "leaving" => Some(
             "it is leaving; it ends by itself once its counter and all coordinators run with the \
