@@ -62,7 +62,8 @@ pub fn salvage(
     let identity = from.identity();
     identity.check_store(&*from.files())?;
     // Before `to` is made, which would then refuse the next attempt.
-    Manifest::read(&*from.files())?.refuse_former(&*from.files())?;
+    let manifest = Manifest::read(&*from.files())?;
+    manifest.refuse_former(&*from.files())?;
     let owner = ExpectedOwner {
         cluster: Some(identity.cluster),
         counter: identity.counter.clone(),
@@ -76,16 +77,15 @@ pub fn salvage(
     if from.files().has(KEYS_FILE)? {
         copy(&*from.files(), &*dir.files(), KEYS_FILE, None)?;
     }
-    salvage_files(&from.files(), &dir.files(), options)
+    salvage_files(&from.files(), manifest, &dir.files(), options)
 }
 
 pub(super) fn salvage_files(
     from: &Arc<dyn Files>,
+    manifest: Manifest,
     to: &Arc<dyn Files>,
     options: &DiskOptions,
 ) -> Result<Salvaged, StoreError> {
-    let manifest = Manifest::read(&**from)?;
-    manifest.refuse_former(&**from)?;
     let mut journaled = Journaled::default();
     let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
     journaled

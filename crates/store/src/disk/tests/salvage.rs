@@ -21,7 +21,8 @@ fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let from: Arc<dyn Files> = Arc::new(damaged.clone());
     let made = SimFiles::new();
     let to: Arc<dyn Files> = Arc::new(made.clone());
-    let salvaged = salvage_files(&from, &to, &options()).expect("salvaged");
+    let manifest = Manifest::read(&*from).expect("intact");
+    let salvaged = salvage_files(&from, manifest, &to, &options()).expect("salvaged");
     let told = examine_files(&from, 1 << 20).expect("read");
     let has_no_items = |place: &String| place.ends_with("it has no items");
     let is_position_lost = told.places.iter().any(has_no_items);
