@@ -51,6 +51,7 @@ pub async fn counter(
     } = Skeleton::open(&config.common, AccessLimits::default(), stores, reload).await?;
     let mut amqp = amqp_options(&config.cluster, &supervisor);
     amqp.prefetch = config.prefetch;
+    amqp.counters_of_process = stores;
     let secret = config.cluster.secret.cluster_secret_file.clone();
     let health = amqp.health.clone();
     let url = config.common.tls.url_at(&address);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::mpsc;
 
 use super::{CounterControl, CounterTask, LocalCounter};
@@ -265,4 +266,44 @@ async fn an_event_is_committed_before_it_is_acknowledged() {
     let behind = vec![waiting(), Delivered::Generation(kept)];
     let noted = when_acknowledged(true, behind).await;
     assert_eq!(noted, (true, 1, Some(kept)));
+}
+
+/// A log that allows a long delay after its first delivery, and a short one after the second.
+struct FillingLog(LocalDeliveries, u32);
+
+impl Deliveries for FillingLog {
+    async fn next(&mut self) -> Result<Option<Delivery>, DeliveryError> {
+        self.0.next().await.inspect(|_| self.1 += 1)
+    }
+
+    fn commit_delay_max(&self) -> Duration {
+        [FOR_EVER, Duration::from_millis(1)][usize::from(self.1 > 1)]
+    }
+
+    fn refuse(&mut self, _: DeliveryTag, _: &str) -> bool {
+        false
+    }
+
+    async fn acknowledge(&mut self, up_to: DeliveryTag) {
+        self.0.acknowledge(up_to).await;
+    }
+}
+
+#[tokio::test]
+async fn a_delay_that_shrinks_applies_to_what_waits_already() {
+    let store = MemoryStore::new(StoreShape {
+        partitioning: Partitioning::SINGLE,
+    });
+    let (log, deliveries) = local();
+    let (mut task, _counter) = CounterTask::new("c".into(), 1, store, FillingLog(deliveries, 0));
+    let (first, second) = (batch(1, 1, &[1]), batch(2, 1, &[2]));
+    let mut first = std::pin::pin!(log.append(first));
+    assert!(first.as_mut().now_or_never().is_none());
+    while task.recorded.is_empty() {
+        let event = task.next().await;
+        task.handle(event).await.expect("applied");
+    }
+    tokio::spawn(task.run());
+    soon(log.append(second)).await.expect("committed");
+    first.await.expect("committed with it");
 }

@@ -211,14 +211,14 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             self.commit_pending().await?;
             return Ok(false);
         };
-        let commit_delay_max = self.deliveries.commit_delay_max();
+        let now = Instant::now();
+        let due = now + self.deliveries.commit_delay_max();
         let pending = &mut self.pending;
         if pending.due.is_none() {
-            let now = Instant::now();
-            pending.due = Some(now + commit_delay_max);
             self.progress.set_pending(Some(now));
             self.meters.delivered(now);
         }
+        pending.due = Some(pending.due.map_or(due, |earlier| earlier.min(due)));
         pending.up_to = tag;
         pending.concerns_all |= !matches!(delivered, Delivered::Batches(_));
         match delivered {

@@ -14,6 +14,7 @@ use lapin::Acker;
 use lapin::options::BasicAckOptions;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::commit_delay::CommitDelay;
 use super::flow::{Flow, Handing};
 use super::session::{self, ConsumerSession};
 use super::{AmqpOptions, Nodes};
@@ -25,9 +26,6 @@ use headcount_runtime::supervisor::{Ended, Task};
 const BATCHES_MAX: usize = 256;
 /// The most encoded bytes of batches returned at once; the first batch may exceed it.
 const BATCHES_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How long a delivery may wait to share its commit and acknowledgement with later ones. Meanwhile
-/// the queue still holds the batch.
-const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 /// The most entries that a session may pass before it waits.
 const HANDED_OVER_MAX: usize = 256;
 
@@ -51,7 +49,10 @@ pub(super) enum Handed {
 /// What is done when a delivery is acknowledged.
 enum Returned {
     /// Acknowledge to the broker the last batch of each partition.
-    Batches(BTreeMap<Partition, Acker>),
+    Batches {
+        last: BTreeMap<Partition, Acker>,
+        count: usize,
+    },
     /// Notify the session that the counter's store has committed the event.
     Event(oneshot::Sender<()>),
 }
@@ -73,6 +74,7 @@ pub struct AmqpDeliveries {
     flow: watch::Sender<Flow>,
     waiting: VecDeque<Handed>,
     last: DeliveryTag,
+    delay: CommitDelay,
     /// What is not acknowledged yet, with the tag of the delivery that contained it.
     returned: VecDeque<(DeliveryTag, Returned)>,
     /// At most one entry for each unacknowledged delivery, which the prefetch limits.
@@ -97,6 +99,7 @@ impl AmqpDeliveries {
         let (sender, handed) = mpsc::channel(HANDED_OVER_MAX);
         let (acks, ackers) = mpsc::unbounded_channel();
         let (status, watching) = watch::channel(ConsumerStatus::default());
+        let delay = CommitDelay::new(options.counters_of_process, options.prefetch);
         let options = Arc::new(options);
         let supervisor = options.supervisor.clone();
         let acknowledging = acknowledge_all(Arc::clone(&options), ackers);
@@ -119,6 +122,7 @@ impl AmqpDeliveries {
             flow,
             waiting: VecDeque::new(),
             last: DeliveryTag::default(),
+            delay,
             returned: VecDeque::new(),
             acks,
             status: watching,
@@ -151,8 +155,12 @@ impl AmqpDeliveries {
             Handed::Event { event, remembered } => (event, Returned::Event(remembered)),
             first @ Handed::Batch { .. } => {
                 self.waiting.push_front(first);
-                let (batches, ackers) = self.take_batches();
-                (Delivered::Batches(batches), Returned::Batches(ackers))
+                let (batches, last) = self.take_batches();
+                let count = batches.len();
+                (
+                    Delivered::Batches(batches),
+                    Returned::Batches { last, count },
+                )
             }
         };
         self.last = self.last.next();
@@ -204,7 +212,11 @@ impl Deliveries for AmqpDeliveries {
     }
 
     fn commit_delay_max(&self) -> Duration {
-        COMMIT_DELAY_MAX
+        let batches = self.returned.iter().map(|(_, returned)| match returned {
+            Returned::Batches { count, .. } => *count,
+            Returned::Event(_) => 0,
+        });
+        self.delay.with_unacknowledged(batches.sum())
     }
 
     async fn acknowledge(&mut self, up_to: DeliveryTag) {
@@ -213,7 +225,7 @@ impl Deliveries for AmqpDeliveries {
         let mut last = BTreeMap::new();
         for (_, returned) in self.returned.drain(..covered) {
             match returned {
-                Returned::Batches(ackers) => last.extend(ackers),
+                Returned::Batches { last: ackers, .. } => last.extend(ackers),
                 Returned::Event(remembered) => {
                     let _ = remembered.send(());
                 }
@@ -287,6 +299,7 @@ mod tests {
             flow: watch::Sender::new(Flow::default()),
             waiting: VecDeque::new(),
             last: DeliveryTag::default(),
+            delay: CommitDelay::new(1, 64),
             returned: VecDeque::new(),
             acks: mpsc::unbounded_channel().0,
             status: watch::channel(ConsumerStatus::default()).1,

@@ -33,6 +33,7 @@ mod admission;
 mod announcement;
 mod bootstrap;
 mod broker_error;
+mod commit_delay;
 mod conflicts;
 mod connection;
 mod consumer;
@@ -135,6 +136,8 @@ pub struct AmqpOptions {
     pub heartbeat: Duration,
     /// The most unacknowledged deliveries of a partition that a counter holds.
     pub prefetch: u16,
+    /// The number of counters in this process, which share its disk.
+    pub counters_of_process: usize,
     /// How often a coordinator reads the lengths of the queues.
     pub depth_interval: Duration,
     /// Counters that this node knows before it has received an announcement. With several
@@ -183,6 +186,7 @@ impl AmqpOptions {
             confirm_timeout: Duration::from_secs(10),
             heartbeat: Duration::from_secs(10),
             prefetch: 64,
+            counters_of_process: 1,
             depth_interval: Duration::from_secs(1),
             witnesses: Witnesses::default(),
             presence_interval: Duration::from_secs(1),

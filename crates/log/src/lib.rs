@@ -162,8 +162,9 @@ pub trait Deliveries: Send + 'static {
     /// When the log cannot continue without an operator. Unacknowledged deliveries are not lost.
     fn next(&mut self) -> impl Future<Output = Result<Option<Delivery>, DeliveryError>> + Send;
 
-    /// How long the acknowledgement of a delivery may be delayed, so that several deliveries share
-    /// a commit. Zero if an append waits for it.
+    /// How long from now the acknowledgement of what was returned may be delayed, so that several
+    /// deliveries share a commit. It may shrink with each delivery. Zero if, and only if, appends
+    /// wait for it.
     fn commit_delay_max(&self) -> Duration;
 
     /// Acknowledges the delivery `up_to` and all that [`next`](Self::next) returned before it, but
