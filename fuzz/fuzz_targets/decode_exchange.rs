@@ -6,13 +6,14 @@
 use headcount_model::Growth;
 use headcount_rpc::messages::{
     BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest, Message,
-    Request, SecretFile,
+    NodeCountsGroup, Request, SecretFile,
 };
 use headcount_rpc::{Answer, Contains, ContainsQuery, ListQuery, Listing, Status};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     check::<CountsGroup>(bytes);
+    check::<NodeCountsGroup>(bytes);
     check::<CountsAnswers>(bytes);
     check::<Request<ContainsQuery>>(bytes);
     check::<Answer<Contains>>(bytes);

@@ -90,7 +90,12 @@ pub(super) fn connect(
             Some(secret) if secret.is_open() => Authentication::Shown(secret),
             Some(_) => return Err("it is not signed".to_owned()),
         };
-        let remote = RemoteCounter::new(name, &node.url, authentication, &client);
+        // Clients that share requests must authenticate alike.
+        let is_shown = matches!(authentication, Authentication::Shown(_));
+        let remote = match node.shares_requests && !is_shown {
+            true => RemoteCounter::one_of_several(name, &node.url, authentication, &client),
+            false => RemoteCounter::new(name, &node.url, authentication, &client),
+        };
         let remote = remote.map_err(|error| error.to_string())?;
         Ok(Arc::new(remote) as Arc<dyn Peer>)
     }))

@@ -17,7 +17,7 @@ use crate::config::{CounterArgs, DataDirArgs, StoreArgs};
 use headcount_cluster::{Connect, CounterNode, CounterSettings};
 use headcount_counter::{CounterControl, CounterError, Handover};
 use headcount_http::BackupStore;
-use headcount_log_amqp::{AmqpOptions, Nodes, Presence, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, Nodes, Presence, Role};
 use headcount_model::Partitioning;
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
@@ -50,7 +50,10 @@ impl Replica {
     ) -> Result<Self, NodeError> {
         let reader = store.reader();
         let (life, name) = (new_life()?, own.name.to_string());
-        let announced = announcement(&config.cluster, url.to_owned(), life, Role::Counter, name);
+        let announced = Announcement {
+            shares_requests: config.division.are_several(),
+            ..announcement(&config.cluster, url.to_owned(), life, Role::Counter, name)
+        };
         let node = CounterNode::start(CounterSettings {
             amqp,
             name: own.name.clone(),

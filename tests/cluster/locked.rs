@@ -14,8 +14,9 @@ use crate::wait;
 const COUNTERS: [&str; 2] = ["c1", "c2"];
 
 /// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
-const INTERNAL: [(Method, &str, bool); 11] = [
+const INTERNAL: [(Method, &str, bool); 12] = [
     (Method::POST, "counts", true),
+    (Method::POST, "node/counts", true),
     (Method::POST, "contains", true),
     (Method::POST, "list", true),
     (Method::GET, "status", true),

@@ -125,7 +125,7 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
 
 /// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
 /// `tests/cluster/locked.rs` has those between nodes.
-const CHECKED_OTHERWISE: [&str; 10] = [
+const CHECKED_OTHERWISE: [&str; 11] = [
     "/docs/{*path}",
     "/dashboard/{name}",
     "BACKUP_PATH",
@@ -134,6 +134,7 @@ const CHECKED_OTHERWISE: [&str; 10] = [
     "GROWTH_PATH",
     "LIST_PATH",
     "LOSS_PATH",
+    "NODE_COUNTS_PATH",
     "SNAPSHOT_PATH",
     "STATUS_PATH",
 ];

@@ -7,6 +7,9 @@
 //!
 //! [`headcount_rpc::messages`] defines the bodies.
 
+#[path = "internal_counts.rs"]
+mod counts;
+
 use std::sync::{Arc, Weak};
 
 use axum::Router;
@@ -31,8 +34,8 @@ use super::{Backups, BrokerRefusal, Routes, Whole, backup, framed, gauges, healt
 use headcount_auth::{BODY_HEADER, ClusterSecret, body_hash};
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, GROWTH_PATH, LIST_PATH,
-    Message, Request as Asked, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
+    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, GROWTH_PATH, LIST_PATH, Message, NODE_COUNTS_PATH,
+    Request as Asked, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answers, ContainsQuery, ListQuery, Peer, Query, QueryError, ReadRequirement, Status,
@@ -93,14 +96,19 @@ impl CounterApp {
 
     /// The counter that a request is meant for.
     fn meant(&self, headers: &HeaderMap) -> Result<Arc<dyn Peer>, Problem> {
-        let meant = headers.get(COUNTER_HEADER);
-        let is_meant = |counter: &Arc<dyn Peer>| match meant {
-            Some(name) => name.as_bytes() == counter.name().as_bytes(),
-            None => self.counters.len() == 1,
+        let meant = match (headers.get(COUNTER_HEADER), self.counters.as_slice()) {
+            (Some(name), _) => self.named(name.as_bytes()),
+            (None, [only]) => Some(Arc::clone(only)),
+            (None, _) => None,
         };
-        let former = self.former.iter().filter_map(Weak::upgrade);
-        let mut all = self.counters.iter().cloned().chain(former);
-        all.find(is_meant).ok_or_else(|| self.misdirected())
+        meant.ok_or_else(|| self.misdirected())
+    }
+
+    fn named(&self, name: &[u8]) -> Option<Arc<dyn Peer>> {
+        let is_named = |counter: &Arc<dyn Peer>| counter.name().as_bytes() == name;
+        let present = self.counters.iter().find(|counter| is_named(counter));
+        let former = || self.former.iter().filter_map(Weak::upgrade).find(is_named);
+        present.cloned().or_else(former)
     }
 
     #[cold]
@@ -147,7 +155,8 @@ pub fn counter_routes(app: CounterApp) -> Routes {
     let guard = app.guard.clone();
     let app = Arc::new(app);
     let internal = Router::new()
-        .route(COUNTS_PATH, post(post_counts))
+        .route(COUNTS_PATH, post(counts::post_counts))
+        .route(NODE_COUNTS_PATH, post(counts::post_node_counts))
         .route(CONTAINS_PATH, post(post_query::<ContainsQuery>))
         .route(LIST_PATH, post(post_query::<ListQuery>))
         .route(STATUS_PATH, get(get_status))
@@ -162,27 +171,6 @@ pub fn counter_routes(app: CounterApp) -> Routes {
         .route("/metrics", get(get_metrics));
     let measures = Arc::default();
     Routes::new(framed(router, &measures).with_state(app), measures)
-}
-
-async fn post_counts(
-    State(app): State<Arc<CounterApp>>,
-    caller: Caller,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Response, Problem> {
-    let counter = app.meant(&headers)?;
-    let CountsGroup(mut group) = receive(&app.bodies, &headers, body).await?;
-    let answers = group.iter_mut().map(|Asked { query, requirement }| {
-        limit_wait(requirement);
-        counter.read(query, requirement)
-    });
-    let answers = caller.unless_gone(join_all(answers)).await?;
-    // Within a group, the response cannot distinguish a busy counter from an unreachable one. For a
-    // single query it can, and queries that wait long are sent alone.
-    if let [Err(busy @ QueryError::Busy)] = answers.as_slice() {
-        return Err(busy.clone().into());
-    }
-    Ok(message(&CountsAnswers(answers)))
 }
 
 async fn post_query<Q: Query>(

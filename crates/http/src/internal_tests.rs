@@ -207,7 +207,7 @@ async fn without_the_secret_nothing_between_nodes_answers() {
             assert!(challenge.starts_with("Headcount-MAC "), "{challenge}");
             assert_eq!(problem(refused).await, (401, "unauthorized".into()));
         }
-        for path in [COUNTS_PATH, CONTAINS_PATH, LIST_PATH] {
+        for path in [COUNTS_PATH, NODE_COUNTS_PATH, CONTAINS_PATH, LIST_PATH] {
             let refused = node.post(path, headers, NO_QUERY).await;
             assert_eq!(problem(refused).await, (401, "unauthorized".into()));
         }

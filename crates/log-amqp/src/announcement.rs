@@ -58,6 +58,10 @@ pub struct Announcement {
     pub life: u64,
     /// The URL of its internal endpoint.
     pub url: String,
+    /// Whether a counter holds one of several partitions, and its node answers queries for all of
+    /// its counters in one request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shares_requests: bool,
     /// Whether a counter is complete.
     pub complete: bool,
     /// Whether a counter has ever applied anything, or consumed from a broker.

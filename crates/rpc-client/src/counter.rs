@@ -14,6 +14,7 @@
 //! permit keep no query from an answer that is available. A query that requires a barrier has a
 //! request of its own from the start.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::known::KnownCoverage;
 use crate::node::{Address, NodeClient, RequestFailure, Sent, decode};
 use crate::permits::{MOMENT, RequestPermits};
 use crate::proof::Authentication;
-use crate::query_batcher::QueryBatcher;
+use crate::query_batcher::{Batchers, Recipient};
 use crate::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement};
 use headcount_rpc::messages::{
@@ -54,10 +55,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct RemoteCounter {
     name: CounterName,
     address: Address,
-    /// Counts that are known to be covered, or must not wait.
-    at_once: QueryBatcher,
-    /// The other counts.
-    shortly: QueryBatcher,
+    batchers: Arc<Batchers>,
     permits: RequestPermits,
     known: Mutex<KnownCoverage>,
 }
@@ -74,14 +72,36 @@ impl RemoteCounter {
         client: &NodeClient,
     ) -> Result<Self, ClientError> {
         let address = Address::new(&name, url, authentication.into(), client)?;
-        Ok(Self {
+        let batchers = Batchers::start(&address, Recipient::Counter, &client.supervisor);
+        Ok(Self::with(name, address, batchers))
+    }
+
+    /// The same for one of several counters of a node. Their clients share requests for counts, so
+    /// they must have the same `authentication`.
+    ///
+    /// # Errors
+    /// If `url` is not an HTTP URL.
+    pub fn one_of_several(
+        name: CounterName,
+        url: &str,
+        authentication: impl Into<Authentication>,
+        client: &NodeClient,
+    ) -> Result<Self, ClientError> {
+        let authentication = authentication.into();
+        let address = Address::new(&name, url, authentication.clone(), client)?;
+        let node = Address::of(None, url, authentication, client)?;
+        let start = || Batchers::start(&node, Recipient::Node, &client.supervisor);
+        Ok(Self::with(name, address, client.batchers.of(url, start)))
+    }
+
+    fn with(name: CounterName, address: Address, batchers: Arc<Batchers>) -> Self {
+        Self {
             name,
-            at_once: QueryBatcher::start(address.clone(), &client.supervisor),
-            shortly: QueryBatcher::start(address.clone(), &client.supervisor),
             address,
+            batchers,
             permits: RequestPermits::default(),
             known: Mutex::default(),
-        })
+        }
     }
 
     /// Whether the counter is known to cover this, from earlier answers.
@@ -212,11 +232,11 @@ impl RemoteQuery for CountsQuery {
         let (query, mut requirement) = (self.clone(), requirement.clone());
         let at_once = counter.is_known(&requirement.batches) || requirement.wait.is_zero();
         let (batcher, wait_max) = match at_once {
-            true => (&counter.at_once, Duration::ZERO),
-            false => (&counter.shortly, MOMENT),
+            true => (&counter.batchers.at_once, Duration::ZERO),
+            false => (&counter.batchers.shortly, MOMENT),
         };
         requirement.wait = requirement.wait.min(wait_max);
-        let asked = batcher.ask(Request { query, requirement });
+        let asked = batcher.ask(counter.name.clone(), Request { query, requirement });
         timeout_at(deadline + ANSWER_GRACE, asked)
             .await
             .unwrap_or(Err(RequestFailure::TimedOut))

@@ -13,6 +13,7 @@ use reqwest::{Certificate, ClientBuilder, RequestBuilder, Response, Url};
 use serde::Deserialize;
 
 use crate::proof::{Answered, Authentication, Proof};
+use crate::query_batcher::NodeBatchers;
 use crate::{ClientError, cause};
 use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
 use headcount_client::{NodeUrl, build_client};
@@ -49,6 +50,7 @@ pub struct NodeClient {
     http: reqwest::Client,
     authorities: Vec<Certificate>,
     pub(crate) supervisor: Supervisor,
+    pub(crate) batchers: Arc<NodeBatchers>,
 }
 
 impl NodeClient {
@@ -66,6 +68,7 @@ impl NodeClient {
             http: built(|| between_nodes(&authorities))?,
             authorities,
             supervisor: supervisor.clone(),
+            batchers: Arc::default(),
         })
     }
 }
@@ -168,7 +171,8 @@ impl Address {
         Self::of(None, url, secret.cloned().into(), &client)
     }
 
-    fn of(
+    /// The address of the counter `name`, or of whatever node is there.
+    pub(crate) fn of(
         name: Option<HeaderValue>,
         url: &str,
         authentication: Authentication,

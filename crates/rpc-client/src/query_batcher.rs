@@ -1,17 +1,23 @@
 //! Groups queries for counts that are answered at once or shortly: queries that arrive while a
-//! request is in flight are sent together in the next one.
+//! request is in flight are sent together in the next one. The counters of one node may share
+//! their batchers, so that a count over all partitions is one request to each node.
 //!
 //! Invariant: a batcher has one request in flight at a time, so groups form under load and never by
 //! a timer. Groups and the queue are bounded. A query is not sent if its caller is gone. A group is
 //! answered as a whole: queries that may wait and queries that must not use different batchers.
 
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::counter::ANSWER_GRACE;
 use crate::node::{Address, RequestFailure, Sent};
+use headcount_model::CounterName;
 use headcount_rpc::messages::{
     COUNTS_PATH, CountsAnswers, CountsGroup, GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX,
-    GROUP_TENANTS_MAX, Message, Request,
+    GROUP_TENANTS_MAX, Message, NODE_COUNTS_PATH, NODE_GROUP_TENANTS_MAX, NodeCountsGroup, Request,
 };
 use headcount_rpc::{CountsQuery, Query};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -22,8 +28,51 @@ const QUEUE_MAX: usize = 1_024;
 type CountsResult = Result<headcount_rpc::Answer<<CountsQuery as Query>::Value>, RequestFailure>;
 
 struct PendingQuery {
+    counter: CounterName,
     request: Request<CountsQuery>,
     answer: oneshot::Sender<CountsResult>,
+}
+
+/// Whom the requests of a batcher are for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Recipient {
+    /// The counter that its address names.
+    Counter,
+    /// Any counters of the node at its address.
+    Node,
+}
+
+/// The batchers for one address.
+pub(crate) struct Batchers {
+    /// Counts that are known to be covered, or must not wait.
+    pub at_once: QueryBatcher,
+    /// The other counts.
+    pub shortly: QueryBatcher,
+}
+
+impl Batchers {
+    pub(crate) fn start(address: &Address, to: Recipient, supervisor: &Supervisor) -> Arc<Self> {
+        Arc::new(Self {
+            at_once: QueryBatcher::start(address.clone(), to, supervisor),
+            shortly: QueryBatcher::start(address.clone(), to, supervisor),
+        })
+    }
+}
+
+/// The batchers of nodes with several counters, by URL. They end with the last client of these
+/// counters.
+#[derive(Debug, Default)]
+pub(crate) struct NodeBatchers(Mutex<HashMap<String, Weak<Batchers>>>);
+
+impl NodeBatchers {
+    /// The batchers of the node at `url`. If none run, `start` starts them.
+    pub(crate) fn of(&self, url: &str, start: impl FnOnce() -> Arc<Batchers>) -> Arc<Batchers> {
+        let mut all = self.0.lock();
+        all.retain(|_, batchers| batchers.strong_count() > 0);
+        let batchers = all.get(url).and_then(Weak::upgrade).unwrap_or_else(start);
+        all.insert(url.to_owned(), Arc::downgrade(&batchers));
+        batchers
+    }
 }
 
 /// The sending end of a batcher. Its task ends when it is dropped.
@@ -32,25 +81,36 @@ pub(crate) struct QueryBatcher {
 }
 
 impl QueryBatcher {
-    /// Starts a batcher for the counter at `address`.
-    pub(crate) fn start(address: Address, supervisor: &Supervisor) -> Self {
+    fn start(address: Address, to: Recipient, supervisor: &Supervisor) -> Self {
         let (queue, asked) = mpsc::channel(QUEUE_MAX);
-        supervisor.spawn(Task::QueryBatcher, run(address, asked));
+        supervisor.spawn(Task::QueryBatcher, run(address, to, asked));
         Self { queue }
     }
 
     /// Sends the query with the next group. The query may wait only briefly, since the group after
     /// it waits as well.
-    pub(crate) async fn ask(&self, request: Request<CountsQuery>) -> CountsResult {
+    pub(crate) async fn ask(
+        &self,
+        counter: CounterName,
+        request: Request<CountsQuery>,
+    ) -> CountsResult {
         let ended = || RequestFailure::unreachable("the request task has ended");
         let (answer, answered) = oneshot::channel();
-        let asked = PendingQuery { request, answer };
+        let asked = PendingQuery {
+            counter,
+            request,
+            answer,
+        };
         self.queue.send(asked).await.map_err(|_| ended())?;
         answered.await.map_err(|_| ended())?
     }
 }
 
-async fn run(address: Address, mut queue: mpsc::Receiver<PendingQuery>) -> Ended {
+async fn run(address: Address, to: Recipient, mut queue: mpsc::Receiver<PendingQuery>) -> Ended {
+    let tenants_max = match to {
+        Recipient::Counter => GROUP_TENANTS_MAX,
+        Recipient::Node => NODE_GROUP_TENANTS_MAX,
+    };
     let mut held = None;
     loop {
         let first = match held.take() {
@@ -61,15 +121,15 @@ async fn run(address: Address, mut queue: mpsc::Receiver<PendingQuery>) -> Ended
             },
         };
         let group;
-        (group, held) = gather(first, || queue.try_recv().ok());
+        (group, held) = gather(first, tenants_max, || queue.try_recv().ok());
         if group.is_empty() {
             continue;
         }
         let (requests, callers): (Vec<_>, Vec<_>) = group
             .into_iter()
-            .map(|asked| (asked.request, asked.answer))
+            .map(|asked| ((asked.counter, asked.request), asked.answer))
             .unzip();
-        let asked = ask(&address, CountsGroup(requests)).await;
+        let asked = ask(&address, to, requests).await;
         match asked {
             Ok(answers) => {
                 for (caller, answer) in callers.into_iter().zip(answers) {
@@ -89,6 +149,7 @@ async fn run(address: Address, mut queue: mpsc::Receiver<PendingQuery>) -> Ended
 /// are gone. Also returns the query that did not fit.
 fn gather(
     first: PendingQuery,
+    tenants_max: usize,
     mut next: impl FnMut() -> Option<PendingQuery>,
 ) -> (Vec<PendingQuery>, Option<PendingQuery>) {
     let (mut tenants, mut epochs) = (0_usize, 0_usize);
@@ -98,7 +159,7 @@ fn gather(
         if !asked.answer.is_closed() {
             tenants += asked.request.query.0.len();
             epochs += asked.request.requirement.batches.iter().count();
-            let too_many = tenants > GROUP_TENANTS_MAX || epochs > GROUP_EPOCHS_MAX;
+            let too_many = tenants > tenants_max || epochs > GROUP_EPOCHS_MAX;
             if too_many && !group.is_empty() {
                 return (group, Some(asked));
             }
@@ -112,12 +173,24 @@ fn gather(
     (group, None)
 }
 
-async fn ask(address: &Address, group: CountsGroup) -> Result<Vec<CountsResult>, RequestFailure> {
-    let sent = Sent::Post(group.encode().into());
-    let CountsAnswers(answers) = address.ask(COUNTS_PATH, sent, ANSWER_GRACE).await?;
-    let mut both = group.0.iter().zip(&answers);
-    let fit = both.all(|(asked, answer)| answer.as_ref().map_or(true, |it| asked.query.fits(it)));
-    if !fit || group.0.len() != answers.len() {
+async fn ask(
+    address: &Address,
+    to: Recipient,
+    group: Vec<(CounterName, Request<CountsQuery>)>,
+) -> Result<Vec<CountsResult>, RequestFailure> {
+    let queries: Vec<_> = group.iter().map(|(_, it)| it.query.clone()).collect();
+    let (path, body) = match to {
+        Recipient::Counter => {
+            let requests = group.into_iter().map(|(_, request)| request);
+            (COUNTS_PATH, CountsGroup(requests.collect()).encode())
+        }
+        Recipient::Node => (NODE_COUNTS_PATH, NodeCountsGroup(group).encode()),
+    };
+    let sent = Sent::Post(body.into());
+    let CountsAnswers(answers) = address.ask(path, sent, ANSWER_GRACE).await?;
+    let mut both = queries.iter().zip(&answers);
+    let fit = both.all(|(query, answer)| answer.as_ref().map_or(true, |it| query.fits(it)));
+    if !fit || queries.len() != answers.len() {
         return Err(RequestFailure::mismatch());
     }
     let answers = answers.into_iter();
@@ -128,8 +201,6 @@ async fn ask(address: &Address, group: CountsGroup) -> Result<Vec<CountsResult>,
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use headcount_model::{Epoch, Partition, TenantName};
     use headcount_rpc::ReadRequirement;
@@ -145,7 +216,13 @@ mod tests {
         let (answer, answered) = oneshot::channel();
         let query = CountsQuery(tenants);
         let request = Request { query, requirement };
-        (PendingQuery { request, answer }, answered)
+        let counter = CounterName::new("c1").expect("valid");
+        let asked = PendingQuery {
+            counter,
+            request,
+            answer,
+        };
+        (asked, answered)
     }
 
     /// The sizes of the groups that form from queries with these numbers of tenants and epochs.
@@ -155,7 +232,7 @@ mod tests {
         let mut first = all.next();
         let mut groups = Vec::new();
         while let Some(asked) = first {
-            let (group, held) = gather(asked, || all.next());
+            let (group, held) = gather(asked, GROUP_TENANTS_MAX, || all.next());
             groups.push(group.len());
             first = held.or_else(|| all.next());
         }
@@ -178,11 +255,11 @@ mod tests {
         drop(gone);
         let (second, _stays) = asked(1, 0);
         let mut rest = vec![second].into_iter();
-        let (group, held) = gather(first, || rest.next());
+        let (group, held) = gather(first, GROUP_TENANTS_MAX, || rest.next());
         assert_eq!((group.len(), held.is_some()), (1, false));
 
         let (only, gone) = asked(1, 0);
         drop(gone);
-        assert!(gather(only, || None).0.is_empty());
+        assert!(gather(only, GROUP_TENANTS_MAX, || None).0.is_empty());
     }
 }

@@ -49,16 +49,27 @@ fn remote(name: &str, url: &str, secret: Option<ClusterSecret>) -> RemoteCounter
     RemoteCounter::new(name, url, secret, &client).expect("a URL")
 }
 
-/// A counter, and the URL of its node.
-async fn node() -> (LocalLog, LocalCounter<MemoryReader>, String) {
+fn counter(name: &str) -> (LocalLog, LocalCounter<MemoryReader>) {
     let mut store = MemoryStore::new(StoreShape {
         partitioning: Partitioning::SINGLE,
     });
     store.set_complete(true);
     store.commit().expect("commits");
     let (log, deliveries) = local();
-    let (task, counter) = CounterTask::new("c1".into(), 7, store, deliveries);
+    let (task, counter) = CounterTask::new(name.into(), 7, store, deliveries);
     tokio::spawn(task.run());
+    (log, counter)
+}
+
+/// A counter, and the URL of its node.
+async fn node() -> (LocalLog, LocalCounter<MemoryReader>, String) {
+    let (log, counter) = counter("c1");
+    let url = node_of(vec![Arc::new(counter.clone())]).await;
+    (log, counter, url)
+}
+
+/// The URL of a node with these counters.
+async fn node_of(counters: Vec<Arc<dyn Peer>>) -> String {
     let bodies = BodyLimits {
         body_bytes_max: 1 << 20,
         bodies_bytes_max: 1 << 20,
@@ -66,13 +77,7 @@ async fn node() -> (LocalLog, LocalCounter<MemoryReader>, String) {
     };
     let render = Box::new(String::new);
     let supervisor = Supervisor::default();
-    let app = CounterApp::new(
-        vec![Arc::new(counter.clone())],
-        bodies,
-        secret(SECRET),
-        render,
-        supervisor,
-    );
+    let app = CounterApp::new(counters, bodies, secret(SECRET), render, supervisor);
     let limits = ServerLimits {
         connections_max: 1_000,
         address_connections_max: 0,
@@ -86,7 +91,7 @@ async fn node() -> (LocalLog, LocalCounter<MemoryReader>, String) {
         counter_routes(app),
         Box::pin(std::future::pending()),
     ));
-    (log, counter, url)
+    url
 }
 
 fn tenant(name: &str) -> TenantName {
@@ -346,4 +351,23 @@ async fn queries_that_wait_keep_no_other_from_its_answer() {
             assert!(answer.expect("answers").is_full());
         }
     }
+}
+
+#[tokio::test]
+async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
+    let [(first_log, first), (_log, second)] = ["c1-p0", "c1-p1"].map(counter);
+    first_log.append(batch(1, &["t"])).await.expect("counted");
+    let url = node_of(vec![Arc::new(first), Arc::new(second)]).await;
+    let client = NodeClient::new(&Supervisor::default(), None).expect("a client");
+    let remotes = ["c1-p0", "c1-p1", "c1-p2"].map(|name| {
+        let name = CounterName::new(name).expect("allowed");
+        RemoteCounter::one_of_several(name, &url, secret(SECRET), &client).expect("a URL")
+    });
+    let (query, anything) = (CountsQuery([tenant("t")].into()), Default::default());
+    let read = remotes.iter().map(|remote| remote.read(&query, &anything));
+    let read = futures_util::future::join_all(read).await.into_iter();
+    let counts: Vec<_> = read.map(|answer| Ok(answer?.value[0][0])).collect();
+    // A request of its own would have failed as a whole, with a status of HTTP.
+    let absent = QueryError::Unreachable("c1-p2 is not at this address any more".into());
+    assert_eq!(counts, [Ok(1), Ok(0), Err(absent)]);
 }

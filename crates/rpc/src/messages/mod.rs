@@ -6,6 +6,7 @@
 //! | request | body | answer |
 //! |---|---|---|
 //! | `POST /internal/v1/counts` | [`CountsGroup`] | [`CountsAnswers`] |
+//! | `POST /internal/v1/node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
 //! | `POST /internal/v1/contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
 //! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `GET /internal/v1/status` | | [`Status`](super::Status) |
@@ -25,11 +26,13 @@
 
 mod group;
 mod loss;
+mod node_group;
 #[cfg(test)]
 mod tests;
 
 pub use group::{CountsAnswers, CountsGroup};
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
+pub use node_group::NodeCountsGroup;
 
 use std::time::Duration;
 
@@ -41,6 +44,8 @@ use headcount_model::CounterName;
 
 /// The path of queries for counts.
 pub const COUNTS_PATH: &str = "/internal/v1/counts";
+/// The path of queries for counts to several counters of one node.
+pub const NODE_COUNTS_PATH: &str = "/internal/v1/node/counts";
 /// The path of queries for one item.
 pub const CONTAINS_PATH: &str = "/internal/v1/contains";
 /// The path of queries for a list of tenants.
@@ -72,6 +77,10 @@ pub const GROUP_QUERIES_MAX: usize = 256;
 
 /// Maximum tenants in one request for counts, unless a single query names more.
 pub const GROUP_TENANTS_MAX: usize = 2_000;
+
+/// The same in a request to several counters, where a tenant counts once for each query: 256
+/// tenants in each of 64 partitions.
+pub const NODE_GROUP_TENANTS_MAX: usize = 16_384;
 
 /// Maximum epochs that the queries of one request for counts require together, or its answers cover
 /// together, unless a single one has more. What is sent once is stored by each query.
