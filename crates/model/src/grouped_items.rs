@@ -88,12 +88,22 @@ impl GroupedItems {
     /// Splits the items by partition. Partitions without items are left out.
     #[must_use]
     pub fn split(self, partitioning: Partitioning) -> Vec<(Partition, Self)> {
-        let parts = partitioning.all().map(|of| (of, Self::default()));
+        // With some room for chance, few parts have to grow.
+        let groups = item_count(&self) * 9 / 8 / usize::from(partitioning.count());
+        let part = || Self(Vec::with_capacity(groups.min(self.len())));
+        let parts = partitioning.all().map(|of| (of, part()));
         let mut parts: Vec<_> = parts.collect();
         for group in self.0 {
-            let of_tenant = partitioning.of_tenant(group.tenant.as_str());
-            for hash in group.hashes {
-                let (_, Self(part)) = &mut parts[usize::from(of_tenant.of(&hash).0)];
+            let of_tenant = partitioning.of_recent_tenant(&group.tenant);
+            let place = |hash: &ItemHash| usize::from(of_tenant.of(hash).0);
+            let first = group.hashes.first().map_or(0, place);
+            if group.hashes.iter().all(|hash| place(hash) == first) {
+                let (_, Self(part)) = &mut parts[first];
+                part.push(group);
+                continue;
+            }
+            for &hash in &group.hashes {
+                let (_, Self(part)) = &mut parts[place(&hash)];
                 match part.last_mut() {
                     Some(last) if last.tenant == group.tenant => last.hashes.push(hash),
                     _ => part.push(TenantItems {

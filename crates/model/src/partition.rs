@@ -4,14 +4,27 @@
 //! its hash and the number of partitions. Only this file and the composition root may assume that
 //! there is one partition.
 
+use std::cell::RefCell;
 use std::fmt;
 
+use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
-use super::ItemHash;
+use super::{ItemHash, TenantName};
 
 /// The maximum number of partitions of a cluster.
 pub const PARTITIONS_MAX: u16 = 1024;
+
+/// The most tenants whose hashes a thread remembers: a table of 16,384 slots, 650 kB.
+const REMEMBERED_MAX: usize = 14_000;
+/// The longest name that is remembered, in bytes. Longer ones take memory beside the table.
+const REMEMBERED_BYTES_MAX: usize = 64;
+
+thread_local! {
+    /// The hashes of the tenants in recent posts. In a body with many tenants, their names take
+    /// nearly as long to hash as the ids.
+    static TENANT_HASHES: RefCell<HashMap<TenantName, ItemHash>> = RefCell::default();
+}
 
 /// The number of a partition, from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -68,6 +81,26 @@ impl Partitioning {
         TenantPartitioning {
             count: self.count,
             first,
+        }
+    }
+
+    /// The same for a tenant that is likely to come again.
+    pub(crate) fn of_recent_tenant(self, tenant: &TenantName) -> TenantPartitioning {
+        let hash = TENANT_HASHES.with_borrow_mut(|hashes| {
+            hashes.get(tenant).copied().unwrap_or_else(|| {
+                let hash = ItemHash::of_id(tenant.as_str());
+                if hashes.len() == REMEMBERED_MAX {
+                    hashes.clear();
+                }
+                if tenant.as_str().len() <= REMEMBERED_BYTES_MAX {
+                    hashes.insert(tenant.clone(), hash);
+                }
+                hash
+            })
+        });
+        TenantPartitioning {
+            count: self.count,
+            first: scaled(&hash, self.count),
         }
     }
 }
@@ -161,6 +194,17 @@ mod tests {
         let of = |tenant, id| sixteen.of_tenant(tenant).of(&ItemHash::of_id(id)).0;
         let found = [("asd", "5"), ("asd", "8"), ("acme", "5"), ("é", "x y")];
         assert_eq!(found.map(|(tenant, id)| of(tenant, id)), [0, 11, 6, 13]);
+    }
+
+    #[test]
+    fn a_remembered_tenant_is_divided_like_any_other() {
+        for number in (0..2 * REMEMBERED_MAX).flat_map(|number| [number, number / 2]) {
+            let tenant = TenantName::new(&number.to_string()).expect("valid");
+            let partitioning = Partitioning::new(1 + (number % 64) as u16).expect("valid");
+            let expected = partitioning.of_tenant(tenant.as_str());
+            assert_eq!(partitioning.of_recent_tenant(&tenant), expected);
+            assert!(TENANT_HASHES.with_borrow(HashMap::len) <= REMEMBERED_MAX);
+        }
     }
 
     #[test]
