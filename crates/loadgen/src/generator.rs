@@ -25,6 +25,8 @@ pub enum RequestKind {
     Items,
     /// Read counts.
     Counts,
+    /// Read pages of 100 tenants, each after a random one.
+    Listings,
 }
 
 /// Settings of all connections.
@@ -98,6 +100,15 @@ impl RequestGenerator {
                 format!("GET {base}/items/{prefix}-t"),
                 format!("/count{query} HTTP/1.1\r\nHost: {authority}\r\n{authorization}\r\n"),
             ),
+            RequestKind::Listings => (
+                String::new(),
+                String::new(),
+                format!("GET {base}/tenants?prefix={prefix}-t&cursor={prefix}-t"),
+                format!(
+                    "{} HTTP/1.1\r\nHost: {authority}\r\n{authorization}\r\n",
+                    query.replace('?', "&")
+                ),
+            ),
         };
         let stream = 2 * u64::from(connection);
         Self {
@@ -120,7 +131,7 @@ impl RequestGenerator {
         self.new = self.new.end..self.new.end;
         match self.recipe.options.work {
             RequestKind::Items => self.make_post(),
-            RequestKind::Counts => {
+            RequestKind::Counts | RequestKind::Listings => {
                 self.new.end += 1;
                 self.push_tenant(self.new.start);
             }
@@ -136,7 +147,7 @@ impl RequestGenerator {
     pub(super) fn new_tenants(&self) -> impl ExactSizeIterator<Item = u32> {
         let new = match self.recipe.options.work {
             RequestKind::Items => self.new.clone(),
-            RequestKind::Counts => 0..0,
+            RequestKind::Counts | RequestKind::Listings => 0..0,
         };
         (new.start as usize..new.end as usize).map(|counter| self.tenant(counter as u64))
     }
@@ -145,7 +156,7 @@ impl RequestGenerator {
     pub(super) fn items(&self) -> u64 {
         match self.recipe.options.work {
             RequestKind::Items => self.recipe.options.items_per_request,
-            RequestKind::Counts => 0,
+            RequestKind::Counts | RequestKind::Listings => 0,
         }
     }
 

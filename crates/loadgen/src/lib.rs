@@ -52,7 +52,7 @@ pub enum BenchError {
     )]
     Url(String),
     /// An option that does not apply to this kind of request.
-    #[error("--consistency applies only to --work counts")]
+    #[error("--consistency applies only to --work counts and listings")]
     Consistency,
     /// The coordinator does not answer, or not in time.
     #[error("no answer: {0}")]

@@ -165,6 +165,7 @@ impl<'a> Report<'a> {
             (RequestKind::Items, 1) => "single items".to_owned(),
             (RequestKind::Items, items) => format!("{} items per request", grouped(items)),
             (RequestKind::Counts, _) => "counts".to_owned(),
+            (RequestKind::Listings, _) => "listings".to_owned(),
         };
         let pace = match options.rate {
             Some(rate) => format!(", {rate} requests/s requested"),
