@@ -22,7 +22,7 @@ use headcount_auth::ClusterSecret;
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
 use headcount_http::{App, BodyLimits, HttpLimits, Routes};
-use headcount_log_amqp::{AmqpOptions, Announcement, QueueType, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, NamedCounters, QueueType, Role};
 use headcount_model::{BarrierEpochs, CounterName, Entropy, Epoch};
 use headcount_rpc::Peer;
 use headcount_runtime::supervisor::Supervisor;
@@ -70,7 +70,7 @@ pub(crate) struct RunningCoordinator {
     /// Its user at the broker.
     pub client: String,
     pub supervisor: Supervisor,
-    _node: Arc<CoordinatorNode>,
+    pub node: Arc<CoordinatorNode>,
 }
 
 /// What a coordinator is known by in all of its messages.
@@ -305,15 +305,9 @@ impl SimCluster {
         }
         *number += 1;
         let client = format!("{name}-{number}");
-        let names = self.names();
-        let valid = |names: Vec<String>| -> Vec<CounterName> {
-            names
-                .iter()
-                .filter_map(|name| CounterName::new(name))
-                .collect()
-        };
-        let former = valid(self.former.lock().keys().cloned().collect());
-        let counters = valid(names);
+        let NamedCounters {
+            counters, former, ..
+        } = self.named();
         let node = CoordinatorNode::start(CoordinatorSettings {
             amqp: self.amqp(&client, &supervisor, Vec::new()),
             own: Announcement {
@@ -338,7 +332,7 @@ impl SimCluster {
             number: *number,
             client,
             supervisor,
-            _node: Arc::new(node),
+            node: Arc::new(node),
         });
         self.world.ledger.lock().start(face, *number);
         self.world.tell(format_args!("{name} starts"));

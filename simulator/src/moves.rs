@@ -12,7 +12,7 @@ use crate::hardship::BROKEN_MS;
 use crate::machine::Death;
 use crate::operator::name_all;
 use headcount_cluster::PartitionMove;
-use headcount_log_amqp::{Nodes, remove_counter_unless};
+use headcount_log_amqp::{NamedCounters, Nodes, Rename, remove_counter_unless};
 use headcount_model::CounterName;
 use headcount_runtime::supervisor::Supervisor;
 
@@ -40,17 +40,28 @@ impl SimCluster {
         names
     }
 
+    /// What the settings of a coordinator say about the counters.
+    pub(crate) fn named(&self) -> NamedCounters {
+        let former = self.former.lock().clone().into_keys();
+        NamedCounters {
+            counters: successors(self),
+            former: former.filter_map(|name| CounterName::new(&name)).collect(),
+            layout: None,
+        }
+    }
+
     /// All counters that have a machine.
     pub(crate) fn names_with_former(&self) -> Vec<String> {
         self.counters.lock().keys().cloned().collect()
     }
 }
 
-/// Changes the counters of the cluster: a new one for `name`. The coordinators restart with the new
-/// names, before or after the new counter starts.
+/// Changes the counters of the cluster: a new one for `name`. The coordinators get the new names
+/// before or after the new counter starts: by a restart, or while they run.
 pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces: usize) {
     let world = &cluster.world;
-    let next = format!("n{}", world.below(1 << 20));
+    let number = world.below(1 << 20);
+    let next = format!("n{number}");
     world.tell(format_args!("{next} takes the place of {name}"));
     cluster.counters.lock().entry(next.clone()).or_default();
     cluster
@@ -62,8 +73,36 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces
         cluster.start_counter(&next);
         world.pause(BROKEN_MS).await;
     }
-    name_all(cluster, faces).await;
+    match number % 4 {
+        0 => name_all(cluster, faces).await,
+        // To wait for complete counters must not be what makes a change safe.
+        way => (0..faces).for_each(|face| {
+            tokio::spawn(rename(Arc::clone(cluster), face, way > 1));
+        }),
+    }
     cluster.start_counter(&next);
+}
+
+/// Gives the present names to a coordinator that runs, as `src/node/coordinator.rs` does if it
+/// `is_patient`. One that starts has them.
+async fn rename(cluster: Arc<SimCluster>, face: usize, is_patient: bool) {
+    loop {
+        sleep(LOOK_INTERVAL).await;
+        let Some(running) = cluster.coordinator(face) else {
+            return;
+        };
+        if running.supervisor.pause().is_on() {
+            continue;
+        }
+        let (named, node) = (cluster.named(), &running.node);
+        if is_patient && !node.is_ready_for(&named.counters) {
+            node.log.rename(named, Rename::IfNeeded);
+            continue;
+        }
+        let (client, counters, world) = (&running.client, &named.counters, &cluster.world);
+        world.tell(format_args!("{client} is to name {counters:?}"));
+        return node.log.rename(named, Rename::Now);
+    }
 }
 
 /// Ends a former counter once nobody needs it, and removes what is left of it.

@@ -107,7 +107,7 @@ fn start_all(
         let connect = Arc::clone(&connect);
         let node = start(config, &part, (amqp, &own, epoch, connect), supervisor)?;
         coordinators.push(node.coordinator);
-        conflicts.push(node.conflicts);
+        conflicts.extend(node.conflicts);
         running.push((node.presence, node.log));
     }
     Ok(Started {

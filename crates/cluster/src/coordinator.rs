@@ -13,9 +13,11 @@ use tokio::time::Instant;
 use crate::remotes::{Connect, Remotes, detect_conflicts};
 use headcount_coordinator::{
     Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, NeighbourRole,
+    ReportedState,
 };
 use headcount_log_amqp::{
-    AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, Nodes, Presence, Role, Sighting,
+    AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, NamedCounters, Nodes, Presence, Role,
+    Sighting,
 };
 use headcount_model::{BarrierEpochs, CounterName, Epoch};
 use headcount_rpc::Replica;
@@ -53,8 +55,8 @@ pub struct CoordinatorSettings {
 pub struct CoordinatorNode {
     /// The coordinator.
     pub coordinator: Coordinator,
-    /// Resolves if a discovered node can't run together with this one.
-    pub conflicts: oneshot::Receiver<String>,
+    /// Resolves if a discovered node can't run together with this one. It is there to be taken.
+    pub conflicts: Option<oneshot::Receiver<String>>,
     /// Announces it.
     pub presence: Presence,
     /// Its log.
@@ -67,14 +69,10 @@ impl CoordinatorNode {
     pub fn start(settings: CoordinatorSettings) -> Self {
         let supervisor = settings.amqp.supervisor.clone();
         let partitioning = settings.amqp.partitioning;
-        let named: Vec<String> = settings
-            .counters
-            .iter()
-            .map(CounterName::to_string)
-            .collect();
+        let named = texts(&settings.counters);
         let own = Announcement {
             named: named.clone(),
-            former: settings.former.iter().map(CounterName::to_string).collect(),
+            former: texts(&settings.former),
             epoch: Some(settings.epoch),
             ..settings.own
         };
@@ -117,7 +115,7 @@ impl CoordinatorNode {
         run_beside(&supervisor, &coordinator);
         Self {
             coordinator,
-            conflicts,
+            conflicts: Some(conflicts),
             presence,
             log,
         }
@@ -136,9 +134,9 @@ fn join(
     let log_status = Arc::new(OnceLock::<watch::Receiver<LogStatus>>::new());
     let announce = {
         let (own, status) = (own.clone(), Arc::clone(&log_status));
-        Arc::new(move || Announcement {
-            reaches: Some(status.get().map(reaches).unwrap_or_default()),
-            ..own.clone()
+        Arc::new(move || {
+            let status = status.get().map(|status| status.borrow());
+            with_log(own.clone(), status.as_deref())
         })
     };
     let node = own.name.clone();
@@ -163,10 +161,17 @@ fn join(
     (presence, log, conflicts)
 }
 
-/// The counters with queues that receive every batch.
-fn reaches(status: &watch::Receiver<LogStatus>) -> Vec<String> {
-    let status = status.borrow();
-    status.reached.iter().map(CounterName::to_string).collect()
+/// Adds to an announcement the counters whose queues receive every batch, and the names in use.
+fn with_log(mut own: Announcement, status: Option<&LogStatus>) -> Announcement {
+    own.reaches = Some(status.map(|it| texts(&it.reached)).unwrap_or_default());
+    if let Some(named) = status.and_then(|status| status.named.as_ref()) {
+        (own.named, own.former) = (texts(&named.counters), texts(&named.former));
+    }
+    own
+}
+
+fn texts<'n>(names: impl IntoIterator<Item = &'n CounterName>) -> Vec<String> {
+    names.into_iter().map(CounterName::to_string).collect()
 }
 
 /// Keeps the coordinator's members equal to the discovered counters.
@@ -180,24 +185,36 @@ struct Membership {
 }
 
 impl Membership {
-    /// Updates the members whenever a node announces itself, and when a counter was removed. The
-    /// last announcement of a removed counter can arrive after its removal.
+    /// Updates the members whenever a node announces itself, when a counter was removed, and when
+    /// the log has other names. The last announcement of a removed counter can arrive after its
+    /// removal.
     async fn follow(
-        self,
+        mut self,
         mut nodes: watch::Receiver<Arc<Nodes>>,
         mut log_status: watch::Receiver<LogStatus>,
     ) -> Ended {
         loop {
-            let removed = log_status.borrow_and_update().removed.clone();
+            let LogStatus {
+                removed,
+                named,
+                reached,
+                ..
+            } = log_status.borrow_and_update().clone();
+            if let Some(named) = &named {
+                self.rename(named);
+                let is_left = |name: &&_| reached.contains(*name) && !removed.contains_key(*name);
+                self.note_leaving(texts(named.former.iter().filter(is_left)));
+            }
             let mut present = Arc::clone(&nodes.borrow_and_update());
             if !removed.is_empty() {
                 Arc::make_mut(&mut present)
                     .retain(|_, sighting| !is_one_of(&sighting.announcement, &removed));
             }
             self.update(&present);
+            let is_other = |now: &LogStatus| now.removed != removed || now.named != named;
             let is_over = tokio::select! {
                 changed = nodes.changed() => changed.is_err(),
-                is_closed = others_removed(&mut log_status, &removed) => is_closed,
+                changed = log_status.wait_for(is_other) => changed.is_err(),
             };
             if is_over {
                 return Ended::Done;
@@ -205,12 +222,39 @@ impl Membership {
         }
     }
 
-    fn moving(&self, name: &String) -> Option<Moving> {
-        match self.former.as_ref()?.contains(name) {
-            _ if self.configured.contains(name) => None,
-            true => Some(Moving::Leaving),
-            false => Some(Moving::Joining),
+    fn rename(&mut self, named: &NamedCounters) {
+        if let Some(former) = &mut self.former {
+            *former = texts(&named.former);
         }
+        let counters = texts(&named.counters);
+        if counters == self.configured {
+            return;
+        }
+        tracing::info!(?counters, "coordinator names other counters");
+        self.coordinator.set_configured(&counters);
+        let before = std::mem::replace(&mut self.configured, counters);
+        // Those that fell silent long ago were members only because they were named.
+        let is_gone = |name: &&String| !self.configured.contains(name) && !self.remotes.knows(name);
+        for name in before.iter().filter(is_gone) {
+            self.coordinator.remove_member(name);
+        }
+    }
+
+    fn note_leaving(&self, names: Vec<String>) {
+        for name in &names {
+            let note = |state: &mut ReportedState| state.moving = self.moving(name);
+            self.coordinator.note_reported_state(name, note);
+        }
+        self.coordinator.note_leaving(names);
+    }
+
+    fn moving(&self, name: &String) -> Option<Moving> {
+        let former = self.former.as_ref()?;
+        let way = match former.contains(name) {
+            true => Moving::Leaving,
+            false => Moving::Joining,
+        };
+        (!self.configured.contains(name)).then_some(way)
     }
 
     fn update(&self, nodes: &Nodes) {
@@ -243,15 +287,6 @@ impl Membership {
             }
         }
     }
-}
-
-/// Waits until the removed counters are not `removed` any more. Returns whether the log has closed.
-async fn others_removed(
-    log_status: &mut watch::Receiver<LogStatus>,
-    removed: &BTreeMap<CounterName, Instant>,
-) -> bool {
-    let changed = log_status.wait_for(|now| now.removed != *removed);
-    changed.await.is_err()
 }
 
 /// Whether a node is one of these counters.

@@ -8,6 +8,7 @@ mod coordinator;
 mod counter;
 mod partition_move;
 mod remotes;
+mod renaming;
 
 pub use coordinator::{CoordinatorNode, CoordinatorSettings};
 pub use counter::{CounterNode, CounterSettings};

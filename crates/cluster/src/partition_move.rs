@@ -71,12 +71,7 @@ impl PartitionMove {
         let heard = nodes.values();
         let heard = heard.filter(|node| now.duration_since(node.seen_at) <= SILENT_MAX);
         let heard: Vec<_> = heard.map(|node| &node.announcement).collect();
-        let is_complete = |name: &&CounterName| {
-            heard.iter().any(|node| {
-                let is_it = node.role == Role::Counter && node.name == name.as_str();
-                is_it && !node.is_unmet && node.complete && node.started == Some(true)
-            })
-        };
+        let is_complete = |name: &&CounterName| is_heard_complete(nodes, name, now);
         if let Some(name) = self.successors.iter().find(|name| !is_complete(name)) {
             return Some(format!(
                 "{name}, which holds the partition now, was not heard to be complete"
@@ -97,6 +92,16 @@ impl PartitionMove {
             )
         })
     }
+}
+
+/// Whether a counter was just heard to be complete on this broker.
+pub(crate) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant) -> bool {
+    nodes.values().any(|sighting| {
+        let node = &sighting.announcement;
+        let is_it = node.role == Role::Counter && node.name == name.as_str();
+        let is_heard = now.duration_since(sighting.seen_at) <= SILENT_MAX && !node.is_unmet;
+        is_it && is_heard && node.complete && node.started == Some(true)
+    })
 }
 
 #[cfg(test)]

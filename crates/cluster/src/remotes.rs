@@ -89,6 +89,11 @@ impl Remotes {
         changes
     }
 
+    /// Whether a counter with this name is known.
+    pub(crate) fn knows(&self, name: &str) -> bool {
+        self.known.lock().contains_key(name)
+    }
+
     /// All known counters except `own`.
     pub(crate) fn others(&self, own: &str) -> Vec<Arc<dyn Peer>> {
         let known = self.known.lock();

@@ -115,6 +115,8 @@ pub(super) struct Members {
     member_set: Mutex<Arc<MemberSet>>,
     reported: Mutex<BTreeMap<String, ReportedState>>,
     lags: Mutex<BTreeMap<String, LagClock>>,
+    /// Former counters that still get batches. They are listed, whether or not they are members.
+    leaving: Mutex<Vec<String>>,
 }
 
 impl Members {
@@ -127,6 +129,7 @@ impl Members {
             member_set: Mutex::new(Arc::new(member_set)),
             reported: Mutex::default(),
             lags: Mutex::default(),
+            leaving: Mutex::default(),
         }
     }
 
@@ -147,7 +150,7 @@ impl Members {
 
 impl Coordinator {
     /// Adds a counter or replaces it: a new address or a new incarnation comes as a new object.
-    /// With `configured`, its name counts as a configured one until the process ends.
+    /// With `configured`, its name counts as a configured one.
     pub fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
         self.inner.members.change(|member_set| {
             if configured {
@@ -155,6 +158,14 @@ impl Coordinator {
             }
             let member = Arc::new(Member::new(name.to_owned(), replica));
             member_set.present.insert(name.to_owned(), member);
+        });
+    }
+
+    /// Replaces the configured names, while a partition moves. Every batch that is acknowledged
+    /// from now on must have a copy for each of `names`.
+    pub fn set_configured(&self, names: &[String]) {
+        self.inner.members.change(|member_set| {
+            member_set.configured = names.iter().cloned().collect();
         });
     }
 
@@ -179,6 +190,12 @@ impl Coordinator {
         };
     }
 
+    /// Records which former counters still get batches: their queues grow, also if they are dead.
+    /// This is for observation only.
+    pub fn note_leaving(&self, names: Vec<String>) {
+        *self.inner.members.leaving.lock() = names;
+    }
+
     /// The names of all known counters, in order.
     #[must_use]
     pub fn counter_names(&self) -> Vec<String> {
@@ -200,7 +217,10 @@ impl Coordinator {
 
     async fn counters_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<CounterInfo> {
         let members = self.inner.members.member_set();
-        let names = members.names().into_iter().filter(|name| is_wanted(name));
+        let leaving = self.inner.members.leaving.lock().clone();
+        let mut names = members.names();
+        names.extend(leaving.iter().map(String::as_str));
+        let names = names.into_iter().filter(|name| is_wanted(name));
         futures_util::future::join_all(names.map(|name| self.info(&members, name))).await
     }
 

@@ -25,14 +25,14 @@ use headcount_model::{CounterName, ItemHash, Partition, Partitioning};
 const SEVERAL: &str = "this cluster has several partitions: set --partitions, --replicas and \
                        --counters as on its other nodes";
 const OTHER: &str = "this cluster has one partition, or was founded with other settings of \
-                     --partitions, --replicas and --counters, which cannot change: set them as on \
-                     its other nodes";
+                     --partitions, --replicas, --placement and --counters, which cannot change: \
+                     set them as on its other nodes";
 
 const ANOTHER: &str = "in --counters, let a counter with a new name join instead, or append \
                        +NEW,-NEW before the change";
 
 const NOT_BEGUN: &str = "no counter has started with the last change of --counters: check it, \
-                         and restart the counters with it first; a change can't be taken back";
+                         and start the counters with it first";
 
 const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
                      --counters, as on its other nodes";
@@ -46,7 +46,7 @@ pub struct Layout {
     pub partitioning: Partitioning,
     /// The number of counters that hold each of them.
     pub replicas: usize,
-    /// The counters with which the cluster was founded.
+    /// The counters with which the cluster was founded, and how, unless it was balanced.
     pub counters: String,
     /// The changes of the counters since then, in order. Nodes may lack the last ones for a while.
     pub changes: Vec<String>,
@@ -115,15 +115,25 @@ pub(super) async fn check_all(broker: &mut Broker) -> Result<Option<String>, Bro
     if let Some(why) = check(broker).await? {
         return Ok(Some(why));
     }
-    let layout = broker.options.layout.clone();
-    let next = layout.map(|layout| layout.exchange(layout.changes.len() + 1));
-    match next {
-        Some(next) if broker.has_exchange(&next).await? => Ok(Some(OLDER.to_owned())),
-        _ => Ok(None),
+    Ok(lacks_change(broker).await?.then(|| OLDER.to_owned()))
+}
+
+/// Whether the broker has more changes than the settings of this node.
+pub(super) async fn lacks_change(broker: &mut Broker) -> Result<bool, BrokerError> {
+    let layout = broker.options.layout.as_ref();
+    match layout.map(|layout| layout.exchange(layout.changes.len() + 1)) {
+        Some(next) => broker.has_exchange(&next).await,
+        None => Ok(false),
     }
 }
 
-/// The same for a coordinator that starts. It stores what the broker lacks.
+/// Whether [`store`] failed because no counter has started with a change.
+pub(super) fn is_not_begun(error: &BrokerError) -> bool {
+    matches!(error, BrokerError::Undone(why) if why == NOT_BEGUN)
+}
+
+/// Checks the settings of a coordinator that declares, as [`check_all`] does. It stores what the
+/// broker lacks.
 pub(super) async fn store(
     broker: &mut Broker,
     is_founded: bool,

@@ -80,7 +80,7 @@ pub use layout::{Layout, PlacedReplica};
 pub use operator::{
     OperatorError, Poison, SkipOutcome, depths, remove_counter, remove_counter_unless, skip_poison,
 };
-pub use publisher::{AmqpLog, AmqpRole, LogStatus};
+pub use publisher::{AmqpLog, AmqpRole, LogStatus, NamedCounters, Rename};
 pub use remake::{QueueFault, remake_queue};
 pub use sealing::{SealOptions, seal_cluster};
 pub use url::{AmqpUrl, AmqpUrlError};

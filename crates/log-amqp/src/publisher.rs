@@ -21,7 +21,7 @@ use super::elsewhere::{self, Knows, Silent};
 use super::partition_publisher::{self, PartitionPublisher};
 use super::queue_monitor::{self, Control};
 use super::topology::Broker;
-use super::{AmqpOptions, Nodes};
+use super::{AmqpOptions, Layout, Nodes};
 use headcount_log::{AppendError, Log};
 use headcount_model::{Batch, CounterName, NewItems, Partition};
 use headcount_runtime::supervisor::{Ended, Task};
@@ -57,6 +57,27 @@ pub enum AmqpRole {
     },
 }
 
+/// What the settings of a coordinator say about the counters of its partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedCounters {
+    /// The counters that they name.
+    pub counters: Vec<CounterName>,
+    /// The counters whose place these have taken.
+    pub former: Vec<CounterName>,
+    /// The layout from which both follow.
+    pub layout: Option<Layout>,
+}
+
+/// When a coordinator takes other names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rename {
+    /// As soon as it can.
+    Now,
+    /// Only if it can't go on with the present ones: it has not declared for them yet, or another
+    /// coordinator has stored a later change, after which it could not repair a queue.
+    IfNeeded,
+}
+
 /// The state of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogStatus {
@@ -75,6 +96,8 @@ pub struct LogStatus {
     /// The counters to whose queues every batch is published from now on. All batches that were
     /// appended without one of them are confirmed.
     pub reached: BTreeSet<CounterName>,
+    /// The names that a coordinator uses, once they are declared and reached.
+    pub named: Option<NamedCounters>,
 }
 
 pub(super) struct Append {
@@ -107,6 +130,7 @@ pub(super) struct Publishing {
 pub struct AmqpLog {
     partitions: Arc<BTreeMap<Partition, mpsc::Sender<Append>>>,
     status: watch::Receiver<LogStatus>,
+    renames: watch::Sender<Option<(NamedCounters, Rename)>>,
 }
 
 impl AmqpLog {
@@ -134,7 +158,8 @@ impl AmqpLog {
         let supervisor = &options.supervisor;
         let link = keep_connected(Arc::clone(&publishing), connected);
         let link = supervisor.spawn(Task::PublisherLink, link);
-        let control = Control::new(Arc::clone(&publishing), role, declarations);
+        let (renames, asked) = watch::channel(None);
+        let control = Control::new(Arc::clone(&publishing), role, declarations, asked);
         let control = supervisor.spawn(Task::QueueMonitor, async {
             queue_monitor::run(control).await;
             // The publishers have been given the reason why nothing can be appended.
@@ -157,7 +182,14 @@ impl AmqpLog {
         Self {
             partitions: Arc::new(partitions),
             status: watching,
+            renames,
         }
+    }
+
+    /// Lets a coordinator use other names, without an interruption. [`LogStatus::named`] shows when
+    /// it does. Counters that it no longer names get all batches until they are removed.
+    pub fn rename(&self, named: NamedCounters, when: Rename) {
+        self.renames.send_replace(Some((named, when)));
     }
 
     /// The state of the log, and its changes.

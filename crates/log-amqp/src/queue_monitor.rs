@@ -5,6 +5,9 @@
 //! Invariant: a coordinator declares after its start, when a message was returned, and when it
 //! finds a queue or an exchange missing.
 
+#[path = "queue_monitor_renaming.rs"]
+mod renaming;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::AmqpRole;
 use super::announcement::known_counters;
 use super::bootstrap;
 use super::broker_error::BrokerError;
@@ -21,10 +23,12 @@ use super::connection::Dialer;
 use super::elsewhere::{self, Knows, Silent};
 use super::layout;
 use super::names::Marker;
-use super::publisher::{LogStatus, Publishing, set};
+use super::publisher::{LogStatus, NamedCounters, Publishing, Rename, set};
 use super::sealing::{self, SealKeeper, Sealing};
 use super::topology::Broker;
+use super::{AmqpOptions, AmqpRole};
 use headcount_model::CounterName;
+use renaming::Renaming;
 
 /// How long a coordinator may be without a connection in which no partition moves away: its former
 /// counter waits for a minute in which it hears no coordinator with earlier settings.
@@ -39,6 +43,9 @@ pub(super) struct Control {
     told_missing: Mutex<Vec<CounterName>>,
     /// Since when there is no connection; `None` while there is one.
     lost_at: Option<Instant>,
+    /// With the layout of the names in `role`.
+    options: Arc<AmqpOptions>,
+    renaming: Renaming,
 }
 
 impl Control {
@@ -46,8 +53,11 @@ impl Control {
         publishing: Arc<Publishing>,
         role: AmqpRole,
         declarations: mpsc::Receiver<oneshot::Sender<()>>,
+        renames: watch::Receiver<Option<(NamedCounters, Rename)>>,
     ) -> Self {
         Self {
+            options: Arc::clone(&publishing.options),
+            renaming: Renaming::new(renames),
             publishing,
             role,
             declarations,
@@ -116,11 +126,10 @@ impl Control {
 
 /// Declares, then watches the queues; reconnects whenever the connection is lost.
 pub(super) async fn run(mut control: Control) {
-    let options = Arc::clone(&control.publishing.options);
-    let mut dialer = Dialer::new(Arc::clone(&options), "control");
+    let mut dialer = Dialer::new(Arc::clone(&control.options), "control");
     while control.publishing.status.borrow().fatal.is_none() {
         let link = dialer.dial().await;
-        let mut broker = Broker::new(Arc::clone(&options), &link);
+        let mut broker = Broker::new(Arc::clone(&control.options), &link);
         match work(&mut control, &mut broker, &mut dialer).await {
             Ok(()) => return,
             Err(error) if error.is_of_other_arguments() => {
@@ -144,7 +153,10 @@ async fn work(
             elsewhere::check(broker, Silent::MayKnow).await?;
             // The broker may have been replaced, and others may have bootstrapped it.
             let why = match control.may_have_missed_a_move() {
-                true => layout::check_all(broker).await?,
+                true => {
+                    control.catch_up(broker).await?;
+                    layout::check_all(broker).await?
+                }
                 false => layout::check(broker).await?,
             };
             if let Some(why) = why {
@@ -155,8 +167,7 @@ async fn work(
     control.lost_at = None;
     let removed = control.publishing.status.borrow().removed.clone();
     let queues = look_at(broker, &removed.into_keys().collect()).await?;
-    let restored = queues.depths.into_iter().map(|(counter, _)| counter);
-    recheck_removed(control, broker, restored.chain(queues.out_of_reach)).await?;
+    recheck_removed(control, broker, queues.existing()).await?;
     let mut seal = SealKeeper::default();
     let mut ticks = tokio::time::interval(broker.options.depth_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -177,6 +188,7 @@ async fn work(
                 let back = control.removed_that_announced();
                 recheck_removed(control, broker, back).await?;
                 watch_queues(control, broker, Declaring::WhenMissing).await?;
+                control.rename(broker).await?;
                 if seal.keep(broker).await? == Sealing::ByAnother {
                     control.refuse(sealing::OF_ANOTHER.to_owned());
                 }
@@ -189,7 +201,8 @@ async fn work(
 }
 
 /// Declares as a coordinator; waits for the bootstrap as a counter.
-async fn prepare(control: &Control, broker: &mut Broker) -> Result<(), BrokerError> {
+async fn prepare(control: &mut Control, broker: &mut Broker) -> Result<(), BrokerError> {
+    control.begin_renamed(broker);
     match &control.role {
         AmqpRole::Coordinator {
             counters,
@@ -203,9 +216,7 @@ async fn prepare(control: &Control, broker: &mut Broker) -> Result<(), BrokerErr
             }
             // Without a queue, a former counter was removed, perhaps from an earlier broker.
             let queues = look_at(broker, &former.iter().cloned().collect()).await?;
-            let former = queues.depths.into_iter().map(|(counter, _)| counter);
-            let former = former.chain(queues.out_of_reach);
-            let targets = counters.iter().cloned().chain(former);
+            let targets = counters.iter().cloned().chain(queues.existing());
             control.publishing.set_targets(targets.collect());
         }
         AmqpRole::Counter { .. } => {
@@ -233,6 +244,14 @@ struct Queues {
     depths: Vec<(CounterName, u64)>,
     missing: Vec<CounterName>,
     out_of_reach: Vec<CounterName>,
+}
+
+impl Queues {
+    /// The counters that have a queue.
+    fn existing(&self) -> Vec<CounterName> {
+        let there = self.depths.iter().map(|(counter, _)| counter);
+        there.chain(&self.out_of_reach).cloned().collect()
+    }
 }
 
 /// Reads the lengths of the queues and declares the missing ones of named counters, because those
@@ -286,12 +305,8 @@ async fn watch_queues(
             Err(why) => tracing::error!(why, "missing queues were not declared"),
         }
     }
-    let targets = named.into_iter();
-    let there = queues.depths.iter().map(|(counter, _)| counter);
-    let others = there.chain(&queues.out_of_reach).cloned();
-    control
-        .publishing
-        .set_targets(targets.chain(others).collect());
+    let targets = named.into_iter().chain(queues.existing());
+    control.publishing.set_targets(targets.collect());
     set(status, |status| &mut status.missing, queues.missing);
     set(status, |status| &mut status.depths, queues.depths);
     Ok(())
