@@ -183,7 +183,7 @@ impl PlacementArgs {
     /// Checks that the settings are those of a cluster with several partitions.
     pub(super) fn check(&self) -> Result<(), InvalidSetting> {
         self.division.check()?;
-        let (key, fault) = if self.division.counters.present().is_empty() {
+        let (key, fault) = if self.division.counters().present().is_empty() {
             (
                 "counters",
                 "it must name the counters, such as c1,c2,c3,+c4",

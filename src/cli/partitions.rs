@@ -43,9 +43,9 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
 /// Prints which counter holds which partition. Returns whether that was written.
 #[must_use]
 pub fn placement(args: &PlacementArgs) -> bool {
-    let (history, partitioning) = (&args.division.counters, args.division.partitioning());
+    let (history, partitioning) = (args.division.counters(), args.division.partitioning());
     let (holders, changes) = (
-        history.holders(partitioning, args.division.replicas),
+        args.division.holders(),
         history.changes(),
     );
     let mut rows = vec![["partition", "counter", "replica", "directory", ""].map(String::from)];

@@ -10,22 +10,16 @@
 use std::time::Duration;
 
 use clap::Args;
-use headcount_units::{time, whole};
+use headcount_units::time;
 
 use super::values::{self, FromFile, List, Maybe, optional};
 use super::{CommonArgs, HOUR, InvalidSetting, MS};
 use headcount_auth::ClusterSecret;
 use headcount_log_amqp::{AccessSource, AmqpUrl, BrokerAccess, QueueType};
-use headcount_model::{CounterHistory, CounterName, Partition, Partitioning};
+use headcount_model::CounterName;
 use headcount_net::SocketAddress;
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// Maximum number of partitions. A coordinator has a few connections to the broker for each.
-const PARTITIONS_MAX: u64 = 64;
-
-/// Maximum number of replicas of a partition. The broker stores each item as often.
-const REPLICAS_MAX: u64 = 16;
 
 /// Settings of a cluster node.
 #[derive(Debug, Args)]
@@ -90,48 +84,6 @@ pub struct BrokerArgs {
     pub queue_type: QueueType,
 }
 
-/// How a cluster is divided.
-#[derive(Debug, Args)]
-pub struct DivisionArgs {
-    /// Names of the counters that must receive every item, separated by commas; others may join.
-    /// With several partitions, all nodes need the names of all counters, and later changes follow
-    /// the first names, as in c1,c2,c3,+c4,-c1.
-    #[arg(long, env, value_name = "NAMES", default_value = "",
-          value_parser = values::counters_or_none)]
-    pub counters: CounterHistory,
-    /// Into how many partitions.
-    #[command(flatten)]
-    pub count: PartitionsArgs,
-    /// Number of counters that hold each of several partitions; the same on all nodes, and fixed
-    /// like partitions.
-    #[arg(long, env, value_name = "N", default_value = "3",
-          value_parser = whole::<usize>(1..=REPLICAS_MAX))]
-    pub replicas: usize,
-}
-
-/// The number of partitions.
-#[derive(Debug, Clone, Copy, Args)]
-pub struct PartitionsArgs {
-    /// Number of partitions, which share the items; fixed with the first start, and the same on all
-    /// nodes. With 1, each counter of a cluster holds all items. With auto, serve keeps those of
-    /// its data directory, or begins with one for two cores.
-    #[arg(long, env, value_name = "N", default_value = "1", value_parser = partitions_or_auto)]
-    pub partitions: Maybe<Partitioning>,
-}
-
-/// Parses a number of partitions.
-///
-/// # Errors
-/// What the text must be.
-pub fn partitions(text: &str) -> Result<Partitioning, String> {
-    let count = whole(1..=PARTITIONS_MAX)(text)?;
-    Partitioning::new(count).ok_or_else(|| "not a number of partitions".to_owned())
-}
-
-fn partitions_or_auto(text: &str) -> Result<Option<Partitioning>, String> {
-    (text != "auto").then(|| partitions(text)).transpose()
-}
-
 /// The name of a counter.
 #[derive(Debug, Args)]
 pub struct NameArgs {
@@ -183,51 +135,6 @@ impl BrokerArgs {
                         or in amqp-url-file",
             }),
             false => Ok(()),
-        }
-    }
-}
-
-impl DivisionArgs {
-    /// How the items are partitioned.
-    #[must_use]
-    pub fn partitioning(&self) -> Partitioning {
-        self.count.partitions.unwrap_or(Partitioning::SINGLE)
-    }
-
-    /// Whether each counter holds a part of the items only.
-    #[must_use]
-    pub fn are_several(&self) -> bool {
-        self.partitioning().only().is_none()
-    }
-
-    /// Checks that each counter can hold a partition, and that its replicas can be named.
-    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        if self.count.partitions.is_none() {
-            return Err(InvalidSetting {
-                key: "partitions",
-                fault: "it must be a number in a cluster, the same on all nodes",
-            });
-        }
-        if !self.are_several() {
-            return Ok(());
-        }
-        let counters = self.counters.present();
-        if usize::from(self.partitioning().count()) * self.replicas < counters.len() {
-            return Err(InvalidSetting {
-                key: "partitions",
-                fault: "it must be so large that each counter holds one: at least the number of \
-                        counters, divided by replicas",
-            });
-        }
-        let last = Partition(self.partitioning().count() - 1);
-        let changes = self.counters.changes().len();
-        let is_short = |counter: &CounterName| counter.in_partition(last, changes).is_some();
-        match counters.iter().all(is_short) {
-            true => Ok(()),
-            false => Err(InvalidSetting {
-                key: "counters",
-                fault: "with several partitions, names may have 55 characters",
-            }),
         }
     }
 }

@@ -12,15 +12,15 @@
 
 mod access;
 mod cluster;
+mod division;
 mod log_filter;
 mod reload;
 mod sources;
 mod values;
 
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
-pub use cluster::{
-    BrokerArgs, ClusterArgs, DivisionArgs, NameArgs, PartitionsArgs, SecretArgs, partitions,
-};
+pub use cluster::{BrokerArgs, ClusterArgs, NameArgs, SecretArgs};
+pub use division::{DivisionArgs, PartitionsArgs, partitions};
 pub use reload::Reload;
 pub(crate) use sources::has_credentials;
 pub use sources::{InvalidSetting, Sources};
@@ -294,8 +294,9 @@ impl CommonArgs {
 impl CounterArgs {
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        let knows_own = self.division.counters.knows(&self.name.name);
-        if self.division.are_several() && !knows_own {
+        let knows_own = self.division.counters().knows(&self.name.name);
+        let may_be_added = self.division.counters_file().is_some();
+        if self.division.are_several() && !knows_own && !may_be_added {
             return Err(InvalidSetting {
                 key: "counters",
                 fault: "with several partitions, it must have the names of all counters, and this \
@@ -310,7 +311,7 @@ impl CounterArgs {
 impl CoordinatorArgs {
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        if self.division.counters.present().is_empty() {
+        if self.division.counters().present().is_empty() {
             return Err(InvalidSetting {
                 key: "counters",
                 fault: values::COUNTERS,

@@ -22,7 +22,7 @@ use crate::config::StoreArgs;
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_counter::{BackupChunks, CopyFiles};
-use headcount_http::{BackupSecret, BackupStore, Backups};
+use headcount_http::{BackupSecret, BackupStores, Backups};
 use headcount_model::CounterName;
 use headcount_rpc::messages::{BackupRequest, SECRET_FILE_NAME};
 use headcount_rpc::{QueryError, SnapshotStream};
@@ -99,7 +99,7 @@ fn backup_secret(
 
 /// What serves backups of the stores in `data_dir` to operators.
 pub(super) fn serve_backups(
-    stores: Vec<BackupStore>,
+    stores: impl Into<BackupStores>,
     cluster: Option<ClusterSecret>,
     data_dir: &Path,
 ) -> Result<Backups, NodeError> {

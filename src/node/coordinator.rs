@@ -3,14 +3,15 @@
 //! Invariant: a coordinator stores nothing on disk. Every acknowledged batch is in the broker, and
 //! the startup read finds it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
-
-use tokio::sync::oneshot;
+use std::time::Duration;
 
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
+use super::counters_file::CountersFile;
 use super::keys::open_keys;
-use super::partitions::{ClusterPart, partitions};
+use super::partitions::{ClusterPart, Parts, partitions};
 use super::skeleton::{Skeleton, end};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{Listening, NodeError};
@@ -19,9 +20,12 @@ use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
 use headcount_http::{self as http, App, Backups};
 use headcount_keys::KeyFile;
-use headcount_log_amqp::{AmqpLog, AmqpOptions, Announcement, Presence, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, Rename, Role};
 use headcount_model::Epoch;
 use headcount_runtime::supervisor::{Supervisor, Task};
+
+/// Interval at which a coordinator looks whether the new replicas of a change are complete.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs a coordinator until it receives a signal to stop.
 ///
@@ -53,11 +57,12 @@ pub async fn coordinator(
     let health = amqp.health.clone();
     let epoch = new_epoch()?;
     let url = config.common.tls.url_at(&address);
-    let Started {
-        coordinator,
-        conflicts,
-        running,
-    } = start_all(&config, url, (&amqp, epoch), &supervisor)?;
+    let mut nodes = start_all(&config, url, (&amqp, epoch), &supervisor)?;
+    let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
+    let conflicts = nodes
+        .iter_mut()
+        .filter_map(|it| it.conflicts.take())
+        .collect();
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_keys(keys)
@@ -70,6 +75,7 @@ pub async fn coordinator(
         tokio::select! {
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
+            never = follow_counters(&config, &nodes) => match never {},
         }
     };
     let routes = http::routes(app);
@@ -78,17 +84,32 @@ pub async fn coordinator(
     // Request bodies in flight have been received.
     coordinator.close();
     let ended = end(&supervisor, failure);
-    drop(running);
+    drop(nodes);
     ended
 }
 
-/// The coordinators of all partitions.
-struct Started {
-    coordinator: PartitionedCoordinator,
-    /// Each resolves if a discovered node can't run together with this one.
-    conflicts: Vec<oneshot::Receiver<String>>,
-    /// They end with this.
-    running: Vec<(Presence, AmqpLog)>,
+/// Lets the coordinators of all partitions name the counters of each change, once all new replicas
+/// are complete. They do it together: the broker keeps a change for the whole cluster, and a
+/// coordinator that lacks it can't repair queues.
+async fn follow_counters(config: &CoordinatorArgs, nodes: &[CoordinatorNode]) -> Infallible {
+    let mut file = CountersFile::new(config.division.clone());
+    let mut next: Option<Parts> = None;
+    loop {
+        tokio::select! {
+            division = file.changed() => {
+                next = Some(partitions(&division, &config.cluster.broker.prefix));
+            }
+            () = tokio::time::sleep(CHANGE_INTERVAL), if next.is_some() => {}
+        }
+        let Some(parts) = next.take() else { continue };
+        let each = || nodes.iter().zip(parts.iter());
+        let when = match each().all(|(node, part)| node.is_ready_for(&part.counters())) {
+            true => Rename::Now,
+            false => Rename::IfNeeded,
+        };
+        each().for_each(|(node, part)| node.log.rename(part.named(), when));
+        next = (when != Rename::Now).then_some(parts);
+    }
 }
 
 /// Starts the coordinators of all partitions.
@@ -97,24 +118,17 @@ fn start_all(
     url: String,
     (amqp, epoch): (&AmqpOptions, Epoch),
     supervisor: &Supervisor,
-) -> Result<Started, NodeError> {
+) -> Result<Vec<CoordinatorNode>, NodeError> {
     let life = new_life()?;
     let name = format!("coordinator-{life:016x}");
     let own = announcement(&config.cluster, url, life, Role::Coordinator, name);
-    let (mut coordinators, mut conflicts, mut running) = (Vec::new(), Vec::new(), Vec::new());
     let connect = connect(&config.cluster, supervisor)?;
-    for part in partitions(&config.division, &amqp.prefix) {
+    let start = |part| {
         let connect = Arc::clone(&connect);
-        let node = start(config, &part, (amqp, &own, epoch, connect), supervisor)?;
-        coordinators.push(node.coordinator);
-        conflicts.extend(node.conflicts);
-        running.push((node.presence, node.log));
-    }
-    Ok(Started {
-        coordinator: partitioned(coordinators)?,
-        conflicts,
-        running,
-    })
+        start(config, part, (amqp, &own, epoch, connect), supervisor)
+    };
+    let parts = partitions(&config.division, &amqp.prefix);
+    parts.iter().map(start).collect()
 }
 
 /// Combines the coordinators of all partitions.

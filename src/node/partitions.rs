@@ -4,13 +4,14 @@
 //! and no directory belongs to two of them, nor to two numbers of partitions.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::NodeError;
 use super::partition_dirs::{another_dir, dir_name, place, refuse_part, refuse_undivided};
 use crate::config::DivisionArgs;
 use headcount_coordinator::CoordinatorOptions;
-use headcount_log_amqp::{AmqpOptions, Layout, PlacedReplica, SMALL_FRAME_BYTES};
-use headcount_model::{CounterName, Epoch, Holders, Partition, Partitioning};
+use headcount_log_amqp::{AmqpOptions, Layout, NamedCounters, PlacedReplica, SMALL_FRAME_BYTES};
+use headcount_model::{CounterName, Epoch, FirstPlacement, Holders, Partition, Partitioning};
 use headcount_store::{Store, StoreReader};
 
 /// Number of groups of items that are checked when a store is opened.
@@ -24,9 +25,12 @@ pub(super) struct ClusterPart {
     holders: Holders,
 }
 
-/// The partitions of the cluster with this prefix, in order.
-pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Vec<ClusterPart> {
-    let history = &division.counters;
+/// The partitions of a cluster, in order.
+pub(super) type Parts = Arc<[ClusterPart]>;
+
+/// The partitions of the cluster with this prefix.
+pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Parts {
+    let history = division.counters();
     let partitioning = division.partitioning();
     let holders: Vec<(Option<Partition>, Holders)> = match partitioning.only() {
         Some(_) => {
@@ -37,10 +41,11 @@ pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Vec<ClusterPa
             };
             vec![(None, holders)]
         }
-        None => {
-            let holders = history.holders(partitioning, division.replicas);
-            partitioning.all().map(Some).zip(holders).collect()
-        }
+        None => partitioning
+            .all()
+            .map(Some)
+            .zip(division.holders())
+            .collect(),
     };
     let replicas = holders.iter().flat_map(|(partition, holders)| {
         let prefix = prefix_of(prefix, *partition, partitioning);
@@ -55,8 +60,11 @@ pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Vec<ClusterPa
         prefix: prefix.to_owned(),
         partitioning,
         replicas: division.replicas,
-        counters: history.founding(),
-        changes: history.changes(),
+        counters: match division.placement {
+            FirstPlacement::Balanced => history.founding(),
+            FirstPlacement::Neighbours => format!("neighbours {}", history.founding()),
+        },
+        changes: history.changes().iter().map(ToString::to_string).collect(),
         replicas_now: replicas.collect(),
     };
     let part = |(partition, holders)| ClusterPart {
@@ -121,6 +129,28 @@ impl ClusterPart {
         former
             .map(|(counter, since)| self.replica(counter, *since))
             .collect()
+    }
+
+    /// What a coordinator has to know about its counters.
+    pub(super) fn named(&self) -> NamedCounters {
+        NamedCounters {
+            counters: self.counters(),
+            former: self.former(),
+            layout: self.partition.map(|_| self.layout.clone()),
+        }
+    }
+
+    /// The names of the replicas that a counter had of it.
+    pub(super) fn former_of(&self, counter: &CounterName) -> Vec<CounterName> {
+        let former = self.holders.former.iter().filter(|(of, _)| of == counter);
+        former
+            .map(|(_, since)| self.replica(counter, *since))
+            .collect()
+    }
+
+    /// Its place among the [`Parts`].
+    pub(super) fn number(&self) -> usize {
+        self.partition.map_or(0, |partition| partition.0.into())
     }
 
     /// Whether one of its counters holds it since that change or longer.
@@ -258,6 +288,11 @@ pub(super) struct OwnReplica<'p> {
 }
 
 impl OwnReplica<'_> {
+    /// Whether it follows from a change that these settings do not have yet.
+    pub(super) fn is_later_than(&self, division: &DivisionArgs) -> bool {
+        self.since > division.counters().changes().len()
+    }
+
     /// Its log. `amqp` is that of the whole cluster.
     pub(super) fn amqp(&self, amqp: &AmqpOptions) -> AmqpOptions {
         let mut witnesses = vec![self.name.clone()];

@@ -21,17 +21,25 @@ use headcount_log_amqp::{AmqpOptions, Announcement, Nodes, Presence, Role};
 use headcount_model::Partitioning;
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
-use headcount_runtime::supervisor::Supervisor;
 use headcount_store::Store;
 use headcount_store::data_dir::ExpectedOwner;
 use headcount_store::disk::{DiskReader, DiskStore};
+
+/// What the replicas of a node have in common.
+pub(super) struct Surroundings {
+    /// The log of the whole cluster.
+    pub amqp: AmqpOptions,
+    /// Where the node listens.
+    pub url: String,
+    pub connect: Connect,
+}
 
 /// A counter that runs.
 pub(super) struct Replica {
     pub counter: Arc<dyn Peer>,
     /// Resolves if a discovered node can't run together with this one.
     pub conflicts: Option<oneshot::Receiver<String>>,
-    pub backups: Option<BackupStore>,
+    pub backups: BackupStore,
     /// Checks whether others have everything that this counter has.
     pub handover: Handover<DiskReader>,
     control: CounterControl,
@@ -45,23 +53,23 @@ impl Replica {
         config: &CounterArgs,
         own: &OwnReplica<'_>,
         store: DiskStore,
-        (amqp, url, connect): (AmqpOptions, &str, Connect),
-        supervisor: &Supervisor,
+        amqp: AmqpOptions,
+        surroundings: &Surroundings,
     ) -> Result<Self, NodeError> {
-        let reader = store.reader();
+        let (reader, url) = (store.reader(), surroundings.url.clone());
         let (life, name) = (new_life()?, own.name.to_string());
         let announced = Announcement {
             shares_requests: config.division.are_several(),
-            ..announcement(&config.cluster, url.to_owned(), life, Role::Counter, name)
+            ..announcement(&config.cluster, url, life, Role::Counter, name)
         };
         let node = CounterNode::start(CounterSettings {
             amqp,
             name: own.name.clone(),
             store,
-            adopt: config.adopt,
+            adopt: config.adopt && !own.is_later_than(&config.division),
             own: announced,
             barrier_epochs: barrier_epochs()?,
-            connect,
+            connect: Arc::clone(&surroundings.connect),
         });
         let backups = BackupStore {
             counter: node.counter.name().to_owned(),
@@ -69,11 +77,11 @@ impl Replica {
             source: Arc::new(node.backups(copy_files(reader))),
         };
         Ok(Self {
-            backups: Some(backups),
+            backups,
             handover: node.handover(),
             counter: Arc::new(node.counter),
             control: node.control,
-            task: run_counter(supervisor, node.task),
+            task: run_counter(&surroundings.amqp.supervisor, node.task),
             conflicts: Some(node.conflicts),
             presence: node.presence,
         })
@@ -104,7 +112,8 @@ pub(super) fn open_own_store(
     own: &OwnReplica<'_>,
     stores: usize,
 ) -> Result<DiskStore, NodeError> {
-    if own.tenure == Tenure::Former && config.adopt {
+    let adopt = config.adopt && !own.is_later_than(&config.division);
+    if own.tenure == Tenure::Former && adopt {
         return Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
@@ -118,7 +127,7 @@ pub(super) fn open_own_store(
     let owner = ExpectedOwner {
         cluster: None,
         counter: own.name.to_string(),
-        adopt: config.adopt && is_restored,
+        adopt: adopt && is_restored,
         partitioning: Partitioning::SINGLE,
         now_ms: now_ms(),
     };

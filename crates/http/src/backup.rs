@@ -48,6 +48,7 @@ pub enum BackupSecret {
 }
 
 /// A store that can be backed up.
+#[derive(Clone)]
 pub struct BackupStore {
     /// The name of its counter.
     pub counter: String,
@@ -58,11 +59,28 @@ pub struct BackupStore {
     pub source: Arc<dyn BackupSource>,
 }
 
+/// The stores of a node, which change while partitions move. Clones share them.
+#[derive(Clone, Default)]
+pub struct BackupStores(Arc<parking_lot::RwLock<Vec<BackupStore>>>);
+
+impl From<Vec<BackupStore>> for BackupStores {
+    fn from(stores: Vec<BackupStore>) -> Self {
+        Self(Arc::new(stores.into()))
+    }
+}
+
+impl BackupStores {
+    /// Replaces the stores.
+    pub fn set(&self, stores: Vec<BackupStore>) {
+        *self.0.write() = stores;
+    }
+}
+
 /// What can be backed up.
 enum Source {
     /// The stores of this node.
     Stores {
-        stores: Vec<BackupStore>,
+        stores: BackupStores,
         write_secret: Option<WriteSecret>,
     },
     /// The stores of other nodes.
@@ -79,13 +97,13 @@ pub struct Backups {
 impl Backups {
     /// Backups of the stores of this node, for those who know `secret`.
     #[must_use]
-    pub fn of_stores(stores: Vec<BackupStore>, secret: BackupSecret) -> Self {
+    pub fn of_stores(stores: impl Into<BackupStores>, secret: BackupSecret) -> Self {
         let (secret, write_secret) = match secret {
             BackupSecret::OfCluster(secret) => (secret, None),
             BackupSecret::OfFile(secret, write) => (secret, Some(write)),
         };
         let source = Source::Stores {
-            stores,
+            stores: stores.into(),
             write_secret,
         };
         Self::new(source, Some(secret))
@@ -153,7 +171,7 @@ async fn back_up(
         return Err(Problem::not_found());
     };
     let request: BackupRequest = receive(&backups.bodies, &headers, body).await?;
-    let source = meant(stores, request.counter.as_ref())?;
+    let source = meant(&stores.0.read(), request.counter.as_ref())?;
     let parts = caller.unless_gone(source.backup(request.has)).await??;
     let parts = parts
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));
@@ -162,16 +180,16 @@ async fn back_up(
 }
 
 /// The store that a request is for.
-fn meant<'s>(
-    stores: &'s [BackupStore],
+fn meant(
+    stores: &[BackupStore],
     counter: Option<&CounterName>,
-) -> Result<&'s dyn BackupSource, Problem> {
+) -> Result<Arc<dyn BackupSource>, Problem> {
     let is_meant = |store: &BackupStore| match counter {
         Some(counter) => counter.as_str() == store.counter,
         None => !store.is_part,
     };
     if let Some(store) = stores.iter().find(|store| is_meant(store)) {
-        return Ok(&*store.source);
+        return Ok(Arc::clone(&store.source));
     }
     let names: Vec<&str> = stores.iter().map(|store| store.counter.as_str()).collect();
     Err(Problem::misdirected(format!(

@@ -10,7 +10,7 @@
 #[path = "internal_counts.rs"]
 mod counts;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -30,7 +30,9 @@ use super::error::Problem;
 use super::health::Purpose;
 use super::options::QueryParams;
 use super::room::Client;
-use super::{Backups, BrokerRefusal, Routes, Whole, backup, framed, gauges, health};
+use super::{
+    Backups, BrokerRefusal, Routes, ServedCounters, Whole, backup, framed, gauges, health,
+};
 use headcount_auth::{BODY_HEADER, ClusterSecret, body_hash};
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
@@ -47,10 +49,7 @@ const SNAPSHOTS_MAX: usize = 2;
 
 /// The state that the handlers of a counter node share.
 pub struct CounterApp {
-    /// The counters of this node.
-    counters: Vec<Arc<dyn Peer>>,
-    /// Those of partitions that have moved. They answer, but no probe depends on them.
-    former: Vec<Weak<dyn Peer>>,
+    counters: ServedCounters,
     guard: Guard,
     bodies: Bodies,
     snapshots: Arc<Semaphore>,
@@ -67,15 +66,14 @@ impl CounterApp {
     /// one that is meant. Without a secret, the endpoints allow all requests.
     #[must_use]
     pub fn new(
-        counters: Vec<Arc<dyn Peer>>,
+        counters: impl Into<ServedCounters>,
         limits: BodyLimits,
         secret: Option<ClusterSecret>,
         render_metrics: Box<dyn Fn() -> String + Send + Sync>,
         supervisor: Supervisor,
     ) -> Self {
         Self {
-            counters,
-            former: Vec::new(),
+            counters: counters.into(),
             guard: Guard::new(secret),
             bodies: Bodies::new(limits),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
@@ -86,35 +84,21 @@ impl CounterApp {
         }
     }
 
-    /// Adds the counters of partitions that have moved to other nodes. They answer until the caller
-    /// drops them.
-    #[must_use]
-    pub fn with_former(self, former: &[Arc<dyn Peer>]) -> Self {
-        let former = former.iter().map(Arc::downgrade).collect();
-        Self { former, ..self }
-    }
-
     /// The counter that a request is meant for.
     fn meant(&self, headers: &HeaderMap) -> Result<Arc<dyn Peer>, Problem> {
-        let meant = match (headers.get(COUNTER_HEADER), self.counters.as_slice()) {
-            (Some(name), _) => self.named(name.as_bytes()),
-            (None, [only]) => Some(Arc::clone(only)),
-            (None, _) => None,
+        let meant = match headers.get(COUNTER_HEADER) {
+            Some(name) => self.counters.named(name.as_bytes()),
+            None => <[_; 1]>::try_from(self.counters.present())
+                .ok()
+                .map(|[only]| only),
         };
         meant.ok_or_else(|| self.misdirected())
     }
 
-    fn named(&self, name: &[u8]) -> Option<Arc<dyn Peer>> {
-        let is_named = |counter: &Arc<dyn Peer>| counter.name().as_bytes() == name;
-        let present = self.counters.iter().find(|counter| is_named(counter));
-        let former = || self.former.iter().filter_map(Weak::upgrade).find(is_named);
-        present.cloned().or_else(former)
-    }
-
     #[cold]
     fn misdirected(&self) -> Problem {
-        let names = self.counters.iter().map(|counter| counter.name());
-        let names: Vec<&str> = names.collect();
+        let counters = self.counters.present();
+        let names: Vec<&str> = counters.iter().map(|counter| counter.name()).collect();
         let names = names.join(", ");
         Problem::misdirected(format!(
             "This is the counter {names}. The address that the request used is outdated."
@@ -122,10 +106,10 @@ impl CounterApp {
     }
 
     /// The status of each counter, with its name.
-    async fn statuses(&self) -> Vec<(&str, Result<Status, QueryError>)> {
-        let asked = self.counters.iter().map(async |counter| {
+    async fn statuses(&self) -> Vec<(String, Result<Status, QueryError>)> {
+        let asked = self.counters.present().into_iter().map(async |counter| {
             let status = counter.status().await;
-            (counter.name(), status)
+            (counter.name().to_owned(), status)
         });
         join_all(asked).await
     }
@@ -232,6 +216,11 @@ async fn get_snapshot(
 /// (`for=reads`).
 async fn readyz(State(app): State<Arc<CounterApp>>, query: QueryParams) -> Result<Whole, Problem> {
     let purpose = Purpose::parse(&query)?;
+    if app.counters.is_empty() {
+        return Err(Problem::not_ready(
+            "This counter holds no partition: it was not added to the cluster, or has left it.",
+        ));
+    }
     let statuses = app.statuses().await;
     if purpose != Purpose::Reads {
         ready_for_writes(&app, &statuses)?;
@@ -258,9 +247,9 @@ fn running<'s>(
 }
 
 /// The counters of a node with their statuses.
-type Statuses<'a> = [(&'a str, Result<Status, QueryError>)];
+type Statuses = [(String, Result<Status, QueryError>)];
 
-fn ready_for_writes(app: &CounterApp, statuses: &Statuses<'_>) -> Result<(), Problem> {
+fn ready_for_writes(app: &CounterApp, statuses: &Statuses) -> Result<(), Problem> {
     statuses.iter().try_for_each(|(_, status)| {
         let Status {
             name,
@@ -278,7 +267,7 @@ fn ready_for_writes(app: &CounterApp, statuses: &Statuses<'_>) -> Result<(), Pro
     })
 }
 
-fn ready_for_reads(app: &CounterApp, statuses: &Statuses<'_>) -> Result<(), Problem> {
+fn ready_for_reads(app: &CounterApp, statuses: &Statuses) -> Result<(), Problem> {
     let each = statuses.iter();
     each.map(|(_, status)| running(app, status))
         .try_for_each(|status| is_complete(app, status?))
@@ -311,7 +300,7 @@ async fn get_metrics(State(app): State<Arc<CounterApp>>) -> Response {
         gauges::report_connected(is_connected);
     }
     let own = statuses.into_iter().map(|(name, status)| CounterInfo {
-        name: name.to_owned(),
+        name,
         partition: None,
         queue_messages: None,
         lag_batches: None,
@@ -326,7 +315,7 @@ async fn get_metrics(State(app): State<Arc<CounterApp>>) -> Response {
     own.iter().for_each(gauges::report);
     gauges::report_process(&own);
     let incomplete = gauges::incomplete(&own);
-    health::metrics_text((app.render_metrics)() + &incomplete)
+    health::metrics_text(gauges::without_others(&(app.render_metrics)(), &own) + &incomplete)
 }
 
 /// Limits the wait of a requirement to [`WAIT_MAX`].

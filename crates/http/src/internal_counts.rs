@@ -39,7 +39,7 @@ pub(super) async fn post_node_counts(
 ) -> Result<Response, Problem> {
     let NodeCountsGroup(group) = receive(&app.bodies, &headers, body).await?;
     let answers = group.into_iter().map(async |(name, mut asked)| {
-        let Some(counter) = app.named(name.as_str().as_bytes()) else {
+        let Some(counter) = app.counters.named(name.as_str().as_bytes()) else {
             let detail = format!("{name} is not at this address any more");
             return Err(QueryError::Unreachable(detail));
         };

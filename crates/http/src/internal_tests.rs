@@ -124,7 +124,7 @@ impl Node {
         let render = Box::new(|| "metrics\n".to_owned());
         let supervisor = Supervisor::default();
         let app = CounterApp::new(
-            vec![Arc::new(counter)],
+            vec![Arc::new(counter) as Arc<dyn Peer>],
             LIMITS,
             secret,
             render,

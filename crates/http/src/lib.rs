@@ -44,6 +44,7 @@ mod options;
 mod permits;
 mod rejections;
 mod room;
+mod served;
 mod server;
 mod serving;
 mod tenants;
@@ -56,10 +57,11 @@ mod zstd_frames;
 
 pub use access::AccessLimits;
 pub use audit::AuditLog;
-pub use backup::{BackupSecret, BackupStore, Backups, WriteSecret};
+pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, WriteSecret};
 pub use body::BodyLimits;
 pub use fast_path::Routes;
 pub use internal::{CounterApp, counter_routes};
+pub use served::ServedCounters;
 pub use server::{Endpoint, PROBE_CONNECTIONS, ServerLimits, serve};
 pub use tls::{Certificate, CertificateError};
 

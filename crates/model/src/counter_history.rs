@@ -4,13 +4,16 @@
 //! as its counter holds the partition, and no later replica gets that name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use super::{CounterName, Partitioning, Placement};
+use super::{CounterName, FirstPlacement, Partitioning, Placement};
 
-/// A counter that joined a cluster after its founding, or left it.
+/// A counter that joins a cluster after its founding, or leaves it. As text: `+c4` or `-c1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Change {
+pub enum CounterChange {
+    /// It joins.
     Joins(CounterName),
+    /// It leaves.
     Leaves(CounterName),
 }
 
@@ -18,7 +21,7 @@ enum Change {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CounterHistory {
     founding: BTreeSet<CounterName>,
-    changes: Vec<Change>,
+    changes: Vec<CounterChange>,
 }
 
 /// Who holds a partition, and who did before. Each counter has the number of the change since which
@@ -46,8 +49,8 @@ impl CounterHistory {
             };
             match word.as_bytes().first()? {
                 _ if !is_allowed => return None,
-                b'-' => history.changes.push(Change::Leaves(name)),
-                b'+' => history.changes.push(Change::Joins(name)),
+                b'-' => history.changes.push(CounterChange::Leaves(name)),
+                b'+' => history.changes.push(CounterChange::Joins(name)),
                 _ if history.changes.is_empty() => {
                     history.founding.insert(name);
                 }
@@ -64,20 +67,28 @@ impl CounterHistory {
         names.join(",")
     }
 
-    /// The changes since then, as text.
+    /// The changes since then, in order.
     #[must_use]
-    pub fn changes(&self) -> Vec<String> {
-        let text = |change: &Change| match change {
-            Change::Joins(name) => format!("+{name}"),
-            Change::Leaves(name) => format!("-{name}"),
-        };
-        self.changes.iter().map(text).collect()
+    pub fn changes(&self) -> &[CounterChange] {
+        &self.changes
+    }
+
+    /// The history after one more change; `None` if [`parse`](Self::parse) would refuse it.
+    #[must_use]
+    pub fn with(&self, change: &CounterChange) -> Option<Self> {
+        Self::parse(&format!("{self},{change}"))
+    }
+
+    /// Whether it is the `earlier` one, perhaps with further changes.
+    #[must_use]
+    pub fn continues(&self, earlier: &Self) -> bool {
+        self.founding == earlier.founding && self.changes.starts_with(&earlier.changes)
     }
 
     /// Whether the counter belongs to the cluster, or has belonged to it.
     #[must_use]
     pub fn knows(&self, counter: &CounterName) -> bool {
-        let joined = |change: &Change| *change == Change::Joins(counter.clone());
+        let joined = |change: &CounterChange| *change == CounterChange::Joins(counter.clone());
         self.founding.contains(counter) || self.changes.iter().any(joined)
     }
 
@@ -93,9 +104,19 @@ impl CounterHistory {
 
     /// Who holds each partition, if each should be on `replicas` counters.
     #[must_use]
-    pub fn holders(&self, partitioning: Partitioning, replicas: usize) -> Vec<Holders> {
+    pub fn holders(
+        &self,
+        partitioning: Partitioning,
+        replicas: usize,
+        first: FirstPlacement,
+    ) -> Vec<Holders> {
         let mut counters = self.founding.clone();
-        let mut placement = Placement::new(partitioning, &counters, replicas);
+        let mut placement = match first {
+            FirstPlacement::Balanced => Placement::new(partitioning, &counters, replicas),
+            FirstPlacement::Neighbours => {
+                Placement::on_neighbours(partitioning, &counters, replicas)
+            }
+        };
         let mut all = vec![Holders::default(); usize::from(partitioning.count())];
         for number in 0..=self.changes.len() {
             if let Some(change) = number.checked_sub(1).map(|at| &self.changes[at]) {
@@ -120,7 +141,33 @@ impl CounterHistory {
     }
 }
 
-impl Change {
+impl fmt::Display for CounterHistory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.founding())?;
+        let mut changes = self.changes.iter();
+        changes.try_for_each(|change| write!(f, ",{change}"))
+    }
+}
+
+impl fmt::Display for CounterChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Joins(name) => write!(f, "+{name}"),
+            Self::Leaves(name) => write!(f, "-{name}"),
+        }
+    }
+}
+
+impl CounterChange {
+    /// The change that leads back to the counters before this one.
+    #[must_use]
+    pub fn opposite(&self) -> Self {
+        match self {
+            Self::Joins(name) => Self::Leaves(name.clone()),
+            Self::Leaves(name) => Self::Joins(name.clone()),
+        }
+    }
+
     fn apply(&self, counters: &mut BTreeSet<CounterName>) {
         match self {
             Self::Joins(name) => counters.insert(name.clone()),
@@ -162,7 +209,7 @@ mod tests {
         let partitioning = Partitioning::new(12).expect("valid");
         let holders = |text| {
             let history = CounterHistory::parse(text).expect("valid");
-            history.holders(partitioning, 2)
+            history.holders(partitioning, 2, FirstPlacement::Balanced)
         };
         let before = holders("c1,c2,c3,c4");
         let after = holders("c1,c2,c3,c4,+c5");

@@ -8,6 +8,16 @@ use std::collections::BTreeSet;
 
 use super::{CounterName, ItemHash, Partition, Partitioning};
 
+/// Where the partitions of a new cluster lie. Later changes balance them either way.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum FirstPlacement {
+    /// All counters hold equally many, and share few with each other.
+    #[default]
+    Balanced,
+    /// Partition p is on counter p mod N and on the next ones, in the order of their names.
+    Neighbours,
+}
+
 /// The counters that hold each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
@@ -28,6 +38,22 @@ impl Placement {
             replicas: vec![BTreeSet::new(); usize::from(partitioning.count())],
         };
         nowhere.changed(counters, replicas)
+    }
+
+    /// Places partitions for the first time, each on a counter and its next neighbours.
+    #[must_use]
+    pub fn on_neighbours(
+        partitioning: Partitioning,
+        counters: &BTreeSet<CounterName>,
+        replicas: usize,
+    ) -> Self {
+        let holders = |partition: Partition| {
+            let ring = counters.iter().cycle().skip(usize::from(partition.0));
+            ring.take(replicas).cloned().collect()
+        };
+        Self {
+            replicas: partitioning.all().map(holders).collect(),
+        }
     }
 
     /// The placement over other counters, or with another number of replicas, that follows this
@@ -181,6 +207,17 @@ mod tests {
                 "{held:?}, {next:?}"
             );
         }
+    }
+
+    #[test]
+    fn neighbours_hold_a_partition_until_a_change_balances_them() {
+        let partitioning = Partitioning::new(5).expect("valid");
+        let ring = Placement::on_neighbours(partitioning, &names(1..5), 2);
+        let expected = [[1, 2], [2, 3], [3, 4], [4, 1], [1, 2]].map(names);
+        assert_eq!(ring.replicas, expected);
+        let grown = ring.changed(&names(1..6), 2);
+        check(&grown, &names(1..6), 2);
+        assert_eq!(grown.added_since(&ring), 2);
     }
 
     /// `c3` leaves: partition 0 must not move to two counters at once.

@@ -1,0 +1,94 @@
+//! Follows the file with the counters of a cluster while a node runs.
+//!
+//! Invariant: a node only takes a history that continues the one that it has, and that a node could
+//! start with. So it is always where some restart would have brought it.
+
+use std::time::Duration;
+
+use tokio::time::{Interval, MissedTickBehavior};
+
+use crate::config::DivisionArgs;
+use headcount_model::CounterHistory;
+
+/// Interval at which the file is read.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The settings that divide the cluster, as the file changes them.
+pub(super) struct CountersFile {
+    division: DivisionArgs,
+    ticks: Interval,
+    /// What the last look found, and whether that was dealt with.
+    last: Option<(Result<CounterHistory, String>, bool)>,
+}
+
+impl CountersFile {
+    pub(super) fn new(division: DivisionArgs) -> Self {
+        let mut ticks = tokio::time::interval(LOOK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            division,
+            ticks,
+            last: None,
+        }
+    }
+
+    /// Waits for the next change; for ever if there is no file. Dropping the future loses nothing.
+    pub(super) async fn changed(&mut self) -> DivisionArgs {
+        while self.division.counters_file().is_some() {
+            self.ticks.tick().await;
+            match self.look(self.division.read_counters_file()) {
+                None => {}
+                Some(Ok(())) => {
+                    let counters = self.division.counters();
+                    tracing::info!(%counters, "counters have changed; partitions move");
+                    return self.division.clone();
+                }
+                Some(Err(error)) => tracing::error!(
+                    error,
+                    file = self.division.counters_file(),
+                    "counters not reloaded; the previous ones stay in use"
+                ),
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Takes what two looks in a row have found: a part of a file that is being written may be
+    /// valid, too. Returns the outcome once.
+    fn look(&mut self, found: Result<CounterHistory, String>) -> Option<Result<(), String>> {
+        let Some((_, is_done)) = self.last.as_mut().filter(|(last, _)| *last == found) else {
+            self.last = Some((found, false));
+            return None;
+        };
+        if std::mem::replace(is_done, true) || found.as_ref() == Ok(self.division.counters()) {
+            return None;
+        }
+        let next = found.and_then(|history| self.division.continued(history));
+        Some(next.map(|next| self.division = next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_lasting_continuation_is_taken() {
+        let args = "x --partitions 2 --replicas 2 --counters c1,c2,c3".split(' ');
+        let matches = DivisionArgs::augment_args(Command::new("x")).get_matches_from(args);
+        let mut file = CountersFile::new(DivisionArgs::from_arg_matches(&matches).expect("valid"));
+        let mut looks = |texts: [&str; 3]| {
+            let found = texts.map(|text| CounterHistory::parse(text).ok_or_else(String::new));
+            found.map(|found| file.look(found).map(|taken| taken.is_ok()))
+        };
+        assert_eq!(looks(["c1,c2,c3"; 3]), [None; 3]);
+        let written = ["c1,c2,c3,+c", "c1,c2,c3,+c4", "c1,c2,c3,+c4"];
+        assert_eq!(looks(written), [None, None, Some(true)]);
+        for refused in ["c1,c2,c3", "c1,c2,c3,+c5", "c1,c2,c3,+c4,+c5", ""] {
+            assert_eq!(looks([refused; 3]), [None, Some(false), None], "{refused}");
+        }
+        assert_eq!(looks(["c1,c2,c3,+c4,-c4"; 3]), [None, Some(true), None]);
+    }
+}

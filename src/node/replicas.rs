@@ -1,0 +1,183 @@
+//! All replicas of a counter node, and how they follow changes of the cluster's counters.
+//!
+//! Invariant: after a change, the node runs what it would run after a restart with the new
+//! settings. A replica that stays is not interrupted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use super::NodeError;
+use super::counters_file::CountersFile;
+use super::former_replica::{Ended, FormerReplica, Retirements};
+use super::partitions::{OwnReplica, Parts, Tenure, own_replicas, partitions};
+use super::replica::{Replica, Surroundings, open_own_store};
+use crate::config::CounterArgs;
+use headcount_counter::CounterError;
+use headcount_http::{BackupStores, ServedCounters};
+use headcount_log_amqp::AmqpOptions;
+use headcount_store::disk::DiskStore;
+
+/// Pause after a new replica did not start.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The replicas of a node.
+pub(super) struct Replicas<'c> {
+    config: &'c CounterArgs,
+    surroundings: Surroundings,
+    /// The partitions by the present settings.
+    parts: watch::Sender<Parts>,
+    present: Vec<Replica>,
+    former: Retirements,
+    conflicts: FuturesUnordered<oneshot::Receiver<String>>,
+    pub served: ServedCounters,
+    pub backups: BackupStores,
+}
+
+/// The number of stores of these replicas, which share the memory and the disk.
+pub(super) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
+    own.iter().filter(|own| own.tenure != Tenure::Ended).count()
+}
+
+impl<'c> Replicas<'c> {
+    /// Starts a counter for each partition that this node holds, and for those that have moved to
+    /// others until these have everything.
+    pub(super) fn start(
+        config: &'c CounterArgs,
+        (parts, own): (&Parts, Vec<OwnReplica<'_>>),
+        surroundings: Surroundings,
+    ) -> Result<Self, NodeError> {
+        let stores = stores_of(&own);
+        // All are opened before one announces itself: others would ask it, and it may not start.
+        let mut opened = Vec::new();
+        for own in own {
+            let store = match own.tenure {
+                Tenure::Ended => None,
+                Tenure::Present | Tenure::Former => Some(open_own_store(config, &own, stores)?),
+            };
+            opened.push((own, store));
+        }
+        let mut replicas = Self {
+            config,
+            surroundings,
+            parts: watch::Sender::new(Arc::clone(parts)),
+            present: Vec::new(),
+            former: Retirements::new(),
+            conflicts: FuturesUnordered::new(),
+            served: ServedCounters::default(),
+            backups: BackupStores::default(),
+        };
+        for (own, store) in opened {
+            match store {
+                Some(store) => replicas.run(&own, store, stores)?,
+                None => replicas.former.remove(replicas.remains_of(&own)),
+            }
+        }
+        replicas.serve();
+        Ok(replicas)
+    }
+
+    fn run(
+        &mut self,
+        own: &OwnReplica<'_>,
+        store: DiskStore,
+        stores: usize,
+    ) -> Result<(), NodeError> {
+        let amqp = AmqpOptions {
+            counters_of_process: stores,
+            ..own.amqp(&self.surroundings.amqp)
+        };
+        let mut replica = Replica::start(self.config, own, store, amqp, &self.surroundings)?;
+        self.conflicts.extend(replica.conflicts.take());
+        self.keep(replica, own);
+        Ok(())
+    }
+
+    fn keep(&mut self, replica: Replica, own: &OwnReplica<'_>) {
+        match own.tenure {
+            Tenure::Present => self.present.push(replica),
+            Tenure::Former | Tenure::Ended => {
+                let remains = self.remains_of(own);
+                self.former.add(FormerReplica::new(replica, own, remains));
+            }
+        }
+    }
+
+    fn remains_of(&self, own: &OwnReplica<'_>) -> Ended {
+        let amqp = own.amqp(&self.surroundings.amqp);
+        Ended::of(own, amqp, self.parts.subscribe())
+    }
+
+    /// Lets the node answer for its replicas. Former ones are not backed up: that would keep their
+    /// data open after their end, and their successors have it.
+    fn serve(&self) {
+        let present = self.present.iter();
+        let counters = present.clone().map(|it| Arc::clone(&it.counter));
+        self.served.set(counters.collect(), &self.former.counters());
+        self.backups
+            .set(present.map(|it| it.backups.clone()).collect());
+    }
+
+    /// Follows changes of the counters, and ends replicas that nobody needs any more. Returns only
+    /// if the node must stop.
+    pub(super) async fn follow(&mut self) -> NodeError {
+        let mut file = CountersFile::new(self.config.division.clone());
+        let mut retry_at = None;
+        loop {
+            let retry = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now));
+            tokio::select! {
+                Some(Ok(why)) = self.conflicts.next() => return NodeError::Conflict(why),
+                stepped = self.former.step() => match stepped {
+                    Ok(()) => continue,
+                    Err(error) => return error,
+                },
+                division = file.changed() => {
+                    let prefix = &self.config.cluster.broker.prefix;
+                    self.parts.send_replace(partitions(&division, prefix));
+                }
+                () = retry, if retry_at.is_some() => {}
+            }
+            // The other replicas must not end because one can't begin.
+            retry_at = self.adjust().err().map(|error| {
+                tracing::error!(%error, "a partition that moves here was not started; retrying");
+                Instant::now() + RETRY_PAUSE
+            });
+            self.serve();
+        }
+    }
+
+    /// Starts the replicas that are new by the present settings, and lets those retire whose
+    /// partitions move away.
+    fn adjust(&mut self) -> Result<(), NodeError> {
+        let (parts, config) = (Arc::clone(&self.parts.borrow()), self.config);
+        let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
+        let (stores, mut new) = (stores_of(&own), Vec::new());
+        for own in own {
+            let is_it = |replica: &Replica| replica.counter.name() == own.name.as_str();
+            match (own.tenure, self.present.iter().position(is_it)) {
+                (Tenure::Present, None) => new.push(own),
+                (Tenure::Former, Some(at)) => {
+                    let replica = self.present.remove(at);
+                    self.keep(replica, &own);
+                }
+                _ => {}
+            }
+        }
+        new.iter().try_for_each(|own| {
+            let store = open_own_store(config, own, stores)?;
+            self.run(own, store, stores)
+        })
+    }
+
+    /// Stops all counters and closes their stores.
+    pub(super) async fn stop(self) -> Result<(), CounterError> {
+        let running = self.present.into_iter().chain(self.former.into_running());
+        let stopped = join_all(running.map(Replica::stop)).await;
+        stopped.into_iter().collect()
+    }
+}
