@@ -90,7 +90,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Verify(store) => asked(cli::verify(&store), format),
         Command::Salvage(args) => asked(cli::salvage(&args), format),
         Command::Repartition(args) => asked(cli::repartition(&args), format),
-        Command::Placement(args) => ExitCode::from(u8::from(!cli::placement(&args))),
+        Command::Placement { command } => asked(cli::placement(&command).await, format),
         Command::Key { command } => asked(cli::key(&command, now_ms()), format),
         Command::Cluster {
             command: ClusterCommand::Seal(args),

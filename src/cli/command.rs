@@ -8,9 +8,10 @@ use clap::{Parser, Subcommand};
 use super::client_args::{BenchArgs, CountArgs, HealthArgs, LoadArgs, StatusArgs};
 use super::keys::KeyCommand;
 use super::operator_args::{
-    AcceptLossArgs, BackupArgs, ClusterCommand, PlacementArgs, RemakeQueueArgs, RemoveCounterArgs,
+    AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs,
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
+use super::placement::PlacementCommand;
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
@@ -175,14 +176,22 @@ Divide a service into four partitions:
   headcount repartition --data-dir headcount-data --into 4 --to divided
   headcount serve --data-dir divided --partitions 4")]
     Repartition(RepartitionArgs),
-    /// Show which counter holds which partition, and what a change copies.
-    ///
-    /// That follows from the settings alone, so the command needs no running cluster. Append a
-    /// change to --counters to see it before it is made. `headcount status` shows its progress.
+    /// Show where partitions lie; add and remove counters that share them.
     #[command(after_help = "\
-What a fifth counter would get:
-  headcount placement --partitions 8 --replicas 2 --counters c1,c2,c3,c4,+c5")]
-    Placement(PlacementArgs),
+With the settings of the nodes, here as variables:
+  export HEADCOUNT_PARTITIONS=16 HEADCOUNT_REPLICAS=2 HEADCOUNT_COUNTERS_FILE=counters.txt
+
+See what a fifth counter would get, start it, and let it join:
+  headcount placement plan --add c5
+  headcount placement apply --add c5 --wait
+
+Spread the partitions of a counter that will not come back over the others:
+  headcount placement apply --remove c2 --gone --amqp-url-file broker.url")]
+    Placement {
+        /// What to do.
+        #[command(subcommand)]
+        command: Box<PlacementCommand>,
+    },
     /// Make, list and revoke API keys.
     Key {
         /// What to do.
@@ -228,7 +237,7 @@ impl Command {
             Self::Serve(args) => args.api.check().and(args.common.tls.check()),
             Self::Coordinator(args) => args.check(),
             Self::Counter(args) => args.check(),
-            Self::Placement(args) => args.check(),
+            Self::Placement { command } => command.check(),
             Self::RemoveCounter(args) => args.broker.check(),
             Self::SkipPoison(args) => args.broker.check(),
             Self::RemakeQueue(args) => args.broker.check(),

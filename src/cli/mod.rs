@@ -18,10 +18,11 @@ mod keys;
 mod load;
 mod operator;
 mod operator_args;
-mod partitions;
+mod placement;
 mod poster;
 mod print;
 mod queries;
+mod repartition;
 mod source;
 mod status;
 mod step;
@@ -37,9 +38,10 @@ pub use operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };
 pub use operator_args::*;
-pub use partitions::{placement, repartition};
+pub use placement::{PlacementCommand, placement};
 pub use print::print;
 pub use queries::{count, health, verify};
+pub use repartition::repartition;
 pub use status::status;
 
 use std::ffi::OsString;

@@ -173,7 +173,7 @@ pub async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
 
 /// Prints what is about to happen and asks for confirmation, which only a typed "yes" gives. With
 /// `yes` it only prints.
-fn confirm(what: &str, yes: bool) -> bool {
+pub(super) fn confirm(what: &str, yes: bool) -> bool {
     let mut stderr = std::io::stderr().lock();
     let _ = writeln!(stderr, "{what}");
     if yes {

@@ -9,9 +9,7 @@ use clap::{Args, Subcommand};
 use headcount_units::{MIB, TIB, size};
 
 use super::client_args::UrlArgs;
-use crate::config::{
-    BrokerArgs, DivisionArgs, InvalidSetting, NameArgs, SecretArgs, StoreArgs, counter,
-};
+use crate::config::{BrokerArgs, NameArgs, SecretArgs, StoreArgs, counter};
 use headcount_model::{CounterName, Partitioning};
 
 /// The arguments of `headcount remove-counter`.
@@ -166,38 +164,6 @@ pub struct RepartitionArgs {
     /// The new data directory, which must not exist yet.
     #[arg(long, value_name = "DIRECTORY")]
     pub to: PathBuf,
-}
-
-/// The arguments of `headcount placement`.
-#[derive(Debug, Args)]
-pub struct PlacementArgs {
-    /// The settings of the cluster.
-    #[command(flatten)]
-    pub division: DivisionArgs,
-    /// Print the replicas as a JSON object.
-    #[arg(long)]
-    pub json: bool,
-}
-
-impl PlacementArgs {
-    /// Checks that the settings are those of a cluster with several partitions.
-    pub(super) fn check(&self) -> Result<(), InvalidSetting> {
-        self.division.check()?;
-        let (key, fault) = if self.division.counters().present().is_empty() {
-            (
-                "counters",
-                "it must name the counters, such as c1,c2,c3,+c4",
-            )
-        } else if !self.division.are_several() {
-            (
-                "partitions",
-                "it must be more than 1, or else each counter holds all items",
-            )
-        } else {
-            return Ok(());
-        };
-        Err(InvalidSetting { key, fault })
-    }
 }
 
 /// The arguments of `headcount restore`.

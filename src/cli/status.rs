@@ -56,17 +56,7 @@ struct Note {
 }
 
 impl ClusterStatus {
-    /// Asks a coordinator, which may be frozen.
     async fn ask(client: &PublicClient) -> Result<Self, ClientError> {
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, Self::ask_patiently(client));
-        answer.await.unwrap_or_else(|_| {
-            let seconds = ANSWER_TIMEOUT.as_secs();
-            let detail = format!("it does not answer within {seconds} s; its process may hang");
-            Err(ClientError::NoAnswer(detail))
-        })
-    }
-
-    async fn ask_patiently(client: &PublicClient) -> Result<Self, ClientError> {
         let (writes, reads, counters, growth) = tokio::join!(
             client.health(HealthCheck::ReadyForWrites),
             client.health(HealthCheck::ReadyForReads),
@@ -121,6 +111,18 @@ impl ClusterStatus {
         let growth = self.growth.as_ref().filter(|growth| growth.new > 0);
         text + &growth.map(growing).unwrap_or_default()
     }
+}
+
+/// Limits the wait for a coordinator, which may be frozen.
+pub(super) async fn in_time<T>(
+    asked: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, asked);
+    answer.await.unwrap_or_else(|_| {
+        let seconds = ANSWER_TIMEOUT.as_secs();
+        let detail = format!("it does not answer within {seconds} s; its process may hang");
+        Err(ClientError::NoAnswer(detail))
+    })
 }
 
 /// What is worth a look at a counter.
@@ -187,12 +189,12 @@ fn lag(counter: &CounterStatus) -> Option<String> {
 fn moving(counter: &CounterStatus) -> Option<&'static str> {
     match counter.moving.as_deref()? {
         "joining" => Some(
-            "it is joining; once all joining replicas are complete, restart the coordinators with \
-             the new setting counters",
+            "it is joining; coordinators switch to it once they have the change of the counters, \
+             and all joining replicas are complete",
         ),
         "leaving" => Some(
-            "it is leaving; it ends by itself once its counter and all coordinators run with the \
-             new setting counters, and the other replicas have everything that it has",
+            "it is leaving; it ends by itself once its counter and all coordinators have the \
+             change of the counters, and the other replicas have everything that it has",
         ),
         _ => None,
     }
@@ -228,7 +230,7 @@ fn row(counter: &CounterStatus) -> [String; 8] {
 pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     loop {
-        let status = ClusterStatus::ask(&client).await;
+        let status = in_time(ClusterStatus::ask(&client)).await;
         if !args.watch {
             let status = status?;
             let written = match args.json {

@@ -34,6 +34,7 @@ mod moves;
 mod operator;
 mod panics;
 mod partitions;
+mod placement;
 mod procedures;
 mod remaking;
 mod repartition;

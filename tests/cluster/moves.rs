@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::ending;
@@ -16,6 +17,9 @@ use crate::node::{ApiResponse, run};
 use crate::partitions::setup;
 use crate::wait;
 use headcount_testkit::browser::Browser;
+
+/// The longest that a change of the counters may take.
+pub const MOVED_MAX: Duration = Duration::from_secs(240);
 
 /// Kills nodes one after the other and starts them again, under a load that goes on.
 async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
@@ -32,8 +36,7 @@ async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
 
 /// Waits until only these counters hold partitions, and all replicas are complete. Checks
 /// how many of them are not among those `before`.
-async fn settles(cluster: &mut Cluster, before: &mut Vec<String>, names: &[&str]) {
-    const MOVED_MAX: Duration = Duration::from_secs(240);
+pub async fn settles(cluster: &mut Cluster, before: &mut Vec<String>, names: &[&str]) {
     for coordinator in 0..2 {
         wait::until_within("partitions that have moved", MOVED_MAX, async || {
             let listed = cluster.counters(coordinator).await?;
@@ -57,41 +60,58 @@ async fn settles(cluster: &mut Cluster, before: &mut Vec<String>, names: &[&str]
     *before = now;
 }
 
-async fn replicas(cluster: &mut Cluster) -> Vec<String> {
+pub async fn replicas(cluster: &mut Cluster) -> Vec<String> {
     let listed = cluster.counters(0).await.expect("they are listed");
     listed.into_keys().collect()
 }
 
-/// Kills each of these counters in turn. Meanwhile a client of the first coordinator posts and
-/// reads; the long form checks for how long it was refused, which depends on the machine.
-async fn restart_counters(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
-    const REFUSED_MAX: Duration = Duration::from_secs(2);
-    while cluster.exact_count(0, "t000", "").await == 0 {
-        load.flows().await;
-    }
-    let (url, http) = (cluster.coordinator(0).process.url(), cluster.http.clone());
-    let is_done = Arc::new(AtomicBool::new(false));
-    let is_asked_to_end = Arc::clone(&is_done);
-    let client = tokio::spawn(async move {
-        let (mut longest, mut served) = (Duration::ZERO, Instant::now());
-        while !is_asked_to_end.load(Ordering::SeqCst) {
-            // The load has posted this item before, so its ledger stays right.
-            let item = json!({"tenant": "t000", "id": "i0"});
-            let posted = ApiResponse::of(http.post(format!("{url}/items")).json(&item)).await;
-            let read = ApiResponse::of(http.get(format!("{url}/items/t000/count"))).await;
-            longest = longest.max(served.elapsed());
-            if posted.status == 200 && read.json["exact"] == true {
-                served = Instant::now();
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+/// A client of the first coordinator that posts and reads, and notes for how long it was refused.
+pub struct Prober {
+    is_done: Arc<AtomicBool>,
+    client: JoinHandle<Duration>,
+}
+
+impl Prober {
+    pub async fn start(cluster: &mut Cluster, load: &mut Load) -> Self {
+        while cluster.exact_count(0, "t000", "").await == 0 {
+            load.flows().await;
         }
-        longest
-    });
+        let (url, http) = (cluster.coordinator(0).process.url(), cluster.http.clone());
+        let is_done = Arc::new(AtomicBool::new(false));
+        let is_asked_to_end = Arc::clone(&is_done);
+        let client = tokio::spawn(async move {
+            let (mut longest, mut served) = (Duration::ZERO, Instant::now());
+            while !is_asked_to_end.load(Ordering::SeqCst) {
+                // The load has posted this item before, so its ledger stays right.
+                let item = json!({"tenant": "t000", "id": "i0"});
+                let posted = ApiResponse::of(http.post(format!("{url}/items")).json(&item)).await;
+                let read = ApiResponse::of(http.get(format!("{url}/items/t000/count"))).await;
+                longest = longest.max(served.elapsed());
+                if posted.status == 200 && read.json["exact"] == true {
+                    served = Instant::now();
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            longest
+        });
+        Self { is_done, client }
+    }
+
+    /// Only the long form checks the time, which depends on the machine.
+    pub async fn end(self, what: &str) {
+        const REFUSED_MAX: Duration = Duration::from_secs(2);
+        self.is_done.store(true, Ordering::SeqCst);
+        let longest = self.client.await.expect("the coordinator answered");
+        eprintln!("{what}: at most {longest:?} from one post and exact read to the next");
+        assert!(longest <= REFUSED_MAX || !wait::long(), "{longest:?}");
+    }
+}
+
+/// Kills each of these counters in turn, while a client posts and reads.
+async fn restart_counters(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
+    let prober = Prober::start(cluster, load).await;
     restart(cluster, load, names).await;
-    is_done.store(true, Ordering::SeqCst);
-    let longest = client.await.expect("the coordinator answered");
-    eprintln!("{names:?} killed: at most {longest:?} from one post and exact read to the next");
-    assert!(longest <= REFUSED_MAX || !wait::long(), "{longest:?}");
+    prober.end(&format!("{names:?} killed")).await;
 }
 
 /// Waits until the coordinator lists one moving replica, which moves this `way`. Then `status` and

@@ -46,7 +46,7 @@ async fn a_cluster_is_divided_by_way_of_a_backup() {
 
     let names = ["c1", "c2", "c3", "c4"];
     let mut new = Cluster::prepare(Setup::new().counters(&names).partitions(4, 2));
-    let plan = "placement --partitions 4 --replicas 2 --counters c1,c2,c3,c4 --json";
+    let plan = "placement show --partitions 4 --replicas 2 --counters c1,c2,c3,c4 --json";
     let plan = run(&plan.split(' ').collect::<Vec<_>>()).stdout;
     let plan: Value = serde_json::from_str(&plan).expect("JSON");
     for replica in plan["replicas"]

@@ -136,12 +136,25 @@ async fn nothing_is_made_of_a_directory_that_may_lack_items() {
 
 #[test]
 fn a_plan_shows_the_share_that_a_change_copies() {
-    let plan = "placement --partitions 10 --replicas 2 --counters c1,c2,c3,c4,+c5";
+    let plan = "placement plan --add c5 --partitions 10 --replicas 2 --counters c1,c2,c3,c4";
     let shown = run(&plan.split(' ').collect::<Vec<_>>()).stdout;
     let end = "c1 4, c2 4, c3 4, c4 4, c5 4.\n+c5 copies 4 of 20 replicas (20 %).\n";
     assert!(shown.ends_with(end), "{shown}");
     assert_eq!(
-        run(&["placement", "--partitions", "4"]).status.code(),
+        run(&["placement", "show", "--partitions", "4"])
+            .status
+            .code(),
         Some(2)
     );
+}
+
+#[test]
+fn neighbours_hold_a_partition_if_the_placement_says_so() {
+    let show = "placement show --json --placement neighbours --partitions 3 --replicas 2 \
+                --counters a,b,c";
+    let shown = run(&show.split(' ').collect::<Vec<_>>()).stdout;
+    let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+    let replicas = shown["replicas"].as_array().expect("replicas").iter();
+    let names: Vec<_> = replicas.map(|replica| &replica["name"]).collect();
+    assert_eq!(names, ["a-p0", "b-p0", "b-p1", "c-p1", "a-p2", "c-p2"]);
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a process keeps its arguments and its environment, except for what changes.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 
 use super::{Cluster, Links};
 use crate::broker::PASSWORD;
@@ -29,6 +30,22 @@ impl Cluster {
         for (_, member) in self.members() {
             member.set_flag("--counters", history);
         }
+    }
+
+    /// The file with the names of the counters, if the nodes follow one.
+    pub fn counters_file(&self) -> PathBuf {
+        self.dir.path().join("counters.txt")
+    }
+
+    /// The flag that gives these names to a node. A file is written for the first node only.
+    pub(super) fn counters_flag(&self, names: &str) -> [OsString; 2] {
+        if !self.setup.counters_file {
+            return ["--counters".into(), names.into()];
+        }
+        if !self.counters_file().exists() {
+            std::fs::write(self.counters_file(), names).expect("written");
+        }
+        ["--counters-file".into(), self.counters_file().into()]
     }
 
     /// Lets the next start of a node log everything.

@@ -117,7 +117,7 @@ impl Cluster {
 
     fn add_coordinator(&mut self, counters: &[String], links: Links, flags: &[&str]) {
         let mut command = self.command("coordinator", &links);
-        command.args(["--counters", &counters.join(",")]);
+        command.args(self.counters_flag(&counters.join(",")));
         command.args(["--listen", "127.0.0.1:0"]);
         let accept_timeout = self.setup.accept_timeout_ms.to_string();
         command.args(["--accept-timeout-ms", &accept_timeout]);
@@ -172,7 +172,7 @@ impl Cluster {
         if self.setup.replicas.is_some() {
             let history = self.setup.history.clone();
             let names = history.unwrap_or_else(|| self.setup.counters.join(","));
-            command.args(["--counters", &names]);
+            command.args(self.counters_flag(&names));
         }
         command.args(COUNTER_FLAGS).args(flags);
         let member = Member {

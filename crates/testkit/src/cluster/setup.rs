@@ -26,6 +26,8 @@ pub struct Setup {
     pub(super) history: Option<String>,
     /// Whether the broker's addresses are in files, which can change.
     pub address_files: bool,
+    /// Whether the names of the counters are in a file, which can change.
+    pub counters_file: bool,
     /// The program of another release, with which all nodes start.
     pub program: Option<PathBuf>,
 }
@@ -54,6 +56,7 @@ impl Setup {
             replicas: None,
             history: None,
             address_files: false,
+            counters_file: false,
             program: None,
         }
     }
@@ -102,6 +105,12 @@ impl Setup {
     /// Gives the broker's addresses to nodes in files.
     pub fn address_files(mut self) -> Self {
         self.address_files = true;
+        self
+    }
+
+    /// Gives the names of the counters to all nodes in one file.
+    pub fn counters_file(mut self) -> Self {
+        self.counters_file = true;
         self
     }
 

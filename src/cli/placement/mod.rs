@@ -1,0 +1,274 @@
+//! `headcount placement`: where partitions lie, and changes of the counters that hold them.
+//!
+//! Invariant: a change is one line that is appended to the file with the counters. The nodes do
+//! everything else, except for a counter that is gone. So a command can be interrupted at any time,
+//! and run again.
+
+mod args;
+mod plan;
+mod progress;
+
+pub use args::PlacementCommand;
+
+use std::fs::File;
+use std::io::Write;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::operator::{OperatorError, confirm};
+use super::print::{print, print_json};
+use super::status::in_time;
+use crate::config::DivisionArgs;
+use crate::node::{self, NodeError};
+use args::{ChangeArgs, ChangeOptions, ProgressArgs};
+use headcount_client::{ClientError, CounterStatus, PublicClient};
+use headcount_model::{CounterChange, CounterName};
+use plan::Plan;
+use progress::{Listed, Progress, Stage};
+
+/// Interval at which the coordinator is asked for the progress.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs a command. Returns whether it did what it was asked to do.
+///
+/// # Errors
+/// [`OperatorError`].
+pub async fn placement(command: &PlacementCommand) -> Result<bool, OperatorError> {
+    match command {
+        PlacementCommand::Show(args) => Ok(show(&args.division, args.json)),
+        PlacementCommand::Plan(args) => {
+            let next = changed(&args.show.division, &change_of(&args.change)?)?;
+            Ok(show(&next, args.show.json))
+        }
+        PlacementCommand::Apply(args) => {
+            apply(&change_of(&args.change)?, &args.options, !args.force).await
+        }
+        PlacementCommand::Revert(options) => {
+            apply(&reverted(&options.progress.division)?, options, false).await
+        }
+        PlacementCommand::Status(args) => {
+            let mut watch = Watch::new(args, &args.division)?;
+            if args.wait {
+                watch.until(Stage::Finished).await?;
+                return Ok(true);
+            }
+            let Progress { stage, text, .. } = watch.look().await?;
+            Ok(print(&format!("{stage:?}: {text}.\n")) && stage == Stage::Finished)
+        }
+    }
+}
+
+fn refused(why: impl Into<String>) -> OperatorError {
+    OperatorError::Argument(why.into())
+}
+
+fn change_of(args: &ChangeArgs) -> Result<CounterChange, OperatorError> {
+    args.get().ok_or_else(|| refused("give --add or --remove"))
+}
+
+fn show(division: &DivisionArgs, json: bool) -> bool {
+    let plan = Plan::of(division);
+    match json {
+        true => print_json(&plan),
+        false => print(&plan.text()),
+    }
+}
+
+/// The settings after a change.
+fn changed(division: &DivisionArgs, change: &CounterChange) -> Result<DivisionArgs, OperatorError> {
+    let history = division.counters().with(change).ok_or_else(|| {
+        refused(match change {
+            CounterChange::Joins(name) => format!("{name} is a counter of the cluster already"),
+            CounterChange::Leaves(name) => {
+                format!("{name} is not a counter of the cluster, or is its last one")
+            }
+        })
+    })?;
+    division.continued(history).map_err(refused)
+}
+
+/// The change that takes back the last one. A command that is run again must not undo itself.
+fn reverted(division: &DivisionArgs) -> Result<CounterChange, OperatorError> {
+    let words = |change: &CounterChange| match change {
+        CounterChange::Joins(name) => format!("apply --add {name}"),
+        CounterChange::Leaves(name) => format!("apply --remove {name}"),
+    };
+    match division.counters().changes() {
+        [] => Err(refused("the counters have never changed")),
+        [.., before, last] if *last == before.opposite() => Err(refused(format!(
+            "{last} has taken back {before} already: {} continues with it, and {} undoes it",
+            words(last),
+            words(before)
+        ))),
+        [.., last] => Ok(last.opposite()),
+    }
+}
+
+/// Makes a change, unless it was made already, and sees it through as far as asked.
+async fn apply(
+    change: &CounterChange,
+    options: &ChangeOptions,
+    must_rest: bool,
+) -> Result<bool, OperatorError> {
+    let gone = match (change, options.gone) {
+        (_, false) => None,
+        (CounterChange::Leaves(name), true) => Some(name),
+        (CounterChange::Joins(_), true) => {
+            return Err(refused("--gone is for a counter that leaves"));
+        }
+    };
+    let before = &options.progress.division;
+    let history = before.counters();
+    let is_new = history.with(change).is_some() || !history.changes().contains(change);
+    let next = match is_new {
+        true => changed(before, change)?,
+        false => before.clone(),
+    };
+    let mut watch = Watch::new(&options.progress, &next)?;
+    if is_new && must_rest {
+        let listed = watch.listed().await?;
+        let objection = Listed::new(&listed).objection(&Plan::of(before), change, options.gone);
+        if let Some(why) = objection {
+            return Err(refused(format!("{why}; --force does it anyway")));
+        }
+    }
+    if (is_new || options.gone) && !confirm(&consequences(&next, gone), options.yes) {
+        return Ok(false);
+    }
+    let file = before.counters_file().unwrap_or_default();
+    if is_new {
+        append(before, change).map_err(|why| refused(format!("{file} was not changed: {why}")))?;
+    }
+    let _ = print(&format!(
+        "{file} has the change {change}. If nodes have copies of the file, replace them now.\n"
+    ));
+    if let Some(name) = gone {
+        watch.until(Stage::Retiring).await?;
+        remove_gone(options, &next, name, &mut watch).await?;
+    }
+    if options.gone || options.progress.wait {
+        watch.until(Stage::Finished).await?;
+    }
+    Ok(true)
+}
+
+/// What an operator confirms.
+fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
+    let mut text = Plan::of(next).summary();
+    let counters = next.counters().present().len();
+    if counters < next.replicas {
+        let replicas = next.replicas;
+        text += &format!("Each item is then on {counters} counters instead of {replicas}.\n");
+    }
+    if let Some(name) = gone {
+        text += &format!(
+            "Once the others are complete, the queues of {name} are deleted, and its data \
+             directory can't be used again.\n"
+        );
+    }
+    text.trim_end().to_owned()
+}
+
+/// Appends a change to the file, unless somebody else has changed it. The file is not replaced, so
+/// it keeps its owner, and containers that have it mounted see the change.
+fn append(before: &DivisionArgs, change: &CounterChange) -> Result<(), String> {
+    let path = before.counters_file().unwrap_or_default();
+    let text = |error: std::io::Error| error.to_string();
+    let mut file = File::options().append(true).open(path).map_err(text)?;
+    file.lock().map_err(text)?;
+    if before.read_counters_file()? != *before.counters() {
+        return Err("somebody else has just changed it".to_owned());
+    }
+    let has_line_end = std::fs::read(path).map_err(text)?.ends_with(b"\n");
+    let line = format!("{}{change}\n", if has_line_end { "" } else { "\n" });
+    let written = file.write_all(line.as_bytes());
+    written.and_then(|()| file.sync_all()).map_err(text)
+}
+
+/// Deletes the queues of a counter that is gone, as soon as no node needs them.
+async fn remove_gone(
+    options: &ChangeOptions,
+    division: &DivisionArgs,
+    name: &CounterName,
+    watch: &mut Watch,
+) -> Result<(), NodeError> {
+    loop {
+        let broker = (&options.broker, options.secret.cluster_secret_file.clone());
+        let Some(why) = node::remove_gone(broker, division, name).await? else {
+            break;
+        };
+        watch.tell(format!("Waiting to delete the queues of {name}: {why}"));
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    watch.tell(format!("The queues of {name} are deleted"));
+    Ok(())
+}
+
+/// Follows a change at a coordinator.
+struct Watch {
+    client: PublicClient,
+    plan: Plan,
+    /// It is drawn on a terminal only.
+    bar: ProgressBar,
+    told: String,
+}
+
+impl Watch {
+    fn new(args: &ProgressArgs, division: &DivisionArgs) -> Result<Self, ClientError> {
+        let style = ProgressStyle::with_template("{wide_bar} step {pos} of {len}, {elapsed}");
+        let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+        Ok(Self {
+            client: PublicClient::new(&args.node.url)?.with_key(&args.key.key)?,
+            plan: Plan::of(division),
+            bar: ProgressBar::no_length().with_style(style),
+            told: String::new(),
+        })
+    }
+
+    async fn listed(&self) -> Result<Vec<CounterStatus>, ClientError> {
+        in_time(self.client.counters()).await
+    }
+
+    async fn look(&self) -> Result<Progress, OperatorError> {
+        let listed = self.listed().await?;
+        let listed = Listed::new(&listed);
+        match listed.mismatch(&self.plan) {
+            Some(why) => Err(refused(why)),
+            None => Ok(listed.progress(&self.plan)),
+        }
+    }
+
+    /// Prints a line above the bar, unless it was the last one.
+    fn tell(&mut self, text: String) {
+        if text != self.told {
+            // The change goes on whether or not anybody reads this.
+            let _ = self.bar.suspend(|| print(&format!("{text}.\n")));
+            self.told = text;
+        }
+    }
+
+    /// Shows the progress until a stage is reached. The coordinator may restart meanwhile.
+    async fn until(&mut self, wanted: Stage) -> Result<(), OperatorError> {
+        loop {
+            match self.look().await {
+                Ok(Progress { stage, steps, text }) => {
+                    self.bar.set_length(steps.1);
+                    self.bar.set_position(steps.0);
+                    self.tell(format!("{stage:?}: {text}"));
+                    if stage == Stage::Finished {
+                        self.bar.finish_and_clear();
+                    }
+                    if stage >= wanted {
+                        return Ok(());
+                    }
+                }
+                Err(OperatorError::Client(error)) if !self.told.is_empty() => {
+                    self.tell(format!("The progress is not known: {error}"));
+                }
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! How far a change of the counters is, by the replicas that one coordinator lists.
+//!
+//! Invariant: a change is finished only if the coordinator lists exactly the replicas of the
+//! settings, and all of them are complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::plan::{Plan, PlannedReplica};
+use headcount_client::CounterStatus;
+use headcount_model::{CounterChange, CounterName};
+
+/// The most names in a message.
+const NAMES_MAX: usize = 6;
+
+/// The stages of a change, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// Not all replicas are complete.
+    Copying,
+    /// The coordinator still names the earlier replicas.
+    Switching,
+    /// Former replicas are left.
+    Retiring,
+    Finished,
+}
+
+/// The state of a change.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub stage: Stage,
+    /// The steps that are done, and all of them: a copy for each new replica, the switch, and the
+    /// end of the former replicas.
+    pub steps: (u64, u64),
+    /// What it waits for.
+    pub text: String,
+}
+
+/// The replicas that a coordinator lists, by name.
+pub(super) struct Listed<'l>(BTreeMap<&'l str, &'l CounterStatus>);
+
+impl<'l> Listed<'l> {
+    pub(super) fn new(listed: &'l [CounterStatus]) -> Self {
+        Self(listed.iter().map(|it| (it.name.as_str(), it)).collect())
+    }
+
+    fn get(&self, replica: &PlannedReplica) -> Option<&CounterStatus> {
+        self.0.get(replica.name.as_str()).copied()
+    }
+
+    fn is(&self, replica: &PlannedReplica, state: &str) -> bool {
+        self.get(replica).is_some_and(|it| it.state == state)
+    }
+
+    fn answers(&self, replica: &PlannedReplica) -> bool {
+        self.get(replica).is_some() && !self.is(replica, "unreachable")
+    }
+
+    /// Why the coordinator's cluster is not that of `plan`, if it is not.
+    pub(super) fn mismatch(&self, plan: &Plan) -> Option<String> {
+        let planned = plan.replicas.iter().chain(&plan.former);
+        let planned: BTreeSet<&str> = planned.map(|it| it.name.as_str()).collect();
+        let other = self.0.keys().find(|name| !planned.contains(*name))?;
+        Some(format!(
+            "the coordinator knows the replica {other}, which does not follow from these settings: \
+             set --partitions, --replicas, --placement and the counters as on the nodes"
+        ))
+    }
+
+    /// The progress of the last change of `plan`.
+    pub(super) fn progress(&self, plan: &Plan) -> Progress {
+        let new = plan.added().count() as u64;
+        let copied = plan.added().filter(|it| self.is(it, "complete")).count() as u64;
+        let moving = |replica| Some(self.get(replica)?.moving.is_some());
+        let former: Vec<_> = plan
+            .former
+            .iter()
+            .filter(|it| moving(it).is_some())
+            .collect();
+        let is_behind = plan.replicas.iter().any(|it| moving(it) == Some(true))
+            || former.iter().any(|it| moving(it) == Some(false));
+        let (stage, done, text) = if let Some(why) = self.not_complete(plan, None) {
+            let text = format!("{copied} of {new} new replicas are complete; {why}");
+            (Stage::Copying, copied, text)
+        } else if is_behind {
+            let text = "all replicas are complete; the coordinator switches once it has the change";
+            (Stage::Switching, new, text.to_owned())
+        } else if !former.is_empty() {
+            (Stage::Retiring, new + 1, self.retiring(&former))
+        } else {
+            let text = "all replicas are complete, and none moves";
+            (Stage::Finished, new + 2, text.to_owned())
+        };
+        Progress {
+            stage,
+            steps: (done, new + 2),
+            text,
+        }
+    }
+
+    /// What the replicas that are not complete wait for, except those of the counter `gone`.
+    fn not_complete(&self, plan: &Plan, gone: Option<&CounterName>) -> Option<String> {
+        let needed = plan.replicas.iter().filter(|it| Some(&it.counter) != gone);
+        let lacking = needed.filter(|it| !self.is(it, "complete"));
+        let (copying, silent): (Vec<_>, Vec<_>) = lacking.partition(|it| self.answers(it));
+        if !silent.is_empty() {
+            let counters = names(silent.iter().map(|it| it.counter.as_str()));
+            return Some(format!(
+                "{counters} must run, and have the present counters"
+            ));
+        }
+        let replicas = names(copying.iter().map(|it| it.name.as_str()));
+        (!copying.is_empty()).then(|| format!("{replicas} must catch up (see headcount status)"))
+    }
+
+    fn retiring(&self, former: &[&PlannedReplica]) -> String {
+        let silent = former.iter().filter(|it| !self.answers(it));
+        match names(silent.map(|it| it.counter.as_str())) {
+            counters if counters.is_empty() => format!(
+                "{} will end a minute after all nodes have the change",
+                names(former.iter().map(|it| it.name.as_str()))
+            ),
+            counters => format!(
+                "the former replicas of {counters} have stopped, and their queues are left: a \
+                 counter deletes its own if it runs, and --gone those of one that does not"
+            ),
+        }
+    }
+
+    /// Why `change` should not follow `plan` now. With `is_gone`, the counter that leaves is down.
+    pub(super) fn objection(
+        &self,
+        plan: &Plan,
+        change: &CounterChange,
+        is_gone: bool,
+    ) -> Option<String> {
+        if let Some(mismatch) = self.mismatch(plan) {
+            return Some(mismatch);
+        }
+        // A change may wait for the counter that is gone.
+        if let Some(last) = plan.last_change.as_ref().filter(|_| !is_gone)
+            && let Some(it) = self.0.values().find(|it| it.moving.is_some())
+        {
+            return Some(format!(
+                "the change {last} is not finished ({} moves): wait for it, or revert it",
+                it.name
+            ));
+        }
+        let leaves = match change {
+            CounterChange::Leaves(counter) => Some(counter),
+            CounterChange::Joins(_) => None,
+        };
+        let mut own = plan
+            .replicas
+            .iter()
+            .filter(|it| Some(&it.counter) == leaves);
+        match (leaves, own.any(|it| self.answers(it)), is_gone) {
+            (Some(name), true, true) => Some(format!("{name} runs: leave out --gone, or stop it")),
+            (Some(name), false, false) => Some(format!(
+                "{name} does not answer: start it, or add --gone if it will not come back"
+            )),
+            _ => {
+                let why = self.not_complete(plan, leaves)?;
+                Some(format!("not all replicas are complete: {why}"))
+            }
+        }
+    }
+}
+
+/// The first of these names, each once.
+fn names<'n>(names: impl Iterator<Item = &'n str>) -> String {
+    let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
+    match names.split_at_checked(NAMES_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_model::Partition;
+
+    fn name(text: &str) -> CounterName {
+        CounterName::new(text).expect("valid")
+    }
+
+    /// One partition, which moves from `a` to `c` and stays on `b`.
+    fn plan() -> Plan {
+        let replica = |counter: &str| PlannedReplica {
+            partition: Partition(0),
+            counter: name(counter),
+            name: format!("{counter}-p0"),
+            directory: String::new(),
+            new: counter == "c",
+        };
+        Plan {
+            replicas: vec![replica("b"), replica("c")],
+            former: vec![replica("a")],
+            last_change: Some(CounterChange::Joins(name("c"))),
+        }
+    }
+
+    /// Replicas as `counter state [moving]`, separated by commas.
+    fn listed(text: &str) -> Vec<CounterStatus> {
+        let replica = |text: &str| {
+            let mut words = text.split_whitespace().map(str::to_owned);
+            CounterStatus {
+                name: words.next().expect("a counter") + "-p0",
+                state: words.next().expect("a state"),
+                moving: words.next(),
+                ..CounterStatus::default()
+            }
+        };
+        text.split(',').map(replica).collect()
+    }
+
+    #[test]
+    fn a_change_goes_through_its_stages() {
+        use Stage::*;
+        for (replicas, stage, done, part) in [
+            ("a complete, b complete", Copying, 0, "c must run"),
+            (
+                "a complete, b complete, c incomplete joining",
+                Copying,
+                0,
+                "c-p0 must catch",
+            ),
+            (
+                "a complete, b complete, c complete joining",
+                Switching,
+                1,
+                "switches",
+            ),
+            (
+                "a complete leaving, b complete, c complete",
+                Retiring,
+                2,
+                "a-p0 will end",
+            ),
+            (
+                "a unreachable leaving, b complete, c complete",
+                Retiring,
+                2,
+                "--gone",
+            ),
+            ("b unreachable, c complete", Copying, 1, "b must run"),
+            ("b complete, c complete", Finished, 3, "none moves"),
+        ] {
+            let progress = Listed::new(&listed(replicas)).progress(&plan());
+            assert_eq!((progress.stage, progress.steps), (stage, (done, 3)));
+            assert!(progress.text.contains(part), "{progress:?}");
+        }
+    }
+
+    #[test]
+    fn the_next_change_needs_a_cluster_at_rest() {
+        let leaves = CounterChange::Leaves(name("b"));
+        for (replicas, is_gone, part) in [
+            ("b complete, c complete", false, None),
+            ("a complete leaving, b unreachable, c complete", true, None),
+            ("b complete, c complete", true, Some("b runs")),
+            ("b unreachable, c complete", false, Some("add --gone")),
+            (
+                "b complete, c incomplete",
+                false,
+                Some("c-p0 must catch up"),
+            ),
+            (
+                "a complete leaving, b complete, c complete",
+                false,
+                Some("not finished"),
+            ),
+            ("b complete, c complete, d complete", false, Some("d-p0")),
+        ] {
+            let why = Listed::new(&listed(replicas)).objection(&plan(), &leaves, is_gone);
+            assert_eq!(why.is_some(), part.is_some(), "{replicas}: {why:?}");
+            assert!(why.unwrap_or_default().contains(part.unwrap_or_default()));
+        }
+    }
+}

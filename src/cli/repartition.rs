@@ -1,0 +1,37 @@
+//! `headcount repartition`.
+//!
+//! Invariant: it changes nothing that exists.
+
+use indicatif::ProgressBar;
+
+use super::RepartitionArgs;
+use super::backup::start_of;
+use super::print::print;
+use crate::node::{self, RepartitionError};
+
+/// Makes a data directory with another number of partitions. Returns whether the summary was
+/// written.
+///
+/// # Errors
+/// [`RepartitionError`].
+pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
+    // It is drawn on a terminal only.
+    let bar = ProgressBar::no_length();
+    let progress = |done, all| {
+        if bar.position() == 0 {
+            bar.set_length(all);
+        }
+        bar.set_position(done);
+    };
+    let found = node::repartition(&args.store, &args.to, args.into, progress);
+    bar.finish_and_clear();
+    let found = found?;
+    Ok(print(&format!(
+        "{} has all {} items, checksum {:016x}. Start {}, and do not use {} any more.\n",
+        args.to.display(),
+        found.items,
+        found.checksum,
+        start_of(&args.to, args.into.count()),
+        args.store.dir.data_dir.display()
+    )))
+}
