@@ -26,6 +26,9 @@ const TENANTS: &str = "1000";
 /// Items in a body that fills a store before a measurement.
 const FILLING_ITEMS: u32 = 1_000;
 
+/// Number of such bodies before a cluster is read.
+const FILLING_BODIES: &str = "500";
+
 /// Maximum time of a measurement beyond its duration, for start, check and settling.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -77,7 +80,10 @@ impl Tools {
             return self.engine(run);
         }
         if !url.is_empty() {
-            return self.load(run, url, results);
+            return match run.work.fill {
+                true => self.read_filled(run, url),
+                false => self.load(run, url, results),
+            };
         }
         let dir = self.dir("server")?;
         let mut command = match run.contender {
@@ -201,6 +207,22 @@ impl Tools {
         let mut read = self.result(command)?;
         read["written"] = result(writer, LIMIT, &self.stop)?;
         Ok(read)
+    }
+
+    /// Posts a fixed number of items to a cluster, and then only reads them.
+    fn read_filled(&self, run: Run<'_>, url: &str) -> Result<Value, String> {
+        let prefix = format!("{}-{}", run.work.name, std::process::id());
+        let mut filler = process::command(&self.present.headcount);
+        filler
+            .args(["bench", "--json", "--url", url, "--tenants", TENANTS])
+            .args(["--items-per-request", &FILLING_ITEMS.to_string()])
+            .args(["--requests", FILLING_BODIES, "--warmup-s", "0"])
+            .args(["--connections", "16", "--settle", "--prefix", &prefix]);
+        self.result(filler)?;
+        let mut reader = self.bench(url, run.work.connections, 1, self.seconds(run.work));
+        reader.args(run.work.options.split_whitespace());
+        reader.args(["--prefix", &prefix]);
+        self.result(reader)
     }
 
     /// Fills the service, then posts single items, beside backups if the contender is that.
