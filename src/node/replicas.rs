@@ -20,7 +20,6 @@ use super::replica::{Replica, Surroundings, open_own_store};
 use crate::config::CounterArgs;
 use headcount_counter::CounterError;
 use headcount_http::{BackupStores, ServedCounters};
-use headcount_log_amqp::AmqpOptions;
 use headcount_store::disk::DiskStore;
 
 /// Pause after a new replica did not start.
@@ -39,7 +38,7 @@ pub(super) struct Replicas<'c> {
     pub backups: BackupStores,
 }
 
-/// The number of stores of these replicas, which share the memory and the disk.
+/// The number of stores of these replicas, which share the memory.
 pub(super) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
     own.iter().filter(|own| own.tenure != Tenure::Ended).count()
 }
@@ -74,7 +73,7 @@ impl<'c> Replicas<'c> {
         };
         for (own, store) in opened {
             match store {
-                Some(store) => replicas.run(&own, store, stores)?,
+                Some(store) => replicas.run(&own, store)?,
                 None => replicas.former.remove(replicas.remains_of(&own)),
             }
         }
@@ -82,16 +81,8 @@ impl<'c> Replicas<'c> {
         Ok(replicas)
     }
 
-    fn run(
-        &mut self,
-        own: &OwnReplica<'_>,
-        store: DiskStore,
-        stores: usize,
-    ) -> Result<(), NodeError> {
-        let amqp = AmqpOptions {
-            counters_of_process: stores,
-            ..own.amqp(&self.surroundings.amqp)
-        };
+    fn run(&mut self, own: &OwnReplica<'_>, store: DiskStore) -> Result<(), NodeError> {
+        let amqp = own.amqp(&self.surroundings.amqp);
         let mut replica = Replica::start(self.config, own, store, amqp, &self.surroundings)?;
         self.conflicts.extend(replica.conflicts.take());
         self.keep(replica, own);
@@ -170,7 +161,7 @@ impl<'c> Replicas<'c> {
         }
         new.iter().try_for_each(|own| {
             let store = open_own_store(config, own, stores)?;
-            self.run(own, store, stores)
+            self.run(own, store)
         })
     }
 

@@ -99,7 +99,7 @@ impl AmqpDeliveries {
         let (sender, handed) = mpsc::channel(HANDED_OVER_MAX);
         let (acks, ackers) = mpsc::unbounded_channel();
         let (status, watching) = watch::channel(ConsumerStatus::default());
-        let delay = CommitDelay::new(options.counters_of_process, options.prefetch);
+        let delay = CommitDelay::new(options.partitions_of_cluster(), options.prefetch);
         let options = Arc::new(options);
         let supervisor = options.supervisor.clone();
         let acknowledging = acknowledge_all(Arc::clone(&options), ackers);

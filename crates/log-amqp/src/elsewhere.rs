@@ -137,8 +137,7 @@ fn first_if_other(broker: &Broker) -> Option<&AmqpUrl> {
 /// # Errors
 /// When the broker has more addresses, because the cluster may be bootstrapped at the next one.
 pub(super) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerError> {
-    let layout = options.layout.as_ref();
-    let partitions = layout.map_or(1, |layout| layout.partitioning.count());
+    let partitions = options.partitions_of_cluster();
     let intervals = partitions.div_ceil(PARTITIONS_OF_AN_INTERVAL);
     tokio::time::sleep(FOUNDED_INTERVAL * u32::from(intervals)).await;
     match options.urls.len() {

@@ -136,8 +136,6 @@ pub struct AmqpOptions {
     pub heartbeat: Duration,
     /// The most unacknowledged deliveries of a partition that a counter holds.
     pub prefetch: u16,
-    /// The number of counters in this process, which share its disk.
-    pub counters_of_process: usize,
     /// How often a coordinator reads the lengths of the queues.
     pub depth_interval: Duration,
     /// Counters that this node knows before it has received an announcement. With several
@@ -157,6 +155,12 @@ impl AmqpOptions {
     #[must_use]
     pub fn vhost(&self) -> &str {
         self.urls.first().map_or("/", AmqpUrl::vhost)
+    }
+
+    /// The number of partitions of the whole cluster, of which these options are for one.
+    fn partitions_of_cluster(&self) -> u16 {
+        let layout = self.layout.as_ref();
+        layout.map_or(1, |layout| layout.partitioning.count())
     }
 
     /// The names of all queues of a counter: one for each partition, then its generation queue.
@@ -186,7 +190,6 @@ impl AmqpOptions {
             confirm_timeout: Duration::from_secs(10),
             heartbeat: Duration::from_secs(10),
             prefetch: 64,
-            counters_of_process: 1,
             depth_interval: Duration::from_secs(1),
             witnesses: Witnesses::default(),
             presence_interval: Duration::from_secs(1),
