@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The delay for each partition of the cluster.
 const DELAY_EACH: Duration = Duration::from_millis(5);
-/// The longest delay. Reads with `consistency=eventual` can be older by so much.
+/// The longest delay. Reads that do not wait can be older by so much.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The delay of one counter.

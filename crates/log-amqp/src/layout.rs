@@ -35,7 +35,7 @@ const NOT_BEGUN: &str = "no counter has started with the last change of --counte
                          and start the counters with it first";
 
 const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
-                     --counters, as on its other nodes";
+                     --counters or to the --counters-file, as on its other nodes";
 
 /// What all nodes of a cluster with several partitions must agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -226,8 +226,8 @@ fn why_needed(nodes: &Nodes, name: &CounterName) -> Option<String> {
             .any(|named| named == name.as_str())
         {
             return Some(format!(
-                "the settings of {} ({node}) name counter {name}: remove it from them and restart \
-                 that node first",
+                "the settings of {} ({node}) name counter {name}: remove it from them first, and \
+                 restart that node unless it follows a file",
                 announcement.name
             ));
         }

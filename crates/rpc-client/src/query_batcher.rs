@@ -1,6 +1,7 @@
 //! Groups queries for counts that are answered at once or shortly: queries that arrive while a
 //! request is in flight are sent together in the next one. The counters of one node may share
-//! their batchers, so that a count over all partitions is one request to each node.
+//! their batchers, so that a count over all partitions is one request to each node. The slowest of
+//! them then delays the others, and hedging turns to other nodes.
 //!
 //! Invariant: a batcher has one request in flight at a time, so groups form under load and never by
 //! a timer. Groups and the queue are bounded. A query is not sent if its caller is gone. A group is

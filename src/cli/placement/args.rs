@@ -24,8 +24,8 @@ pub enum PlacementCommand {
     /// switch, then the former replicas delete themselves. If nodes have copies of the file, copy
     /// it to all of them, in any order.
     ///
-    /// It is refused while an earlier change is under way, or a replica is not complete. If the
-    /// file has this change already, the command only continues to wait for it.
+    /// It is refused while a replica is not complete, and, without --gone, while an earlier change
+    /// is under way. If the file has this change already, the command only continues with it.
     Apply(ApplyArgs),
     /// Take back the last change, also while it is under way.
     ///

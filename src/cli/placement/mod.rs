@@ -44,9 +44,7 @@ pub async fn placement(command: &PlacementCommand) -> Result<bool, OperatorError
         PlacementCommand::Apply(args) => {
             apply(&change_of(&args.change)?, &args.options, !args.force).await
         }
-        PlacementCommand::Revert(options) => {
-            apply(&reverted(&options.progress.division)?, options, false).await
-        }
+        PlacementCommand::Revert(options) => apply(&reverted(options)?, options, false).await,
         PlacementCommand::Status(args) => {
             let mut watch = Watch::new(args, &args.division)?;
             if args.wait {
@@ -89,12 +87,13 @@ fn changed(division: &DivisionArgs, change: &CounterChange) -> Result<DivisionAr
 }
 
 /// The change that takes back the last one. A command that is run again must not undo itself.
-fn reverted(division: &DivisionArgs) -> Result<CounterChange, OperatorError> {
+fn reverted(options: &ChangeOptions) -> Result<CounterChange, OperatorError> {
+    let gone = if options.gone { " --gone" } else { "" };
     let words = |change: &CounterChange| match change {
         CounterChange::Joins(name) => format!("apply --add {name}"),
-        CounterChange::Leaves(name) => format!("apply --remove {name}"),
+        CounterChange::Leaves(name) => format!("apply --remove {name}{gone}"),
     };
-    match division.counters().changes() {
+    match options.progress.division.counters().changes() {
         [] => Err(refused("the counters have never changed")),
         [.., before, last] if *last == before.opposite() => Err(refused(format!(
             "{last} has taken back {before} already: {} continues with it, and {} undoes it",
@@ -166,6 +165,11 @@ fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
             "Once the others are complete, the queues of {name} are deleted, and its data \
              directory can't be used again.\n"
         );
+        if next.replicas == 1 {
+            text += &format!(
+                "With one replica, items that only {name} or its queues have are then LOST.\n"
+            );
+        }
     }
     text.trim_end().to_owned()
 }

@@ -114,14 +114,14 @@ impl<'l> Listed<'l> {
 
     fn retiring(&self, former: &[&PlannedReplica]) -> String {
         let silent = former.iter().filter(|it| !self.answers(it));
-        match names(silent.map(|it| it.counter.as_str())) {
-            counters if counters.is_empty() => format!(
+        match names(silent.map(|it| it.name.as_str())) {
+            replicas if replicas.is_empty() => format!(
                 "{} will end a minute after all nodes have the change",
                 names(former.iter().map(|it| it.name.as_str()))
             ),
-            counters => format!(
-                "the former replicas of {counters} have stopped, and their queues are left: a \
-                 counter deletes its own if it runs, and --gone those of one that does not"
+            replicas => format!(
+                "{replicas} stopped, and their queues are left; if that lasts, start their \
+                 counters, or see \"Add or remove a counter\" in docs/operations.md"
             ),
         }
     }
@@ -241,7 +241,7 @@ mod tests {
                 "a unreachable leaving, b complete, c complete",
                 Retiring,
                 2,
-                "--gone",
+                "a-p0 stopped",
             ),
             ("b unreachable, c complete", Copying, 1, "b must run"),
             ("b complete, c complete", Finished, 3, "none moves"),
