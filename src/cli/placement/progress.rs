@@ -105,7 +105,7 @@ impl<'l> Listed<'l> {
         if !silent.is_empty() {
             let counters = names(silent.iter().map(|it| it.counter.as_str()));
             return Some(format!(
-                "{counters} must run, and have the present counters"
+                "{counters} must run, with the same settings and counters"
             ));
         }
         let replicas = names(copying.iter().map(|it| it.name.as_str()));
@@ -120,8 +120,8 @@ impl<'l> Listed<'l> {
                 names(former.iter().map(|it| it.name.as_str()))
             ),
             replicas => format!(
-                "{replicas} stopped, and their queues are left; if that lasts, start their \
-                 counters, or see \"Add or remove a counter\" in docs/operations.md"
+                "{replicas} stopped, and the queues are not deleted yet; if that lasts, start the \
+                 counter, or see \"Add or remove a counter\" in docs/operations.md"
             ),
         }
     }
