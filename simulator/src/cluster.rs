@@ -99,6 +99,8 @@ pub(crate) struct SimCluster {
     pub apart: tokio::sync::Mutex<()>,
     /// Whether the operator has still to accept a loss.
     pub is_unrepaired: AtomicBool,
+    /// Whether a counter could lose its items because of one that a coordinator did not name.
+    pub relied_on_unnamed: AtomicBool,
     pub witnessed: Mutex<Witnessed>,
     /// The counters that were removed.
     pub removed: Mutex<BTreeSet<String>>,
@@ -153,6 +155,7 @@ impl SimCluster {
             twin: Mutex::default(),
             apart: tokio::sync::Mutex::default(),
             is_unrepaired: AtomicBool::default(),
+            relied_on_unnamed: AtomicBool::default(),
             witnessed: Mutex::default(),
             removed: Mutex::default(),
             former: Mutex::default(),
@@ -274,6 +277,7 @@ impl SimCluster {
         let is_whole = is_proven && self.has_all(name);
         if is_whole {
             self.losses.lock().remove(name);
+            self.note_if_unnamed(name);
         }
         is_whole
     }

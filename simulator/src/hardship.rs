@@ -364,7 +364,9 @@ pub(crate) async fn heal(cluster: &Arc<SimCluster>, faces: usize) {
         }
     }
     sleep(Duration::from_secs(1)).await;
-    if cluster.is_unrepaired.load(Ordering::Relaxed) {
+    let is_unproven =
+        cluster.relied_on_unnamed.load(Ordering::Relaxed) && cluster.has_no_complete();
+    if cluster.is_unrepaired.load(Ordering::Relaxed) || is_unproven {
         operator::repair(cluster, faces).await;
     }
 }

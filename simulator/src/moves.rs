@@ -3,6 +3,7 @@
 //! Invariant: a former counter ends by itself, as its node decides, and nobody else relies on it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -12,13 +13,17 @@ use crate::hardship::BROKEN_MS;
 use crate::machine::Death;
 use crate::operator::name_all;
 use headcount_cluster::PartitionMove;
-use headcount_log_amqp::{NamedCounters, Nodes, Rename, remove_counter_unless};
+use headcount_log_amqp::{NamedCounters, Nodes, Rename, Role, Sighting, remove_counter_unless};
 use headcount_model::CounterName;
 use headcount_runtime::supervisor::Supervisor;
+use headcount_store::StoreReader;
 
 /// As in `src/node/former_replica.rs`.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// As in `crates/log-amqp/src/announcement.rs`.
+const LIVES_FOR: Duration = Duration::from_secs(10);
 
 /// What has become of a counter whose place another one has taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +53,30 @@ impl SimCluster {
             former: former.filter_map(|name| CounterName::new(&name)).collect(),
             layout: None,
         }
+    }
+
+    /// Notes if a counter that others rely on hears a coordinator that does not name it. At its
+    /// next connection it can't prove that it has everything, and then no counter may be complete.
+    pub(crate) fn note_if_unnamed(&self, name: &str) {
+        let Some(running) = self.running(name) else {
+            return;
+        };
+        let omits = |it: &Sighting| {
+            let (node, is_alive) = (&it.announcement, it.seen_at.elapsed() < LIVES_FOR);
+            is_alive && node.role == Role::Coordinator && !node.named.iter().any(|it| it == name)
+        };
+        if running.presence.nodes().borrow().values().any(omits) {
+            self.relied_on_unnamed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether no counter is complete, not even a former one.
+    pub(crate) fn has_no_complete(&self) -> bool {
+        let mut running = self.names_with_former().into_iter();
+        !running.any(|name| {
+            self.running(&name)
+                .is_some_and(|it| it.store.committed().complete())
+        })
     }
 
     /// All counters that have a machine.
