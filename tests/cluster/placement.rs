@@ -12,18 +12,18 @@ use crate::node::headcount;
 use crate::process::{self, Process, Ran};
 use crate::wait;
 
+const PARTITIONS: u16 = 4;
+
 fn setup() -> Setup {
-    crate::partitions::setup().counters_file()
+    let counters = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
+    counters.partitions(PARTITIONS, 2).counters_file()
 }
 
 /// The command `placement` with these words, and the settings of the cluster as variables.
 fn command(cluster: &mut Cluster, words: &str) -> Command {
     let mut command = headcount();
     command.arg("placement").args(words.split(' '));
-    command.env(
-        "HEADCOUNT_PARTITIONS",
-        Setup::tested_partitions().to_string(),
-    );
+    command.env("HEADCOUNT_PARTITIONS", PARTITIONS.to_string());
     command.env("HEADCOUNT_REPLICAS", "2");
     command.env("HEADCOUNT_COUNTERS_FILE", cluster.counters_file());
     command.env("HEADCOUNT_URL", cluster.coordinator(0).process.url());
@@ -83,8 +83,8 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
     let dead = dead.expect("a replica");
     cluster.destroy_disk("c2");
     is_refused(&mut cluster, "apply --remove c2 --yes", "add --gone");
-    let (partition, all) = (&dead["c2-p".len()..], Setup::tested_partitions());
-    let queue = format!("headcount.p{partition}of{all}.items.0.{dead}");
+    let partition = &dead["c2-p".len()..];
+    let queue = format!("headcount.p{partition}of{PARTITIONS}.items.0.{dead}");
     assert!(cluster.vhost.has_queue(cluster.broker.node(0), &queue));
     sees_through(&mut cluster, "apply --remove c2 --gone --yes").await;
     assert!(!cluster.vhost.has_queue(cluster.broker.node(0), &queue));
