@@ -131,12 +131,17 @@ impl ClusterPart {
             .collect()
     }
 
+    /// The layout that the broker keeps; none if there is one partition.
+    fn layout(&self) -> Option<Layout> {
+        self.partition.map(|_| self.layout.clone())
+    }
+
     /// What a coordinator has to know about its counters.
     pub(super) fn named(&self) -> NamedCounters {
         NamedCounters {
             counters: self.counters(),
             former: self.former(),
-            layout: self.partition.map(|_| self.layout.clone()),
+            layout: self.layout(),
         }
     }
 
@@ -197,11 +202,10 @@ impl ClusterPart {
             witnesses: counters.into(),
             ..amqp.clone()
         };
-        let layout = self.partition.map(|_| self.layout.clone());
         AmqpOptions {
             prefix: prefix_of(&amqp.prefix, self.partition, self.layout.partitioning),
             frame_bytes_max: self.partition.map(|_| SMALL_FRAME_BYTES),
-            layout,
+            layout: self.layout(),
             ..amqp
         }
     }
@@ -288,11 +292,6 @@ pub(super) struct OwnReplica<'p> {
 }
 
 impl OwnReplica<'_> {
-    /// Whether it follows from a change that these settings do not have yet.
-    pub(super) fn is_later_than(&self, division: &DivisionArgs) -> bool {
-        self.since > division.counters().changes().len()
-    }
-
     /// Its log. `amqp` is that of the whole cluster.
     pub(super) fn amqp(&self, amqp: &AmqpOptions) -> AmqpOptions {
         let mut witnesses = vec![self.name.clone()];

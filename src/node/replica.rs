@@ -66,7 +66,7 @@ impl Replica {
             amqp,
             name: own.name.clone(),
             store,
-            adopt: config.adopt && !own.is_later_than(&config.division),
+            adopt: adopts(config, own),
             own: announced,
             barrier_epochs: barrier_epochs()?,
             connect: Arc::clone(&surroundings.connect),
@@ -106,13 +106,18 @@ impl Replica {
     }
 }
 
+/// Whether `adopt` applies to a replica. Not to one that came with a change after the start.
+fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
+    config.adopt && own.since <= config.division.counters().changes().len()
+}
+
 /// Opens the store of a replica. `stores` have the memory together.
 pub(super) fn open_own_store(
     config: &CounterArgs,
     own: &OwnReplica<'_>,
     stores: usize,
 ) -> Result<DiskStore, NodeError> {
-    let adopt = config.adopt && !own.is_later_than(&config.division);
+    let adopt = adopts(config, own);
     if own.tenure == Tenure::Former && adopt {
         return Err(NodeError::Setting {
             key: "data-dir",
