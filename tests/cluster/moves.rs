@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
-use crate::ending;
 use crate::invariant_checker::Load;
 use crate::node::{ApiResponse, run};
 use crate::partitions::setup;
@@ -193,9 +192,7 @@ async fn counters_join_and_leave_under_load() {
     assert_eq!(member.process.wait().code(), Some(2));
     assert!(member.process.log_tail().contains("has left the cluster"));
     load.flows().await;
-    let ledger = load.settle(&cluster).await;
-    let differences = ending::differences_of_coordinators(&mut cluster, &ledger).await;
-    assert_eq!(differences, []);
+    load.finish_at_coordinators(&mut cluster).await;
 
     // A coordinator with the former setting would not publish to those that hold the items now.
     cluster.name_counters("c1,c2,c3,c4,+c5");

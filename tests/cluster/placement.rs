@@ -101,9 +101,7 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
     }
     load.flows().await;
     assert_eq!(replicas(&mut cluster).await, held);
-    let ledger = load.settle(&cluster).await;
-    let differences = crate::ending::differences_of_coordinators(&mut cluster, &ledger).await;
-    assert_eq!(differences, []);
+    load.finish_at_coordinators(&mut cluster).await;
 }
 
 /// A coordinator that starts with such a change accepts no posts until it is taken back.
@@ -127,9 +125,7 @@ async fn a_counter_that_never_comes_is_taken_back() {
     is_refused(&mut cluster, "revert --yes", "has taken back +typo already");
     shows(&mut cluster, "Retiring").await;
     load.flows().await;
-    let ledger = load.settle(&cluster).await;
-    let differences = crate::ending::differences_of_coordinators(&mut cluster, &ledger).await;
-    assert_eq!(differences, []);
+    load.finish_at_coordinators(&mut cluster).await;
 }
 
 /// The broker keeps a change as soon as one coordinator has it. One that lacks it could not declare

@@ -134,6 +134,13 @@ impl Load {
         cluster.stop_and_verify(attempted().count(), attempted().sum());
     }
 
+    /// Ends the load, and checks only that every coordinator has exactly the acknowledged items.
+    pub async fn finish_at_coordinators(self, cluster: &mut Cluster) {
+        let ledger = self.settle(cluster).await;
+        let differences = ending::differences_of_coordinators(cluster, &ledger).await;
+        assert_eq!(differences, []);
+    }
+
     /// The first part of [`Self::finish`], after which every item is acknowledged.
     pub async fn settle(self, cluster: &Cluster) -> Ledger {
         self.world.done.store(true, Ordering::SeqCst);
