@@ -65,7 +65,11 @@ fn look_up(reader: &DiskReader) {
     let look_ups: Vec<_> = look_ups.collect();
     drop(committed);
     let counts = counts.finish().expect("read");
-    assert_eq!(counts, [[count], [count]], "half of a commit is visible");
+    assert_eq!(
+        counts,
+        vec![[count].into(); 2],
+        "half of a commit is visible"
+    );
     for (number, look_up) in (0..).zip(look_ups) {
         let is_in = look_up.finish().expect("read");
         assert_eq!(is_in, number < count, "item {number} of {count}");

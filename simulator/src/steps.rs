@@ -66,7 +66,7 @@ impl CoveredItems {
         }
         let counts = query
             .downcast_ref::<CountsQuery>()
-            .zip(value.downcast_ref::<Vec<Vec<u64>>>());
+            .zip(value.downcast_ref::<<CountsQuery as Query>::Value>());
         let counts = counts
             .into_iter()
             .flat_map(|(query, counts)| query.0.iter().zip(counts));

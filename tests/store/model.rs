@@ -99,7 +99,7 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
             counts[usize::from(owner.0)] += 1;
         }
         let found = reader.counts(&committed, &[tenant(&name)]);
-        assert_eq!(found.finish().expect("read"), [counts], "{name}");
+        assert_eq!(found.finish().expect("read")[0][..], counts, "{name}");
     }
     for partition in 0..3 {
         for sequence in 1..6 {

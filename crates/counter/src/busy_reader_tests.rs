@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::batch;
 use crate::apply;
 use crate::local::CommittedGuard;
-use headcount_model::{ItemHash, KeptGeneration, TenantName, TenantRange};
+use headcount_model::{ItemHash, KeptGeneration, PartitionCounts, TenantName, TenantRange};
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{
     Reading, Snapshot, Store, StoreError, StoreReader, StoreStats, TenantCounts,
@@ -55,7 +55,7 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<Vec<u64>>> {
+    ) -> Reading<Vec<PartitionCounts>> {
         self.reader.counts(committed, tenants)
     }
 

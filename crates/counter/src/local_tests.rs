@@ -14,8 +14,8 @@ use crate::control::Command;
 use crate::waiting::WAITING_MAX;
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
-    Acceptance, Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, Position, Sequence,
-    TenantItems, TenantName,
+    Acceptance, Batch, BatchId, Epoch, ItemHash, Partition, PartitionCounts, Partitioning,
+    Position, Sequence, TenantItems, TenantName,
 };
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
@@ -64,7 +64,7 @@ fn required(sequence: Sequence, wait: Duration) -> ReadRequirement {
     requirement
 }
 
-type Counts = Result<Answer<Vec<Vec<u64>>>, QueryError>;
+type Counts = Result<Answer<Vec<PartitionCounts>>, QueryError>;
 
 fn counts(
     counter: &LocalCounter<MemoryReader>,
@@ -276,7 +276,7 @@ async fn a_query_that_lacks_much_waits_for_one_thing_after_the_other() {
     log.append(batch(2)).await.expect("appended");
     assert_eq!(holes.wakes(), 2);
     let answer = holes.poll().expect("covered").expect("answers");
-    assert_eq!(answer.value, [[3]]);
+    assert_eq!(answer.value, [[3].into()]);
 
     let mut proves = Waiting::start(&counter, proving(1));
     let mut proves_later = Waiting::start(&counter, proving(3));
@@ -350,5 +350,5 @@ async fn as_many_wait_as_may_and_no_other_query_is_held_up() {
     drop(waiting.pop());
     let mut another = Waiting::start(&counter, required(2, LONG));
     log.append(batch(2)).await.expect("appended");
-    assert_eq!(another.answer().await.expect("answers").value, [[2]]);
+    assert_eq!(another.answer().await.expect("answers").value, [[2].into()]);
 }

@@ -91,7 +91,7 @@ mod tests {
     use crate::snapshot::{Part, SnapshotDecoder};
     use headcount_log::local;
     use headcount_model::{
-        ItemHash, KeptGeneration, Partition, Partitioning, TenantName, TenantRange,
+        ItemHash, KeptGeneration, Partition, PartitionCounts, Partitioning, TenantName, TenantRange,
     };
     use headcount_store::memory::MemoryStore;
     use headcount_store::{
@@ -123,7 +123,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             tenants: &[TenantName],
-        ) -> Reading<Vec<Vec<u64>>> {
+        ) -> Reading<Vec<PartitionCounts>> {
             self.inside.counts(committed, tenants)
         }
 

@@ -9,6 +9,7 @@ use std::fmt;
 
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::{ItemHash, TenantName};
 
@@ -35,6 +36,9 @@ impl fmt::Display for Partition {
         self.0.fmt(f)
     }
 }
+
+/// The counts of a tenant, one for each partition in order. A single one needs no allocation.
+pub type PartitionCounts = SmallVec<[u64; 1]>;
 
 /// The number of partitions, fixed when a cluster is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +73,12 @@ impl Partitioning {
     /// All partitions, in order.
     pub fn all(self) -> impl Iterator<Item = Partition> {
         (0..self.count).map(Partition)
+    }
+
+    /// The counts of a tenant without items.
+    #[must_use]
+    pub fn zeros(self) -> PartitionCounts {
+        SmallVec::from_elem(0, usize::from(self.count))
     }
 
     /// How the items of a tenant are divided.

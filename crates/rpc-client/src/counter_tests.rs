@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::scripted_server::scripted_server;
 use headcount_auth::ClusterSecret;
-use headcount_model::{Epoch, ItemHash, Partition, TenantName};
+use headcount_model::{Epoch, ItemHash, Partition, PartitionCounts, TenantName};
 use headcount_runtime::supervisor::Supervisor;
 
 pub(crate) const LONG: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ pub(crate) fn required(sequence: u64, wait: Duration) -> ReadRequirement {
 pub(crate) fn counts(
     remote: &RemoteCounter,
     requirement: ReadRequirement,
-) -> BoxFuture<'_, Result<Answer<Vec<Vec<u64>>>, QueryError>> {
+) -> BoxFuture<'_, Result<Answer<Vec<PartitionCounts>>, QueryError>> {
     let query = CountsQuery(Arc::new([tenant("a")]));
     async move { remote.read(&query, &requirement).await }.boxed()
 }
@@ -68,7 +68,7 @@ async fn queries_that_come_together_go_together() {
     );
     assert_eq!(server.requests.load(Ordering::Relaxed), 2);
     for answer in answers {
-        assert_eq!(answer.expect("answered").value, [[1]]);
+        assert_eq!(answer.expect("answered").value, [[1].into()]);
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
-use headcount_model::{Partition, Requirement};
+use headcount_model::{Partition, PartitionCounts, Requirement};
 use headcount_rpc::messages::{CountsAnswers, CountsGroup, Message, Request};
 use headcount_rpc::{Answer, CountsQuery, Coverage, QueryError};
 
@@ -68,7 +68,7 @@ fn may_wait(request: &Request<CountsQuery>) -> bool {
 }
 
 /// A query is covered if it requires nothing, or may wait.
-fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<Vec<u64>>>, QueryError> {
+fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<PartitionCounts>>, QueryError> {
     let covers = request.requirement.batches.is_empty() || may_wait(request);
     Ok(Answer {
         coverage: Coverage {
@@ -80,7 +80,7 @@ fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<Vec<u64>>>, Query
             commits: 0,
             loss: None,
         },
-        value: vec![vec![1]; request.query.0.len()],
+        value: vec![[1].into(); request.query.0.len()],
     })
 }
 

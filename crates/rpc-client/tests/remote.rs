@@ -194,7 +194,7 @@ async fn a_query_waits_there_until_it_is_covered() {
     let early = early.await.expect("joined").expect("answered");
     assert_eq!(
         (early.value, early.coverage.partitions),
-        (vec![vec![1]], vec![(Partition(0), false)])
+        (vec![[1].into()], vec![(Partition(0), false)])
     );
 
     let covered = ask(required(2, LONG));
@@ -210,7 +210,7 @@ async fn a_query_waits_there_until_it_is_covered() {
     log.append(batch(2, &["a"])).await.expect("appended");
     let covered = covered.await.expect("joined").expect("answered");
     assert!(covered.coverage.is_full());
-    assert_eq!(covered.value, [[2]]);
+    assert_eq!(covered.value, [[2].into()]);
     assert!(!proven.is_finished(), "the first barrier is not the second");
     log.append(Arc::new(Batch::new(id(9, 2), 0, Vec::new())))
         .await

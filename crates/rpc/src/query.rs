@@ -10,7 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{ColdEpochs, is_zero};
 use headcount_model::{
-    BatchId, EpochsDigest, ItemHash, LossId, Partition, Requirement, TenantName, TenantRange,
+    BatchId, EpochsDigest, ItemHash, LossId, Partition, PartitionCounts, Requirement, TenantName,
+    TenantRange,
 };
 
 /// A question about the items that a counter holds.
@@ -28,7 +29,7 @@ pub trait Query: Clone + Send + Sync + 'static {
 pub struct CountsQuery(pub Arc<[TenantName]>);
 
 impl Query for CountsQuery {
-    type Value = Vec<Vec<u64>>;
+    type Value = Vec<PartitionCounts>;
 
     fn fits(&self, answer: &Answer<Self::Value>) -> bool {
         answer.value.len() == self.0.len() && answer.coverage.fits(answer.value.iter())
@@ -72,7 +73,7 @@ pub struct ListQuery {
 pub struct Listing {
     /// Tenants in ascending order of the bytes of their names, each with its counts in the order of
     /// [`Coverage::partitions`].
-    pub tenants: Vec<(TenantName, Vec<u64>)>,
+    pub tenants: Vec<(TenantName, PartitionCounts)>,
     /// Whether more tenants follow.
     pub more: bool,
 }
@@ -83,7 +84,8 @@ impl Query for ListQuery {
     fn fits(&self, answer: &Answer<Listing>) -> bool {
         let tenants = &answer.value.tenants;
         let counts = tenants.iter().map(|(_, counts)| counts);
-        tenants.len() <= self.range.limit && answer.coverage.fits(counts)
+        let is_ascending = tenants.is_sorted_by(|(one, _), (next, _)| one < next);
+        is_ascending && tenants.len() <= self.range.limit && answer.coverage.fits(counts)
     }
 }
 
@@ -226,7 +228,7 @@ impl Coverage {
     }
 
     /// Whether each of `counts` has one count for each partition.
-    pub(crate) fn fits<'a>(&self, mut counts: impl Iterator<Item = &'a Vec<u64>>) -> bool {
+    pub(crate) fn fits<'a>(&self, mut counts: impl Iterator<Item = &'a PartitionCounts>) -> bool {
         counts.all(|each| each.len() == self.partitions.len())
     }
 }

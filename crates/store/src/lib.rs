@@ -46,8 +46,8 @@ use write_batch::WriteBatch;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, Partitioning, Position,
-    TenantItems, TenantName, TenantRange, Verdict,
+    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts, Partitioning,
+    Position, TenantItems, TenantName, TenantRange, Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -207,7 +207,7 @@ pub trait Store: Send + 'static {
 }
 
 /// A tenant with its counts, one for each partition in order.
-pub type TenantCounts = (TenantName, Vec<u64>);
+pub type TenantCounts = (TenantName, PartitionCounts);
 
 /// All items of one commit, ascending by tenant, then by hash. A tenant with many has several
 /// groups. An error ends the iterator.
@@ -282,7 +282,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<Vec<u64>>>;
+    ) -> Reading<Vec<PartitionCounts>>;
 
     /// Begins to list the tenants of `range` in the commit of `committed`, a guard that this reader
     /// returned.

@@ -15,8 +15,8 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, Position, TenantItems, TenantName,
-    TenantRange, Verdict,
+    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts, Position,
+    TenantItems, TenantName, TenantRange, Verdict,
 };
 
 use super::{
@@ -296,11 +296,10 @@ impl StoreReader for MemoryReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<Vec<u64>>> {
+    ) -> Reading<Vec<PartitionCounts>> {
         let items = self.shared.items.read();
-        let partitions = usize::from(committed.partitioning().count());
         let counts = tenants.iter().map(|tenant| {
-            let mut counts = vec![0; partitions];
+            let mut counts = committed.partitioning().zeros();
             items.tenants.add_to(&mut counts, tenant.as_str());
             counts
         });

@@ -207,7 +207,7 @@ impl Tenants {
         self.keep_least(0..self.len(), is_before, (&mut least, limit));
         let listed = least.into_sorted_vec().into_iter();
         listed
-            .map(|(name, number)| (name, self.counts_of(number).to_vec()))
+            .map(|(name, number)| (name, self.counts_of(number).into()))
             .collect()
     }
 
@@ -267,7 +267,7 @@ impl TenantsCopy {
     /// The tenants with their counts, ascending.
     pub(crate) fn into_sorted(self) -> Vec<TenantCounts> {
         let partitions = usize::from(self.partitioning.count());
-        let counts = self.counts.chunks(partitions).map(<[u64]>::to_vec);
+        let counts = self.counts.chunks(partitions).map(Into::into);
         let mut tenants: Vec<TenantCounts> = self.names.into_iter().zip(counts).collect();
         tenants.sort_unstable();
         tenants

@@ -108,7 +108,7 @@ pub fn recount_part(
         if let Some((_, counts_of_it)) =
             stored.take_if(|(known, _): &mut TenantCounts| *known == tenant)
         {
-            known = counts_of_it;
+            known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;
         }
         report.tenants += 1;

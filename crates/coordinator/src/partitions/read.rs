@@ -61,15 +61,25 @@ impl Divide for ListQuery {
         let truncated = answers.iter().filter(|(_, more)| *more);
         let last_names = truncated.filter_map(|(tenants, _)| tenants.last());
         let horizon = last_names.map(|(name, _)| name.clone()).min();
-        let mut counts = BTreeMap::<TenantName, u64>::new();
-        for (name, count) in answers.into_iter().flat_map(|(tenants, _)| tenants) {
-            if horizon.as_ref().is_none_or(|horizon| name <= *horizon) {
-                *counts.entry(name).or_default() += count;
-            }
-        }
-        let more = horizon.is_some() || counts.len() > self.range.limit;
-        (counts.into_iter().take(self.range.limit).collect(), more)
+        let pages = answers.into_iter().map(|(tenants, _)| tenants);
+        let mut page = pages.reduce(merged).unwrap_or_default();
+        page.retain(|(name, _)| horizon.as_ref().is_none_or(|horizon| name <= horizon));
+        let more = horizon.is_some() || page.len() > self.range.limit;
+        page.truncate(self.range.limit);
+        (page, more)
     }
+}
+
+/// Merges two ascending pages, and adds the counts of a tenant that is in both.
+fn merged(one: Vec<(TenantName, u64)>, other: Vec<(TenantName, u64)>) -> Vec<(TenantName, u64)> {
+    let (mut page, mut other) = (Vec::with_capacity(one.len()), other.into_iter().peekable());
+    for (name, count) in one {
+        page.extend(std::iter::from_fn(|| other.next_if(|(it, _)| *it < name)));
+        let more = other.next_if(|(it, _)| *it == name);
+        page.push((name, count + more.map_or(0, |(_, more)| more)));
+    }
+    page.extend(other);
+    page
 }
 
 impl PartitionedCoordinator {

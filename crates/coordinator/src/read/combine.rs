@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{Partition, Partitioning, Requirement, TenantName};
+use headcount_model::{Partition, PartitionCounts, Partitioning, Requirement, TenantName};
 use headcount_rpc::{Answer, ContainsQuery, CountsQuery, ListQuery, Query};
 
 /// The answers to a read, in order of arrival.
@@ -50,6 +50,16 @@ impl<T> Selection<T> {
         covered
     }
 
+    /// The value of the only answer, if it has exactly the partitions of the cluster: the usual
+    /// case, in which nothing has to be compared.
+    fn only(&self) -> Option<&T> {
+        let [answer] = &*self.answers else {
+            return None;
+        };
+        let held = answer.coverage.partitions.iter().map(|(of, _)| *of);
+        held.eq(self.partitioning.all()).then_some(&answer.value)
+    }
+
     /// The index of the first answer that covers a partition.
     fn winner(&self, partition: Partition) -> Option<usize> {
         let covers = |answer: &Answer<T>| answer.coverage.partitions.contains(&(partition, true));
@@ -71,7 +81,7 @@ impl<T> Selection<T> {
     }
 
     /// A count over all partitions. `counts` finds the counts of the partitions in one answer.
-    fn total(&self, counts: impl Fn(&T) -> Option<&Vec<u64>>) -> u64 {
+    fn total(&self, counts: impl Fn(&T) -> Option<&PartitionCounts>) -> u64 {
         let greatest = |partition| {
             let counts = self.chosen_for(partition).iter().filter_map(|answer| {
                 let mut held = answer.coverage.partitions.iter();
@@ -89,6 +99,9 @@ pub trait Combine: Query {
     /// The answer to a read.
     type Output;
 
+    /// Whether it lists tenants, which takes a counter much longer than other queries.
+    const IS_LISTING: bool = false;
+
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
 }
@@ -98,6 +111,9 @@ impl Combine for CountsQuery {
     type Output = Vec<u64>;
 
     fn combine(&self, selection: &Selection<Self::Value>) -> Vec<u64> {
+        if let Some(counts) = selection.only() {
+            return counts.iter().map(|counts| counts.iter().sum()).collect();
+        }
         let count = |tenant| selection.total(|counts| counts.get(tenant));
         (0..self.0.len()).map(count).collect()
     }
@@ -116,7 +132,14 @@ impl Combine for ListQuery {
     /// A page of tenants with their counts, and whether more tenants follow.
     type Output = (Vec<(TenantName, u64)>, bool);
 
+    const IS_LISTING: bool = true;
+
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output {
+        if let Some(list) = selection.only() {
+            let counted = list.tenants.iter();
+            let counted = counted.map(|(name, counts)| (name.clone(), counts.iter().sum()));
+            return (counted.filter(|(_, count)| *count > 0).collect(), list.more);
+        }
         let lists = || selection.chosen().map(|answer| &answer.value);
         // A truncated list shows nothing about names after its last one.
         let truncated = lists().filter(|list| list.more);
@@ -148,7 +171,7 @@ mod tests {
     use headcount_model::{Epoch, ItemHash};
     use headcount_rpc::{Contains, Coverage, Listing, TenantRange};
 
-    type Counts = Answer<Vec<Vec<u64>>>;
+    type Counts = Answer<Vec<PartitionCounts>>;
 
     fn answer(held: &[(u16, bool)], counts: &[&[u64]]) -> Counts {
         let mut covered = Requirement::default();
@@ -162,7 +185,7 @@ mod tests {
                 covered,
                 ..Coverage::default()
             },
-            value: counts.iter().map(|counts| counts.to_vec()).collect(),
+            value: counts.iter().map(|counts| (*counts).into()).collect(),
         }
     }
 
@@ -239,7 +262,7 @@ mod tests {
             value: Listing {
                 tenants: names
                     .iter()
-                    .map(|&(name, count)| (TenantName::new(name).expect("valid"), vec![count]))
+                    .map(|&(name, count)| (TenantName::new(name).expect("valid"), [count].into()))
                     .collect(),
                 more,
             },

@@ -17,7 +17,7 @@ use headcount_model::{
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
-    QueryError, ReadRequirement, Replica, Revision, Status,
+    Listing, QueryError, ReadRequirement, Replica, Revision, Status,
 };
 
 /// How a scripted counter answers.
@@ -215,7 +215,7 @@ impl Answers<CountsQuery> for Scripted {
                         let (covered, cold) = inside.covered(requirement);
                         inside.carried = (requirement.batches.len(), covered.len());
                         let count = |tenant: &TenantName| {
-                            vec![inside.counts.get(tenant.as_str()).copied().unwrap_or(0)]
+                            [inside.counts.get(tenant.as_str()).copied().unwrap_or(0)].into()
                         };
                         return Ok(Answer {
                             coverage: Coverage {
@@ -239,17 +239,37 @@ impl Answers<CountsQuery> for Scripted {
     }
 }
 
-/// Only counts are scripted.
-macro_rules! not_scripted {
-    ($($query:ty),+) => {$(
-        impl Answers<$query> for Scripted {
-            fn read<'a>(&'a self, _: &'a $query, _: &'a ReadRequirement) -> Answering<'a, $query> {
-                std::future::ready(Err(QueryError::Unreachable("not scripted".into()))).boxed()
-            }
+/// How long a scripted counter takes for a page.
+pub(super) const PAGE_TIME: Duration = Duration::from_millis(50);
+
+/// Every page is empty, and counts as a query for a tenant.
+impl Answers<ListQuery> for Scripted {
+    fn read<'a>(
+        &'a self,
+        _: &'a ListQuery,
+        asked: &'a ReadRequirement,
+    ) -> Answering<'a, ListQuery> {
+        async move {
+            let one = CountsQuery([super::tenant()].into());
+            let Answer { coverage, .. } = self.read(&one, asked).await?;
+            tokio::time::sleep(PAGE_TIME).await;
+            let (tenants, more) = (Vec::new(), false);
+            let value = Listing { tenants, more };
+            Ok(Answer { coverage, value })
         }
-    )+};
+        .boxed()
+    }
 }
-not_scripted!(ContainsQuery, ListQuery);
+
+impl Answers<ContainsQuery> for Scripted {
+    fn read<'a>(
+        &'a self,
+        _: &'a ContainsQuery,
+        _: &'a ReadRequirement,
+    ) -> Answering<'a, ContainsQuery> {
+        std::future::ready(Err(QueryError::Unreachable("not scripted".into()))).boxed()
+    }
+}
 
 impl Replica for Scripted {
     fn name(&self) -> &str {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::{GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX, Request};
 use crate::query::wait_ms;
 use crate::{Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
-use headcount_model::{BatchId, Requirement, TenantName};
+use headcount_model::{BatchId, PartitionCounts, Requirement, TenantName};
 
 /// How many of the previous coverages are compared to find an equal one: queries that are answered
 /// together usually see the same commit.
@@ -156,7 +156,7 @@ fn check_epochs<'a>(
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "AnswersJson<'static>")]
-pub struct CountsAnswers(pub Vec<Result<Answer<Vec<Vec<u64>>>, QueryError>>);
+pub struct CountsAnswers(pub Vec<Result<Answer<Vec<PartitionCounts>>, QueryError>>);
 
 #[derive(Serialize, Deserialize)]
 struct AnswersJson<'a> {
@@ -169,7 +169,7 @@ struct AnswersJson<'a> {
 enum AnswerJson<'a> {
     Counts {
         cover: usize,
-        counts: Cow<'a, [Vec<u64>]>,
+        counts: Cow<'a, [PartitionCounts]>,
     },
     Error(QueryError),
 }

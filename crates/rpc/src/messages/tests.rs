@@ -13,8 +13,8 @@ use crate::{
     QueryError, ReadRequirement, Revision, Status, TenantRange,
 };
 use headcount_model::{
-    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Partition, Requirement, SEQUENCE_MAX,
-    Sequences, TenantName,
+    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Partition, PartitionCounts, Requirement,
+    SEQUENCE_MAX, Sequences, TenantName,
 };
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -88,10 +88,10 @@ fn coverage() -> impl Strategy<Value = Coverage> {
     )
 }
 
-fn counts() -> impl Strategy<Value = Result<Answer<Vec<Vec<u64>>>, QueryError>> {
+fn counts() -> impl Strategy<Value = Result<Answer<Vec<PartitionCounts>>, QueryError>> {
     let counts = prop::collection::vec(any::<u64>(), 0..4);
     let good = (coverage(), counts).prop_map(|(coverage, counts)| {
-        let each = |&count: &u64| vec![count; coverage.partitions.len()];
+        let each = |&count: &u64| vec![count; coverage.partitions.len()].into();
         let value = counts.iter().map(each).collect();
         Ok(Answer { coverage, value })
     });
@@ -168,7 +168,7 @@ proptest! {
         let partitions = coverage.partitions.len();
         let tenants = tenants.into_iter();
         let value = Listing {
-            tenants: tenants.map(|(name, count)| (name, vec![count; partitions])).collect(),
+            tenants: tenants.map(|(name, count)| (name, vec![count; partitions].into())).collect(),
             more: flag,
         };
         let listing = Answer { coverage, value };
@@ -282,7 +282,7 @@ fn an_item_and_a_list_are_written_as_documented() {
     };
     assert_eq!(text(&contains), format!(r#"{{{cover},"counted":true}}"#));
     let value = Listing {
-        tenants: vec![(tenant, vec![3])],
+        tenants: vec![(tenant, [3].into())],
         more: false,
     };
     let listing = Answer { coverage, value };

@@ -161,7 +161,7 @@ impl RunTenants {
         let (tenant, hashes) = self.keys.group(self.group);
         let tenant = tenant.clone();
         self.group += 1;
-        let mut counts = vec![0; usize::from(self.partitioning.count())];
+        let mut counts = self.partitioning.zeros();
         if self.group < self.keys.ends.len() {
             let of_tenant = self.partitioning.of_tenant(tenant.as_str());
             count(hashes.iter().copied(), of_tenant, &mut counts);

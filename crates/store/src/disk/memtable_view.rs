@@ -79,7 +79,7 @@ impl MemtableView {
             self.keys..present.keys.len(),
             present.tenants.partitioning(),
         );
-        let counted = |(name, number)| (name, present.tenants.counts_of(number).to_vec());
+        let counted = |(name, number)| (name, present.tenants.counts_of(number).into());
         let mut listed: Vec<TenantCounts> = least.into_iter().map(counted).collect();
         drop(present);
         // These counts include the keys of later commits.

@@ -7,14 +7,13 @@
 use std::sync::Weak;
 
 use hashbrown::HashMap;
-use smallvec::SmallVec;
 
 use super::shared::SharedMemtable;
 use crate::tenants::long_name_bytes;
-use headcount_model::TenantName;
+use headcount_model::{PartitionCounts, TenantName};
 
 /// The counts of a tenant, and the generation that they are of.
-type Counts = (u64, SmallVec<[u64; 1]>);
+type Counts = (u64, PartitionCounts);
 
 /// The most that the table takes for a tenant: a slot and its control byte, in a table that has
 /// just doubled and is 7/16 full, while the table before still exists.
@@ -67,7 +66,7 @@ impl OlderCounts {
         if self.bytes + bytes > self.bytes_max && !self.counts.contains_key(tenant) {
             (self.counts, self.bytes) = Default::default();
         }
-        let counts = (generation, SmallVec::from_slice(counts));
+        let counts = (generation, counts.into());
         if self.counts.insert(tenant.clone(), counts).is_none() {
             self.bytes += bytes;
         }

@@ -25,8 +25,8 @@ use super::shared::{Background, Shared, Version};
 use super::sorting::sort_keys;
 use crate::tenants::{TenantsCopy, add_up};
 use headcount_model::{
-    Growth, ItemHash, ItemHashes, KeptGeneration, Partitioning, TenantItems, TenantName,
-    TenantRange,
+    Growth, ItemHash, ItemHashes, KeptGeneration, PartitionCounts, Partitioning, TenantItems,
+    TenantName, TenantRange,
 };
 
 /// A reader of a [`DiskStore`](super::DiskStore).
@@ -93,26 +93,24 @@ impl StoreReader for DiskReader {
         &self,
         _: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<Vec<u64>>> {
+    ) -> Reading<Vec<PartitionCounts>> {
         // Not a copy: all readers would write to its reference count.
         let current = self.shared.version.read();
-        let partitions = usize::from(self.shared.partitioning.count());
         let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
         {
             let memtable = current.memtable.read();
             let has_older = current.frozen.is_some() || !current.runs.is_empty();
             let mut older = has_older.then(|| self.shared.older_counts.lock());
             for (at, tenant) in tenants.iter().enumerate() {
-                let mut counts = Vec::with_capacity(partitions);
+                let mut counts = self.shared.partitioning.zeros();
                 match older
                     .as_mut()
                     .map(|older| older.get(current.generation, tenant))
                 {
-                    Some(Some(older)) => counts.extend_from_slice(older),
+                    Some(Some(older)) => add_up(&mut counts, older),
                     Some(None) => unknown.push((at, tenant.clone())),
                     None => {}
                 }
-                counts.resize(partitions, 0);
                 memtable.tenants.add_to(&mut counts, tenant.as_str());
                 all.push(counts);
             }
@@ -314,8 +312,8 @@ impl Version {
         &self,
         tenant: &TenantName,
         partitioning: Partitioning,
-    ) -> Result<Vec<u64>, StoreError> {
-        let mut counts = vec![0; usize::from(partitioning.count())];
+    ) -> Result<PartitionCounts, StoreError> {
+        let mut counts = partitioning.zeros();
         if let Some(frozen) = &self.frozen {
             frozen.read().tenants.add_to(&mut counts, tenant.as_str());
         }
