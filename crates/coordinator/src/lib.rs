@@ -54,7 +54,7 @@ use self::batcher::Batcher;
 use self::members::Members;
 use self::meters::Meters;
 use self::neighbours::Neighbours;
-use self::read::{PreferredCounter, SessionRequirement};
+use self::read::{ListingTime, PreferredCounter, SessionRequirement};
 use self::shutdown::Shutdown;
 use headcount_log::Log;
 use headcount_model::{BarrierEpochs, BatchId, Epoch, Partitioning};
@@ -116,6 +116,7 @@ struct Inner {
     members: Members,
     neighbours: Mutex<Neighbours>,
     preferred: PreferredCounter,
+    listing_time: ListingTime,
     session: SessionRequirement,
     /// When [`STARTUP`] is over.
     startup_ends_at: Instant,
@@ -182,6 +183,7 @@ impl Coordinator {
                 members: Members::new(named),
                 neighbours: Mutex::default(),
                 preferred: PreferredCounter::default(),
+                listing_time: ListingTime::default(),
                 session: SessionRequirement::new(epoch),
                 startup_ends_at: Instant::now() + STARTUP,
                 started: Notify::new(),

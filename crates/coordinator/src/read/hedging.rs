@@ -28,7 +28,28 @@ use headcount_rpc::{Answer, QueryError};
 
 /// Hedging delay: how long to wait for the first counter before the others are queried too. It
 /// allows for some commits of a busy counter.
-const HEDGE_DELAY: Duration = Duration::from_millis(20);
+pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(20);
+
+/// The longest hedging delay of a listing.
+const LISTING_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// How long the last listing took. A page costs as much as a hundred counts, so a busy counter
+/// needs longer than [`HEDGE_DELAY`]. Hedged after that, each page would be read by all counters,
+/// just when they have no time for it.
+#[derive(Default)]
+pub(crate) struct ListingTime(Mutex<Duration>);
+
+impl ListingTime {
+    /// The hedging delay of a listing. The other counters keep half of its `timeout`.
+    pub(super) fn hedge_delay(&self, timeout: Duration) -> Duration {
+        let delay = (2 * *self.0.lock()).min(timeout / 2);
+        delay.clamp(HEDGE_DELAY, LISTING_DELAY_MAX)
+    }
+
+    pub(super) fn note(&self, took: Duration) {
+        *self.0.lock() = took;
+    }
+}
 
 /// The name of the counter that gave the last sufficient answer.
 #[derive(Default)]
@@ -62,7 +83,7 @@ impl Coordinator {
     pub(super) async fn hedged_query<'a, T, F>(
         &self,
         members: &'a MemberSet,
-        deadline: Instant,
+        (hedge_delay, deadline): (Duration, Instant),
         ask: impl Fn(&'a Member) -> F,
     ) -> Result<Selection<T>, ReadError>
     where
@@ -85,7 +106,7 @@ impl Coordinator {
             None => {
                 let mut until = deadline;
                 if members.iter().nth(1).is_some() {
-                    until = until.min(Instant::now() + HEDGE_DELAY);
+                    until = until.min(Instant::now() + hedge_delay);
                 }
                 timeout_at(until, first_answer.as_mut()).await
             }

@@ -15,7 +15,7 @@ mod requirement;
 pub use combine::{Combine, Selection};
 pub(super) use comparison::Comparison;
 pub(super) use fanout::CounterReport;
-pub(super) use hedging::PreferredCounter;
+pub(super) use hedging::{ListingTime, PreferredCounter};
 pub(super) use requirement::{Floor, SessionRequirement};
 
 use std::time::Duration;
@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::Coordinator;
 use headcount_model::{Partition, Partitioning, Token};
 use headcount_rpc::{Answers, Replica};
+use hedging::HEDGE_DELAY;
 
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -139,7 +140,10 @@ impl Coordinator {
         let is_session = floor.is_some() && options.after.is_none();
         let members = self.inner.members.member_set();
         let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
-        let gathered = self.hedged_query(&members, deadline, ask).await;
+        let timed = Q::IS_LISTING.then_some(&self.inner.listing_time);
+        let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(options.timeout));
+        let gathered = self.hedged_query(&members, (delay, deadline), ask).await;
+        timed.inspect(|last| last.note(now.elapsed()));
         let selection = match gathered {
             Ok(selection) => selection,
             Err(error) => {

@@ -6,6 +6,7 @@ mod accepting;
 mod cold_epochs;
 mod floor;
 mod holes;
+mod listings;
 mod partitions;
 mod reads;
 mod repair;
