@@ -9,7 +9,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use headcount_auth::{Asker, ClusterSecret, RequestHead, SCHEME, Verifier};
-use headcount_log_amqp::fuzzing::{announcement_again, generation_again};
+use headcount_log_amqp::fuzzing::{announcement_again, division_again, generation_again};
 use headcount_model::{CounterName, TenantName, Token, check_item_id};
 use headcount_store::data_dir::Identity;
 use headcount_store::disk::BackupCheck;
@@ -29,6 +29,9 @@ fuzz_target!(|input: &[u8]| {
         1 => {
             if let Some(again) = announcement_again(bytes) {
                 assert_eq!(announcement_again(&again), Some(again.clone()));
+            }
+            if let Some(again) = division_again(bytes) {
+                assert_eq!(division_again(&again), Some(again.clone()));
             }
         }
         2 => {

@@ -1,22 +1,26 @@
 //! The settings that divide a cluster: its counters, partitions and replicas.
 //!
 //! Invariant: all nodes with the same settings derive the same replicas, whether the counters come
-//! from the setting `counters` or from the file.
+//! from the setting `counters`, from the file or from a coordinator. A setting that is set never
+//! changes.
 
 use clap::Args;
 use headcount_units::whole;
 
 use super::InvalidSetting;
-use super::values::{self, FromFile, Maybe};
+use super::values::{self, FromFile, Maybe, optional};
 use headcount_model::{
-    BYTE_ORDER_MARK, CounterHistory, CounterName, FirstPlacement, Holders, Partition, Partitioning,
+    BYTE_ORDER_MARK, CounterHistory, CounterName, Division, FirstPlacement, Partition, Partitioning,
 };
 
 /// Maximum number of partitions. A coordinator has a few connections to the broker for each.
-const PARTITIONS_MAX: u64 = 64;
+const PARTITIONS_MAX: u64 = 256;
 
 /// Maximum number of replicas of a partition. The broker stores each item as often.
 const REPLICAS_MAX: u64 = 16;
+
+/// The number of replicas of a partition, unless it is set.
+const REPLICAS_DEFAULT: usize = 3;
 
 /// Maximum size of the file with the counters, in bytes.
 const COUNTERS_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -25,8 +29,8 @@ const COUNTERS_FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Clone, Args)]
 pub struct DivisionArgs {
     /// Names of the counters that must receive every item, separated by commas; others may join.
-    /// With several partitions, all nodes need the names of all counters, and later changes follow
-    /// the first names, as in c1,c2,c3,+c4,-c1.
+    /// With several partitions, the names of all counters, and then their changes, as in
+    /// c1,c2,c3,+c4,-c1; a node without them follows the coordinators that have them.
     #[arg(long, env, value_name = "NAMES", default_value = "",
           value_parser = values::counters_or_none)]
     counters: CounterHistory,
@@ -37,26 +41,34 @@ pub struct DivisionArgs {
     counters_file: FromFile<CounterHistory>,
     /// Into how many partitions.
     #[command(flatten)]
-    pub count: PartitionsArgs,
-    /// Number of counters that hold each of several partitions; the same on all nodes, and fixed
-    /// like partitions.
-    #[arg(long, env, value_name = "N", default_value = "3",
-          value_parser = whole::<usize>(1..=REPLICAS_MAX))]
-    pub replicas: usize,
-    /// Where partitions lie at first: balanced, or neighbours (each on a counter and the next
-    /// ones); the same on all nodes, and fixed like partitions.
-    #[arg(long, env, value_name = "RULE", default_value = "balanced", value_parser = placement)]
-    pub placement: FirstPlacement,
+    count: PartitionsArgs,
+    /// Number of counters that hold each of several partitions, fixed like partitions; if not set,
+    /// 3, or that of the cluster for a node that follows it.
+    #[arg(long, env, value_name = "N", default_value = "", value_parser = optional(replicas))]
+    replicas: Maybe<usize>,
+    /// Where partitions lie at first, fixed like partitions: balanced, or neighbours (each on a
+    /// counter and the next ones); if not set, balanced, or as the cluster for a node that follows.
+    #[arg(long, env, value_name = "RULE", default_value = "", value_parser = optional(placement))]
+    placement: Maybe<FirstPlacement>,
 }
 
 /// The number of partitions.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct PartitionsArgs {
-    /// Number of partitions, which share the items; fixed with the first start, and the same on all
-    /// nodes. With 1, each counter of a cluster holds all items. With auto, serve keeps those of
-    /// its data directory, or begins with one for two cores.
-    #[arg(long, env, value_name = "N", default_value = "1", value_parser = partitions_or_auto)]
-    pub partitions: Maybe<Partitioning>,
+    /// Number of partitions, which share the items, fixed with the first start; if not set, 1, or
+    /// that of the cluster for a node that follows it. With 1, each counter of a cluster holds all
+    /// items. With auto, serve keeps those of its data directory, or begins with one for two cores.
+    #[arg(long, env, value_name = "N", default_value = "",
+          value_parser = optional(partitions_or_auto))]
+    partitions: Maybe<Option<Partitioning>>,
+}
+
+impl PartitionsArgs {
+    /// The partitions; `None` if they are `auto`.
+    #[must_use]
+    pub fn fixed(self) -> Option<Partitioning> {
+        self.partitions.unwrap_or(Some(Partitioning::SINGLE))
+    }
 }
 
 /// Parses a number of partitions.
@@ -70,6 +82,10 @@ pub fn partitions(text: &str) -> Result<Partitioning, String> {
 
 fn partitions_or_auto(text: &str) -> Result<Option<Partitioning>, String> {
     (text != "auto").then(|| partitions(text)).transpose()
+}
+
+fn replicas(text: &str) -> Result<usize, String> {
+    whole(1..=REPLICAS_MAX)(text)
 }
 
 fn placement(text: &str) -> values::Parsed<FirstPlacement> {
@@ -148,16 +164,13 @@ impl DivisionArgs {
             Some(_) => next.counters_file.content = history,
             None => next.counters = history,
         }
-        match next.check() {
-            Ok(()) => Ok(next),
-            Err(InvalidSetting { key, fault }) => Err(format!("{key} does not fit: {fault}")),
-        }
+        next.checked()
     }
 
     /// How the items are partitioned.
     #[must_use]
     pub fn partitioning(&self) -> Partitioning {
-        self.count.partitions.unwrap_or(Partitioning::SINGLE)
+        self.count.fixed().unwrap_or(Partitioning::SINGLE)
     }
 
     /// Whether each counter holds a part of the items only.
@@ -166,30 +179,138 @@ impl DivisionArgs {
         self.partitioning().only().is_none()
     }
 
-    /// Who holds each of several partitions, and who did before.
+    /// These settings, with the defaults of those that are not set.
     #[must_use]
-    pub fn holders(&self) -> Vec<Holders> {
-        let history = self.counters();
-        history.holders(self.partitioning(), self.replicas, self.placement)
+    pub fn whole(&self) -> Division {
+        Division {
+            partitioning: self.partitioning(),
+            replicas: self.replicas.unwrap_or(REPLICAS_DEFAULT),
+            placement: self.placement.unwrap_or_default(),
+            counters: self.counters().clone(),
+        }
+    }
+
+    /// Whether the counters are set, by name or by a file.
+    #[must_use]
+    pub fn has_counters(&self) -> bool {
+        *self.counters() != CounterHistory::default()
+    }
+
+    /// Whether the counters are set by name, so that they don't change while the node runs.
+    #[must_use]
+    pub fn has_fixed_counters(&self) -> bool {
+        self.has_counters() && self.counters_file().is_none()
+    }
+
+    /// Whether it is set that the cluster has one partition.
+    #[must_use]
+    pub fn is_undivided(&self) -> bool {
+        self.count.partitions.is_some() && !self.are_several()
+    }
+
+    /// Whether a counter needs nothing from its coordinators to start.
+    #[must_use]
+    pub fn is_sufficient(&self) -> bool {
+        self.is_undivided() || self.are_several() && self.has_counters() && self.replicas.is_some()
+    }
+
+    /// The same settings, with those of the `cluster` where none is set.
+    ///
+    /// # Errors
+    /// Which setting differs from that of the cluster, or does not fit it.
+    pub fn following(&self, cluster: &Division) -> Result<Self, String> {
+        let count = u64::from(cluster.partitioning.count());
+        if count > PARTITIONS_MAX || cluster.replicas as u64 > REPLICAS_MAX {
+            return Err(
+                "this cluster has more partitions or replicas than this release".to_owned(),
+            );
+        }
+        let mut next = self.clone();
+        next.count
+            .partitions
+            .get_or_insert(Some(cluster.partitioning));
+        next.replicas.get_or_insert(cluster.replicas);
+        next.placement.get_or_insert(cluster.placement);
+        if !self.has_counters() {
+            next.counters = cluster.counters.clone();
+        }
+        next.agrees_with(cluster)?;
+        next.checked()
+    }
+
+    /// Checks that these are the settings of the `cluster`. Either may lack the last changes.
+    ///
+    /// # Errors
+    /// What the cluster has.
+    pub fn agrees_with(&self, cluster: &Division) -> Result<(), String> {
+        let (own, theirs) = (self.whole(), &cluster.counters);
+        let agrees = (own.partitioning, own.replicas, own.placement)
+            == (cluster.partitioning, cluster.replicas, cluster.placement)
+            && (own.counters.continues(theirs) || theirs.continues(&own.counters));
+        match agrees {
+            true => Ok(()),
+            false => Err(format!(
+                "this cluster has --partitions {} --replicas {} --placement {} --counters \
+                 {theirs}: set the same, or leave them out",
+                cluster.partitioning.count(),
+                cluster.replicas,
+                format!("{:?}", cluster.placement).to_lowercase(),
+            )),
+        }
+    }
+
+    /// The same settings in a cluster with one partition.
+    ///
+    /// # Errors
+    /// Which setting does not fit such a cluster.
+    pub fn undivided(&self) -> Result<Self, String> {
+        match self.are_several() {
+            true => Err("this cluster has one partition: leave out --partitions".to_owned()),
+            false => self.clone().checked(),
+        }
+    }
+
+    /// The same settings for a counter that does not follow its cluster.
+    ///
+    /// # Errors
+    /// Which setting is missing, or does not fit the defaults of the others.
+    pub fn with_defaults(&self) -> Result<Self, String> {
+        match self.are_several() && !self.has_counters() {
+            true => Err("set counters and replicas as on the coordinators".to_owned()),
+            false => self.clone().checked(),
+        }
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        match self.check() {
+            Ok(()) => Ok(self),
+            Err(InvalidSetting { key, fault }) => Err(format!("{key} does not fit: {fault}")),
+        }
+    }
+
+    /// Checks what does not depend on the cluster that a node follows.
+    pub(crate) fn check_own(&self) -> Result<(), InvalidSetting> {
+        let invalid = |key, fault| Err(InvalidSetting { key, fault });
+        if self.count.fixed().is_none() {
+            return invalid("partitions", "it must be a number in a cluster, or not set");
+        }
+        if self.counters_file().is_some() && self.counters != CounterHistory::default() {
+            return invalid("counters", "it must not be set together with counters-file");
+        }
+        Ok(())
     }
 
     /// Checks that each counter holds a partition, and that its replicas can be named.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         let invalid = |key, fault| Err(InvalidSetting { key, fault });
-        if self.count.partitions.is_none() {
-            let fault = "it must be a number in a cluster, the same on all nodes";
-            return invalid("partitions", fault);
-        }
-        if self.counters_file().is_some() && self.counters != CounterHistory::default() {
-            return invalid("counters", "it must not be set together with counters-file");
-        }
+        self.check_own()?;
         if !self.are_several() {
             let fault = "it needs several partitions; with one, set counters";
             return self
                 .counters_file()
                 .map_or(Ok(()), |_| invalid("counters-file", fault));
         }
-        let (counters, holders) = (self.counters().present(), self.holders());
+        let (counters, holders) = (self.counters().present(), self.whole().holders());
         let holds = |counter| holders.iter().any(|it| it.present.contains_key(counter));
         if !counters.iter().all(holds) {
             let fault = "it must be so large that each counter holds one: at least the number of \
@@ -210,8 +331,48 @@ impl DivisionArgs {
 }
 
 #[cfg(test)]
+impl DivisionArgs {
+    pub(crate) fn of_flags(flags: &str) -> Self {
+        let words = ["x"].into_iter().chain(flags.split_whitespace());
+        let matches = Self::augment_args(clap::Command::new("x")).get_matches_from(words);
+        clap::FromArgMatches::from_arg_matches(&matches).expect("valid")
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_follow_a_cluster_unless_they_are_set() {
+        let args = DivisionArgs::of_flags;
+        let all = "--partitions 8 --replicas 2 --placement neighbours --counters c1,c2,+c3";
+        let cluster = args(all).whole();
+        let following = |flags| args(flags).following(&cluster).map(|it| it.whole());
+        for flags in [
+            "",
+            "--partitions 8",
+            "--replicas 2 --counters c2,c1,+c3",
+            all,
+        ] {
+            assert_eq!(following(flags).as_ref(), Ok(&cluster), "{flags}");
+        }
+        for own in ["--counters c1,c2", "--counters c1,c2,+c3,-c1"] {
+            let counters = following(own).map(|it| it.counters);
+            assert_eq!(counters.as_ref(), Ok(args(own).counters()));
+        }
+        for other in [
+            "--partitions 4",
+            "--replicas 3",
+            "--placement balanced",
+            "--counters c1,c2,+c4",
+        ] {
+            assert!(
+                following(other).is_err_and(|why| why.contains(all)),
+                "{other}"
+            );
+        }
+    }
 
     #[test]
     fn a_file_of_counters_may_have_lines_and_comments() {

@@ -294,16 +294,21 @@ impl CommonArgs {
 impl CounterArgs {
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        let knows_own = self.division.counters().knows(&self.name.name);
-        let may_be_added = self.division.counters_file().is_some();
-        if self.division.are_several() && !knows_own && !may_be_added {
+        let division = &self.division;
+        if division.are_several()
+            && division.has_fixed_counters()
+            && !division.counters().knows(&self.name.name)
+        {
             return Err(InvalidSetting {
                 key: "counters",
                 fault: "with several partitions, it must have the names of all counters, and this \
                         one among them",
             });
         }
-        self.division.check()?;
+        match division.is_sufficient() {
+            true => division.check()?,
+            false => division.check_own()?,
+        }
         self.cluster.check(&self.common)
     }
 }
@@ -311,14 +316,17 @@ impl CounterArgs {
 impl CoordinatorArgs {
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        if self.division.counters().present().is_empty() {
+        match self.division.has_counters() {
+            true => self.division.check()?,
+            false => self.division.check_own()?,
+        }
+        if !self.division.has_counters() && self.division.is_undivided() {
             return Err(InvalidSetting {
                 key: "counters",
                 fault: values::COUNTERS,
             });
         }
         self.api.check()?;
-        self.division.check()?;
         self.cluster.check(&self.common)
     }
 

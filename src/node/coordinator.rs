@@ -7,20 +7,22 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
-use super::counters_file::CountersFile;
+use super::following::Changes;
 use super::keys::open_keys;
 use super::partitions::{ClusterPart, Parts, partitions};
 use super::skeleton::{Skeleton, end};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{Listening, NodeError};
-use crate::config::{CoordinatorArgs, Reload};
+use crate::config::{CoordinatorArgs, DivisionArgs, Reload};
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
 use headcount_http::{self as http, App, Backups};
 use headcount_keys::KeyFile;
-use headcount_log_amqp::{AmqpOptions, Announcement, Rename, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, Rename, Role, announce_division};
 use headcount_model::Epoch;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
@@ -40,7 +42,7 @@ pub async fn coordinator(
         supervisor,
         metrics,
         address,
-        server,
+        mut server,
     } = Skeleton::open(&config.common, config.api.access(), 0, reload).await?;
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
@@ -55,9 +57,13 @@ pub async fn coordinator(
     let secret = config.cluster.secret.cluster_secret_file.clone();
     let amqp = amqp_options(&config.cluster, &supervisor);
     let health = amqp.health.clone();
-    let epoch = new_epoch()?;
+    let Some(divided) = server.before(division(&config, &amqp)).await else {
+        return end(&supervisor, None);
+    };
+    let (division, changes) = divided?;
+    let (parts, epoch) = (partitions(&division, &amqp.prefix), new_epoch()?);
     let url = config.common.tls.url_at(&address);
-    let mut nodes = start_all(&config, url, (&amqp, epoch), &supervisor)?;
+    let mut nodes = start_all((&config, &parts), url, (&amqp, epoch), &supervisor)?;
     let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
     let conflicts = nodes
         .iter_mut()
@@ -75,7 +81,7 @@ pub async fn coordinator(
         tokio::select! {
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
-            never = follow_counters(&config, &nodes) => match never {},
+            never = follow_counters(&nodes, (&parts, changes), &amqp) => match never {},
         }
     };
     let routes = http::routes(app);
@@ -88,16 +94,50 @@ pub async fn coordinator(
     ended
 }
 
+/// How the cluster is divided. A coordinator that has its counters may have to bootstrap it on a
+/// broker that was replaced, so none of its settings may depend on the broker.
+async fn division(
+    config: &CoordinatorArgs,
+    amqp: &AmqpOptions,
+) -> Result<(DivisionArgs, Changes), NodeError> {
+    let own = &config.division;
+    if own.has_counters() {
+        return Ok((own.clone(), Changes::since(own.clone(), own, amqp)));
+    }
+    tracing::warn!("counters is not set: this coordinator starts once it hears one that has them");
+    let (division, changes) = Changes::learn(own, amqp).await?;
+    match division.are_several() {
+        true => Ok((division, changes)),
+        false => Err(NodeError::Setting {
+            key: "counters",
+            detail:
+                "this cluster has one partition, so it must name the counters, such as c1,c2,c3"
+                    .to_owned(),
+        }),
+    }
+}
+
 /// Lets the coordinators of all partitions name the counters of each change, once all new replicas
 /// are complete. They do it together: the broker keeps a change for the whole cluster, and a
 /// coordinator that lacks it can't repair queues.
-async fn follow_counters(config: &CoordinatorArgs, nodes: &[CoordinatorNode]) -> Infallible {
-    let mut file = CountersFile::new(config.division.clone());
+async fn follow_counters(
+    nodes: &[CoordinatorNode],
+    (parts, mut changes): (&Parts, Changes),
+    amqp: &AmqpOptions,
+) -> Infallible {
+    // At once, because counters that follow begin a change only when they hear of it.
+    let (announced, announcing) = watch::channel(of_first(parts, amqp));
+    if parts.len() > 1 {
+        let announcing = announce_division(announcing);
+        amqp.supervisor.spawn(Task::DivisionAnnouncer, announcing);
+    }
     let mut next: Option<Parts> = None;
     loop {
         tokio::select! {
-            division = file.changed() => {
-                next = Some(partitions(&division, &config.cluster.broker.prefix));
+            division = changes.next() => {
+                let parts = partitions(&division, &amqp.prefix);
+                announced.send_replace(of_first(&parts, amqp));
+                next = Some(parts);
             }
             () = tokio::time::sleep(CHANGE_INTERVAL), if next.is_some() => {}
         }
@@ -112,9 +152,15 @@ async fn follow_counters(config: &CoordinatorArgs, nodes: &[CoordinatorNode]) ->
     }
 }
 
+/// The log of the first partition.
+fn of_first(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
+    let of = |part: &ClusterPart| part.amqp(amqp, [part.counters(), part.former()].concat());
+    Arc::new(parts.first().map_or_else(|| amqp.clone(), of))
+}
+
 /// Starts the coordinators of all partitions.
 fn start_all(
-    config: &CoordinatorArgs,
+    (config, parts): (&CoordinatorArgs, &Parts),
     url: String,
     (amqp, epoch): (&AmqpOptions, Epoch),
     supervisor: &Supervisor,
@@ -127,7 +173,6 @@ fn start_all(
         let connect = Arc::clone(&connect);
         start(config, part, (amqp, &own, epoch, connect), supervisor)
     };
-    let parts = partitions(&config.division, &amqp.prefix);
     parts.iter().map(start).collect()
 }
 

@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
+use super::following::Changes;
+use super::partition_dirs::partitioning_of;
 use super::partitions::{own_replicas, partitions};
 use super::replica::Surroundings;
 use super::replicas::{Replicas, stores_of};
 use super::skeleton::{Skeleton, end};
-use super::{CLOSE_TIMEOUT, Listening, NodeError};
+use super::{CLOSE_TIMEOUT, Listening, NodeError, kept_division};
 use crate::config::{CounterArgs, DivisionArgs, Reload};
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
+use headcount_log_amqp::AmqpOptions;
 
 /// Limits on requests of other nodes: they contain names and positions, but no items.
 const INTERNAL_BODIES: BodyLimits = BodyLimits {
@@ -32,27 +35,27 @@ pub async fn counter(
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
     let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
-    let parts = partitions(&config.division, &config.cluster.broker.prefix);
-    let own = own_replicas(&parts, name, data_dir)?;
-    let stores = stores_of(&own).max(stores_to_come(&config.division));
+    let known = known(&config)?;
+    let stores = known.as_ref().map(|it| stores_to_come(&config, it));
+    let stores = stores.transpose()?.unwrap_or(1);
     let Skeleton {
         supervisor,
         metrics,
         address,
         server,
     } = Skeleton::open(&config.common, AccessLimits::default(), stores, reload).await?;
-    if own.is_empty() {
-        wait_to_be_added(&config)?;
-    }
     let mut amqp = amqp_options(&config.cluster, &supervisor);
     amqp.prefetch = config.prefetch;
     let health = amqp.health.clone();
     let surroundings = Surroundings {
-        amqp,
+        amqp: amqp.clone(),
         url: config.common.tls.url_at(&address),
         connect: connect(&config.cluster, &supervisor)?,
     };
-    let mut replicas = Replicas::start(&config, (&parts, own), surroundings)?;
+    let mut replicas = Replicas::new(&config, surroundings);
+    if let Some(division) = &known {
+        start(&mut replicas, &config, division)?;
+    }
 
     let secret = config.cluster.secret.cluster_secret_file.clone();
     let backups = serve_backups(replicas.backups.clone(), secret.clone(), data_dir)?;
@@ -67,7 +70,8 @@ pub async fn counter(
         data_dir: data_dir.clone(),
     });
     let routes = http::counter_routes(app);
-    let failure = server.run(routes, replicas.follow(), || {}).await;
+    let failed = run(&mut replicas, &config, &amqp, known);
+    let failure = server.run(routes, failed, || {}).await;
     // The broker delivers unacknowledged batches again at the next start.
     tokio::time::timeout(CLOSE_TIMEOUT, replicas.stop())
         .await
@@ -75,26 +79,87 @@ pub async fn counter(
     end(&supervisor, failure)
 }
 
-/// The number of stores that a counter may have without a restart, if another one leaves.
-fn stores_to_come(division: &DivisionArgs) -> usize {
-    let partitions = usize::from(division.partitioning().count());
-    let others = division.counters().present().len().saturating_sub(1);
-    let share = (partitions * division.replicas).div_ceil(others.max(1));
-    division
-        .counters_file()
-        .map_or(0, |_| share.min(partitions))
+/// Runs until the node must stop. If the division was not `known`, the replicas start here: the
+/// counter answers probes while it waits for a coordinator.
+async fn run(
+    replicas: &mut Replicas<'_>,
+    config: &CounterArgs,
+    amqp: &AmqpOptions,
+    known: Option<DivisionArgs>,
+) -> NodeError {
+    let changes = match known {
+        Some(division) => Ok(Changes::since(division, &config.division, amqp)),
+        None => Changes::learn(&config.division, amqp)
+            .await
+            .and_then(|(division, changes)| start(replicas, config, &division).map(|()| changes)),
+    };
+    match changes {
+        Ok(changes) => replicas.follow(changes).await,
+        Err(error) => error,
+    }
 }
 
-/// Lets a counter without replicas run only if a change of the counters can give it some.
-fn wait_to_be_added(config: &CounterArgs) -> Result<(), NodeError> {
-    let Some(file) = config.division.counters_file() else {
+/// How the cluster is divided, by the settings and the data directory. `None` if the counter has no
+/// data, and learns it from the cluster.
+fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
+    let (own, data_dir) = (&config.division, &config.store.dir.data_dir);
+    if own.is_sufficient() {
+        return Ok(Some(own.clone()));
+    }
+    // A counter that adopts begins another cluster, and starts before its other nodes.
+    let kept = match (config.adopt, partitioning_of(data_dir)) {
+        (false, None) => return Ok(None),
+        (false, Some(of)) if of.only().is_none() => kept_division::read(data_dir)?,
+        _ => None,
+    };
+    let (known, why) = match kept {
+        Some(mut kept) => {
+            if own.has_counters() {
+                kept.counters = own.counters().clone();
+            }
+            (own.following(&kept), "by what the data directory keeps")
+        }
+        None => (own.with_defaults(), "this counter can't follow its cluster"),
+    };
+    known.map(Some).map_err(|detail| NodeError::Setting {
+        key: "partitions",
+        detail: format!("{why}: {detail}"),
+    })
+}
+
+/// The number of stores that a counter has, or may have without a restart if another one leaves.
+fn stores_to_come(config: &CounterArgs, division: &DivisionArgs) -> Result<usize, NodeError> {
+    let (parts, whole) = (
+        partitions(division, &config.cluster.broker.prefix),
+        division.whole(),
+    );
+    let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
+    let others = whole.counters.present().len().saturating_sub(1);
+    let share = (parts.len() * whole.replicas).div_ceil(others.max(1));
+    Ok(match config.division.has_fixed_counters() {
+        true => stores_of(&own),
+        false => stores_of(&own).max(share.min(parts.len())),
+    })
+}
+
+/// Starts the replicas. A counter without any runs only if a change of the counters can give it
+/// some.
+fn start(
+    replicas: &mut Replicas<'_>,
+    config: &CounterArgs,
+    division: &DivisionArgs,
+) -> Result<(), NodeError> {
+    if replicas.start(division)? {
+        return Ok(());
+    }
+    if config.division.has_fixed_counters() {
         return Err(NodeError::Setting {
             key: "counters",
-            detail: "this counter has left the cluster, and has nothing any more".to_owned(),
+            detail: "this counter has left the cluster, or is not among its counters".to_owned(),
         });
-    };
+    }
     tracing::warn!(
-        file,
+        file = division.counters_file(),
         "this counter holds no partition; it waits until headcount placement apply adds it"
     );
     Ok(())

@@ -38,11 +38,7 @@ impl CountersFile {
             self.ticks.tick().await;
             match self.look(self.division.read_counters_file()) {
                 None => {}
-                Some(Ok(())) => {
-                    let counters = self.division.counters();
-                    tracing::info!(%counters, "counters have changed; partitions move");
-                    return self.division.clone();
-                }
+                Some(Ok(())) => return self.division.clone(),
                 Some(Err(error)) => tracing::error!(
                     error,
                     file = self.division.counters_file(),
@@ -70,15 +66,12 @@ impl CountersFile {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Args, Command, FromArgMatches};
-
     use super::*;
 
     #[tokio::test]
     async fn only_a_lasting_continuation_is_taken() {
-        let args = "x --partitions 2 --replicas 2 --counters c1,c2,c3".split(' ');
-        let matches = DivisionArgs::augment_args(Command::new("x")).get_matches_from(args);
-        let mut file = CountersFile::new(DivisionArgs::from_arg_matches(&matches).expect("valid"));
+        let flags = "--partitions 2 --replicas 2 --counters c1,c2,c3";
+        let mut file = CountersFile::new(DivisionArgs::of_flags(flags));
         let mut looks = |texts: [&str; 3]| {
             let found = texts.map(|text| CounterHistory::parse(text).ok_or_else(String::new));
             found.map(|found| file.look(found).map(|taken| taken.is_ok()))

@@ -36,7 +36,7 @@ pub(super) fn partitioning(config: &ServeArgs) -> Partitioning {
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let known = config
         .division
-        .partitions
+        .fixed()
         .or_else(|| partitioning_of(&config.store.dir.data_dir));
     known.unwrap_or_else(|| partitioning_for(cores()))
 }

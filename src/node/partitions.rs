@@ -11,7 +11,7 @@ use super::partition_dirs::{another_dir, dir_name, place, refuse_part, refuse_un
 use crate::config::DivisionArgs;
 use headcount_coordinator::CoordinatorOptions;
 use headcount_log_amqp::{AmqpOptions, Layout, NamedCounters, PlacedReplica, SMALL_FRAME_BYTES};
-use headcount_model::{CounterName, Epoch, FirstPlacement, Holders, Partition, Partitioning};
+use headcount_model::{CounterName, Division, Epoch, Holders, Partition, Partitioning};
 use headcount_store::{Store, StoreReader};
 
 /// Number of groups of items that are checked when a store is opened.
@@ -44,7 +44,7 @@ pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Parts {
         None => partitioning
             .all()
             .map(Some)
-            .zip(division.holders())
+            .zip(division.whole().holders())
             .collect(),
     };
     let replicas = holders.iter().flat_map(|(partition, holders)| {
@@ -58,13 +58,7 @@ pub(super) fn partitions(division: &DivisionArgs, prefix: &str) -> Parts {
     });
     let layout = Layout {
         prefix: prefix.to_owned(),
-        partitioning,
-        replicas: division.replicas,
-        counters: match division.placement {
-            FirstPlacement::Balanced => history.founding(),
-            FirstPlacement::Neighbours => format!("neighbours {}", history.founding()),
-        },
-        changes: history.changes().iter().map(ToString::to_string).collect(),
+        division: division.whole(),
         replicas_now: replicas.collect(),
     };
     let part = |(partition, holders)| ClusterPart {
@@ -129,6 +123,20 @@ impl ClusterPart {
         former
             .map(|(counter, since)| self.replica(counter, *since))
             .collect()
+    }
+
+    fn partitioning(&self) -> Partitioning {
+        self.layout.division.partitioning
+    }
+
+    /// How the whole cluster is divided.
+    pub(super) fn division(&self) -> &Division {
+        &self.layout.division
+    }
+
+    /// Whether the cluster has other partitions.
+    pub(super) fn is_one_of_several(&self) -> bool {
+        self.partition.is_some()
     }
 
     /// The layout that the broker keeps; none if there is one partition.
@@ -203,7 +211,7 @@ impl ClusterPart {
             ..amqp.clone()
         };
         AmqpOptions {
-            prefix: prefix_of(&amqp.prefix, self.partition, self.layout.partitioning),
+            prefix: prefix_of(&amqp.prefix, self.partition, self.partitioning()),
             frame_bytes_max: self.partition.map(|_| SMALL_FRAME_BYTES),
             layout: self.layout(),
             ..amqp
@@ -217,16 +225,14 @@ impl ClusterPart {
 
     /// The limits of a coordinator for it.
     pub(super) fn options(&self, options: CoordinatorOptions) -> CoordinatorOptions {
-        options_of_each(options, self.layout.partitioning)
+        options_of_each(options, self.partitioning())
     }
 
     /// Where a counter keeps the replica that it has since a change.
     fn dir(&self, data_dir: &Path, since: usize) -> PathBuf {
         match self.partition {
             None => data_dir.to_owned(),
-            Some(partition) => {
-                data_dir.join(dir_name((partition, since), self.layout.partitioning))
-            }
+            Some(partition) => data_dir.join(dir_name((partition, since), self.partitioning())),
         }
     }
 
@@ -234,7 +240,7 @@ impl ClusterPart {
     pub(super) fn check(&self, store: &impl Store) -> Result<(), NodeError> {
         match self.partition {
             None => Ok(()),
-            Some(partition) => check_items(store, partition, self.layout.partitioning),
+            Some(partition) => check_items(store, partition, self.partitioning()),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Replica {
         let (reader, url) = (store.reader(), surroundings.url.clone());
         let (life, name) = (new_life()?, own.name.to_string());
         let announced = Announcement {
-            shares_requests: config.division.are_several(),
+            shares_requests: own.part.is_one_of_several(),
             ..announcement(&config.cluster, url, life, Role::Counter, name)
         };
         let node = CounterNode::start(CounterSettings {
@@ -73,7 +73,7 @@ impl Replica {
         });
         let backups = BackupStore {
             counter: node.counter.name().to_owned(),
-            is_part: config.division.are_several(),
+            is_part: own.part.is_one_of_several(),
             source: Arc::new(node.backups(copy_files(reader))),
         };
         Ok(Self {
@@ -128,7 +128,7 @@ pub(super) fn open_own_store(
         });
     }
     // Of several partitions, this counter may have the history of some.
-    let is_restored = !config.division.are_several() || is_data_dir(&own.dir);
+    let is_restored = !own.part.is_one_of_several() || is_data_dir(&own.dir);
     let owner = ExpectedOwner {
         cluster: None,
         counter: own.name.to_string(),

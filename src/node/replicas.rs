@@ -12,12 +12,13 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::NodeError;
-use super::counters_file::CountersFile;
+use super::following::Changes;
 use super::former_replica::{Ended, FormerReplica, Retirements};
+use super::partition_dirs::is_used;
 use super::partitions::{OwnReplica, Parts, Tenure, own_replicas, partitions};
 use super::replica::{Replica, Surroundings, open_own_store};
-use crate::config::CounterArgs;
+use super::{NodeError, kept_division};
+use crate::config::{CounterArgs, DivisionArgs};
 use headcount_counter::CounterError;
 use headcount_http::{BackupStores, ServedCounters};
 use headcount_store::disk::DiskStore;
@@ -44,14 +45,34 @@ pub(super) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
 }
 
 impl<'c> Replicas<'c> {
+    /// A node without replicas.
+    pub(super) fn new(config: &'c CounterArgs, surroundings: Surroundings) -> Self {
+        Self {
+            config,
+            surroundings,
+            parts: watch::Sender::new(Parts::default()),
+            present: Vec::new(),
+            former: Retirements::new(),
+            conflicts: FuturesUnordered::new(),
+            served: ServedCounters::default(),
+            backups: BackupStores::default(),
+        }
+    }
+
     /// Starts a counter for each partition that this node holds, and for those that have moved to
-    /// others until these have everything.
-    pub(super) fn start(
-        config: &'c CounterArgs,
-        (parts, own): (&Parts, Vec<OwnReplica<'_>>),
-        surroundings: Surroundings,
-    ) -> Result<Self, NodeError> {
-        let stores = stores_of(&own);
+    /// others until these have everything. Returns whether it has any.
+    pub(super) fn start(&mut self, division: &DivisionArgs) -> Result<bool, NodeError> {
+        let config = self.config;
+        let parts = partitions(division, &config.cluster.broker.prefix);
+        let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
+        let (stores, has_any) = (stores_of(&own), !own.is_empty());
+        // On a full disk it starts anyway, so that others can take over its partitions.
+        match self.keep_division(&parts) {
+            Err(error) if is_used(&config.store.dir.data_dir) => {
+                tracing::warn!(%error, "the settings of the cluster were not kept");
+            }
+            kept => kept?,
+        }
         // All are opened before one announces itself: others would ask it, and it may not start.
         let mut opened = Vec::new();
         for own in own {
@@ -61,24 +82,24 @@ impl<'c> Replicas<'c> {
             };
             opened.push((own, store));
         }
-        let mut replicas = Self {
-            config,
-            surroundings,
-            parts: watch::Sender::new(Arc::clone(parts)),
-            present: Vec::new(),
-            former: Retirements::new(),
-            conflicts: FuturesUnordered::new(),
-            served: ServedCounters::default(),
-            backups: BackupStores::default(),
-        };
+        self.parts.send_replace(Arc::clone(&parts));
         for (own, store) in opened {
             match store {
-                Some(store) => replicas.run(&own, store)?,
-                None => replicas.former.remove(replicas.remains_of(&own)),
+                Some(store) => self.run(&own, store)?,
+                None => self.former.remove(self.remains_of(&own)),
             }
         }
-        replicas.serve();
-        Ok(replicas)
+        self.serve();
+        Ok(has_any)
+    }
+
+    fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
+        match &**parts {
+            [first, _, ..] => {
+                kept_division::write(&self.config.store.dir.data_dir, first.division())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn run(&mut self, own: &OwnReplica<'_>, store: DiskStore) -> Result<(), NodeError> {
@@ -116,8 +137,7 @@ impl<'c> Replicas<'c> {
 
     /// Follows changes of the counters, and ends replicas that nobody needs any more. Returns only
     /// if the node must stop.
-    pub(super) async fn follow(&mut self) -> NodeError {
-        let mut file = CountersFile::new(self.config.division.clone());
+    pub(super) async fn follow(&mut self, mut changes: Changes) -> NodeError {
         let mut retry_at = None;
         loop {
             let retry = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now));
@@ -127,7 +147,7 @@ impl<'c> Replicas<'c> {
                     Ok(()) => continue,
                     Err(error) => return error,
                 },
-                division = file.changed() => {
+                division = changes.next() => {
                     let prefix = &self.config.cluster.broker.prefix;
                     self.parts.send_replace(partitions(&division, prefix));
                 }
@@ -159,6 +179,7 @@ impl<'c> Replicas<'c> {
                 _ => {}
             }
         }
+        self.keep_division(&parts)?;
         new.iter().try_for_each(|own| {
             let store = open_own_store(config, own, stores)?;
             self.run(own, store)

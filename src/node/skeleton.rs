@@ -70,6 +70,17 @@ impl Skeleton {
 }
 
 impl Server {
+    /// Waits for something without which nothing can be served; `None` if the node must stop first.
+    pub(super) async fn before<T>(&mut self, needed: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            needed = needed => return Some(needed),
+            signal = &mut self.stop => tracing::info!(signal, "signal received; shutting down"),
+            _ = self.supervisor.ended() => {}
+        }
+        self.supervisor.going_down();
+        None
+    }
+
     /// Serves until a signal arrives, a task ends unexpectedly, or `failed` resolves. In the latter
     /// two cases it calls `close` immediately. Returns once all requests are answered, with what
     /// `failed` resolved to.

@@ -22,6 +22,7 @@ mod conflicts;
 mod copies;
 mod epochs;
 mod faults;
+mod following;
 mod forgery;
 mod founded_alone;
 mod full_disk;

@@ -21,7 +21,7 @@ use headcount_testkit::browser::Browser;
 pub const MOVED_MAX: Duration = Duration::from_secs(240);
 
 /// Kills nodes one after the other and starts them again, under a load that goes on.
-async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
+pub async fn restart(cluster: &mut Cluster, load: &mut Load, names: &[&str]) {
     for name in names {
         let member = cluster.members().find(|(member, _)| member == name);
         let (_, member) = member.expect("a node");

@@ -39,11 +39,14 @@ fn homes(task: Task) -> &'static [&'static str] {
         | Task::BrokerWatch
         | Task::QueryBatcher
         | Task::Announcer
+        | Task::DivisionAnnouncer
         | Task::Listener
         | Task::PartitionPublisher
         | Task::PublisherLink => &["coordinator"],
         Task::Members | Task::ConflictDetector | Task::QueueMonitor => &["coordinator", "counter"],
-        Task::Session | Task::Acknowledger | Task::AntiEntropy => &["counter"],
+        Task::Session | Task::Acknowledger | Task::DivisionListener | Task::AntiEntropy => {
+            &["counter"]
+        }
     }
 }
 
@@ -85,6 +88,9 @@ impl Victim {
             "counter" => node.args(["--name", &name]),
             _ => &mut node,
         };
+        if task == Task::DivisionAnnouncer {
+            node.args(["--partitions", "2", "--prefix", "divided"]);
+        }
         if task == Task::Certificate {
             node.args(certificate.flags());
         }

@@ -317,10 +317,13 @@ async fn a_node_with_another_division_is_refused() {
             .partitions(4, 2),
     ];
     for other in others {
-        let flags = other.flags.clone();
+        let flags = other.division.clone();
         let mut other = Cluster::prepare(other);
         other.start_coordinators();
-        other.start_counter("c1", &[]);
+        // Without these settings, a counter would follow the cluster.
+        if !flags.is_empty() {
+            other.start_counter("c1", &[]);
+        }
         for member in other.members().map(|(_, member)| member) {
             let status = member.process.wait();
             let log = member.process.log_tail();

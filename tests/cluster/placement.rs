@@ -14,7 +14,7 @@ use crate::wait;
 
 const PARTITIONS: u16 = 4;
 
-fn setup() -> Setup {
+pub fn setup() -> Setup {
     let counters = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
     counters.partitions(PARTITIONS, 2).counters_file()
 }
@@ -32,7 +32,7 @@ fn command(cluster: &mut Cluster, words: &str) -> Command {
     command
 }
 
-fn placement(cluster: &mut Cluster, words: &str) -> Ran {
+pub fn placement(cluster: &mut Cluster, words: &str) -> Ran {
     process::run(&mut command(cluster, words), "")
 }
 
@@ -46,7 +46,7 @@ fn is_refused(cluster: &mut Cluster, words: &str, why: &str) {
 }
 
 /// Runs a command that waits for the end of a change.
-async fn sees_through(cluster: &mut Cluster, words: &str) {
+pub async fn sees_through(cluster: &mut Cluster, words: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut running = Process::start("placement", command(cluster, words), dir.path());
     let ended = async || running.ended().ok_or_else(|| running.output());
@@ -56,7 +56,7 @@ async fn sees_through(cluster: &mut Cluster, words: &str) {
     assert!(placement(cluster, "status").status.success());
 }
 
-async fn shows(cluster: &mut Cluster, part: &str) {
+pub async fn shows(cluster: &mut Cluster, part: &str) {
     wait::until(part, async || match placement(cluster, "status").stdout {
         shown if shown.contains(part) => Ok(()),
         shown => Err(shown),
@@ -66,7 +66,8 @@ async fn shows(cluster: &mut Cluster, part: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
-    let mut cluster = Cluster::start(setup().coordinators(2)).await;
+    let setup = setup().followers(&["c3", "c4", "c5", "coordinator-1"]);
+    let mut cluster = Cluster::start(setup.coordinators(2)).await;
     let mut load = Load::start(&cluster).await;
     let mut held = replicas(&mut cluster).await;
     let prober = Prober::start(&mut cluster, &mut load).await;

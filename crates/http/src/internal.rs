@@ -217,9 +217,10 @@ async fn get_snapshot(
 async fn readyz(State(app): State<Arc<CounterApp>>, query: QueryParams) -> Result<Whole, Problem> {
     let purpose = Purpose::parse(&query)?;
     if app.counters.is_empty() {
-        return Err(Problem::not_ready(
-            "This counter holds no partition: it was not added to the cluster, or has left it.",
-        ));
+        let outside = || "it was not added to the cluster, or has left it".to_owned();
+        let why = (app.refusal)().unwrap_or_else(outside);
+        let why = format!("This counter holds no partition: {why}.");
+        return Err(Problem::not_ready(why));
     }
     let statuses = app.statuses().await;
     if purpose != Purpose::Reads {

@@ -230,7 +230,6 @@ impl Announcer {
     /// The next announcement, signed if the cluster has a secret.
     fn next_message(&mut self, options: &AmqpOptions) -> Option<(Vec<u8>, BasicProperties)> {
         let mut announcement = (self.announce)();
-        let properties = BasicProperties::default();
         if let Some(secret) = &options.secret {
             let number = &self.acquaintances.number;
             announcement.number = number.fetch_add(1, Ordering::Relaxed) + 1;
@@ -242,21 +241,28 @@ impl Announcer {
             announcement,
         };
         let bytes = serde_json::to_vec(&message).ok()?;
-        let Some(secret) = &options.secret else {
-            return Some((bytes, properties));
-        };
-        let scope = scope(options);
-        let signed = [scope.as_bytes(), bytes.as_slice()];
-        let code = secret.key().mac(Purpose::Announcement, &signed);
-        let mut headers = FieldTable::default();
-        let code = ByteArray::from(code.as_bytes().as_slice());
-        headers.insert(MAC_HEADER.into(), AMQPValue::ByteArray(code));
-        Some((bytes, properties.with_headers(headers)))
+        let properties = signed(options, &bytes);
+        Some((bytes, properties))
     }
 }
 
+/// The properties of a message with these bytes: their code, if the cluster has a secret.
+pub(super) fn signed(options: &AmqpOptions, bytes: &[u8]) -> BasicProperties {
+    let Some(secret) = &options.secret else {
+        return BasicProperties::default();
+    };
+    let scope = scope(options);
+    let code = secret
+        .key()
+        .mac(Purpose::Announcement, &[scope.as_bytes(), bytes]);
+    let mut headers = FieldTable::default();
+    let code = ByteArray::from(code.as_bytes().as_slice());
+    headers.insert(MAC_HEADER.into(), AMQPValue::ByteArray(code));
+    BasicProperties::default().with_headers(headers)
+}
+
 /// The code with which a message was signed.
-fn signature(properties: &BasicProperties) -> Option<&[u8]> {
+pub(super) fn signature(properties: &BasicProperties) -> Option<&[u8]> {
     let headers = properties.headers().as_ref()?;
     match headers.inner().get(MAC_HEADER)? {
         AMQPValue::ByteArray(code) => Some(code.as_slice()),

@@ -5,12 +5,20 @@
 use tokio::time::Instant;
 
 use super::announcement::{Nodes, known_counters, note, read};
+use super::following;
 use super::generation::GenerationMessage;
 
 /// Decodes a message of a generation queue and encodes it again; `None` if it does not decode.
 #[must_use]
 pub fn generation_again(bytes: &[u8]) -> Option<Vec<u8>> {
     GenerationMessage::decode(bytes).map(|message| message.encode())
+}
+
+/// Decodes the division of a cluster and encodes it again; `None` if it does not decode.
+#[must_use]
+pub fn division_again(bytes: &[u8]) -> Option<Vec<u8>> {
+    let division = following::kept_division(bytes).or_else(|| following::decode(bytes));
+    division.map(|division| following::encode(&division))
 }
 
 /// Decodes an announcement, records it, and encodes it again; `None` if it does not decode.

@@ -20,10 +20,11 @@ use lapin::types::{AMQPValue, FieldTable};
 use super::broker_error::BrokerError;
 use super::names::{Marker, Names};
 use super::topology::Broker;
-use headcount_model::{CounterName, ItemHash, Partition, Partitioning};
+use headcount_model::{CounterName, Division, FirstPlacement, ItemHash, Partition};
 
 const SEVERAL: &str = "this cluster has several partitions: set --partitions, --replicas and \
-                       --counters as on its other nodes";
+                       --counters as on its other nodes, or none of them to follow its \
+                       coordinators, for which a counter needs an empty data directory";
 const OTHER: &str = "this cluster has one partition, or was founded with other settings of \
                      --partitions, --replicas, --placement and --counters, which cannot change: \
                      set them as on its other nodes";
@@ -42,14 +43,8 @@ const OLDER: &str = "the counters of this cluster have changed: append the later
 pub struct Layout {
     /// The prefix of the whole cluster. That of each partition begins with it.
     pub prefix: String,
-    /// How its items are partitioned.
-    pub partitioning: Partitioning,
-    /// The number of counters that hold each of them.
-    pub replicas: usize,
-    /// The counters with which the cluster was founded, and how, unless it was balanced.
-    pub counters: String,
-    /// The changes of the counters since then, in order. Nodes may lack the last ones for a while.
-    pub changes: Vec<String>,
+    /// How it is divided. Nodes may lack the last changes of the counters for a while.
+    pub division: Division,
     /// The replicas of all partitions after these changes.
     pub replicas_now: Arc<[PlacedReplica]>,
 }
@@ -69,17 +64,21 @@ impl Layout {
     /// The layout after the first `changes`, as the broker keeps it: a name below the prefix, which
     /// every node may use.
     fn text(&self, changes: usize) -> String {
-        let counters = self.changes.iter().take(changes);
-        let counters = counters.fold(self.counters.clone(), |all, change| all + "," + change);
+        let (prefix, division) = (&self.prefix, &self.division);
+        let first = match division.placement {
+            FirstPlacement::Balanced => division.counters.founding(),
+            FirstPlacement::Neighbours => format!("neighbours {}", division.counters.founding()),
+        };
+        let changes = division.counters.changes().iter().take(changes);
+        let counters = changes.fold(first, |all, change| format!("{all},{change}"));
         let counters = ItemHash::of_id(&counters);
-        let Self {
-            prefix,
-            partitioning,
-            replicas,
-            ..
-        } = self;
-        let partitions = partitioning.count();
+        let (partitions, replicas) = (division.partitioning.count(), division.replicas);
         format!("{prefix}.partitions.{partitions}.{replicas}.{counters:?}")
+    }
+
+    /// The number of changes of the counters.
+    fn changes(&self) -> usize {
+        self.division.counters.changes().len()
     }
 
     /// The exchange that keeps the layout after the first `changes`.
@@ -98,7 +97,7 @@ pub(super) async fn check(broker: &mut Broker) -> Result<Option<String>, BrokerE
         let has_several = broker.has(&Marker::Partitions).await?;
         return Ok(has_several.then(|| SEVERAL.to_owned()));
     };
-    for changes in 0..=layout.changes.len() {
+    for changes in 0..=layout.changes() {
         if !broker.has_exchange(&layout.exchange(changes)).await? {
             return Ok(None);
         }
@@ -121,7 +120,7 @@ pub(super) async fn check_all(broker: &mut Broker) -> Result<Option<String>, Bro
 /// Whether the broker has more changes than the settings of this node.
 pub(super) async fn lacks_change(broker: &mut Broker) -> Result<bool, BrokerError> {
     let layout = broker.options.layout.as_ref();
-    match layout.map(|layout| layout.exchange(layout.changes.len() + 1)) {
+    match layout.map(|layout| layout.exchange(layout.changes() + 1)) {
         Some(next) => broker.has_exchange(&next).await,
         None => Ok(false),
     }
@@ -144,7 +143,7 @@ pub(super) async fn store(
     let Some(layout) = broker.options.layout.clone() else {
         return Ok(None);
     };
-    let known = layout.changes.len();
+    let known = layout.changes();
     if is_founded
         && !broker.has_exchange(&layout.exchange(known)).await?
         && let Some(why) = check_new(broker, &layout).await?
@@ -169,8 +168,7 @@ pub(super) async fn store(
 /// which a wrong name looks like, it is an error, and may change.
 async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
     let mut stored = 0;
-    while stored < layout.changes.len() && broker.has_exchange(&layout.exchange(stored + 1)).await?
-    {
+    while stored < layout.changes() && broker.has_exchange(&layout.exchange(stored + 1)).await? {
         stored += 1;
     }
     let new = layout.replicas_now.iter().filter(|it| it.since > stored);

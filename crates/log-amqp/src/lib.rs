@@ -15,6 +15,7 @@
 //! | `names`, `topology` | exchanges, queues and markers, and the operations on them |
 //! | `bootstrap` | what a coordinator declares at bootstrap, and what a counter creates |
 //! | `layout` | what the nodes of a cluster with several partitions agree on |
+//! | `following` | how nodes without those settings learn them from coordinators |
 //! | `elsewhere` | which addresses lead to a broker node that carries the cluster |
 //! | `publisher`, `queue_monitor`, `partition_publisher`, `outcome` | [`AmqpLog`] |
 //! | `startup` | what a counter does before it consumes, as a pure decision |
@@ -41,6 +42,7 @@ mod delivery_streams;
 mod discovery;
 mod elsewhere;
 mod flow;
+mod following;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod generation;
@@ -75,6 +77,7 @@ pub use conflicts::ConflictDetector;
 pub use connection::SMALL_FRAME_BYTES;
 pub use consumer::{AmqpDeliveries, ConsumerStatus};
 pub use discovery::Presence;
+pub use following::{Heard, announce_division, division_to_keep, hear_divisions, kept_division};
 pub use health::BrokerHealth;
 pub use layout::{Layout, PlacedReplica};
 pub use operator::{
@@ -160,7 +163,7 @@ impl AmqpOptions {
     /// The number of partitions of the whole cluster, of which these options are for one.
     fn partitions_of_cluster(&self) -> u16 {
         let layout = self.layout.as_ref();
-        layout.map_or(1, |layout| layout.partitioning.count())
+        layout.map_or(1, |layout| layout.division.partitioning.count())
     }
 
     /// The names of all queues of a counter: one for each partition, then its generation queue.

@@ -8,6 +8,7 @@ mod barrier_epochs;
 mod batch;
 mod counter_history;
 mod counter_name;
+mod division;
 mod epochs_digest;
 mod fields;
 mod generation;
@@ -30,6 +31,7 @@ pub use barrier_epochs::*;
 pub use batch::*;
 pub use counter_history::*;
 pub use counter_name::*;
+pub use division::*;
 pub use epochs_digest::*;
 pub use fields::*;
 pub use generation::*;
@@ -47,3 +49,6 @@ pub use token::*;
 
 /// The file with the API keys of a service, in its data directory.
 pub const KEYS_FILE: &str = "KEYS";
+
+/// The file with the secret for backups of a node without a cluster's secret.
+pub const SECRET_FILE: &str = "BACKUP-SECRET";

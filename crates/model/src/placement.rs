@@ -6,10 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::{CounterName, ItemHash, Partition, Partitioning};
 
 /// Where the partitions of a new cluster lie. Later changes balance them either way.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum FirstPlacement {
     /// All counters hold equally many, and share few with each other.
     #[default]

@@ -89,6 +89,10 @@ tasks! {
     Announcer = "announcer",
     /// Receives the announcements of other nodes.
     Listener = "listener",
+    /// Announces how the cluster is divided.
+    DivisionAnnouncer = "division-announcer",
+    /// Receives those announcements, for a node without such settings.
+    DivisionListener = "division-listener",
     /// Publishes the batches of one partition.
     PartitionPublisher = "partition-publisher",
     /// Maintains the connection for publishing.

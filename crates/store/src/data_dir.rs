@@ -12,7 +12,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use headcount_model::{KEYS_FILE, Partitioning};
+use headcount_model::{KEYS_FILE, Partitioning, SECRET_FILE};
 
 use super::StoreError;
 use super::bytes::{Format, append_checksum};
@@ -374,8 +374,8 @@ fn foreign(path: &Path, detail: impl Into<String>) -> StoreError {
 /// file of a store is hidden.
 fn refuse_foreign_files(path: &Path, names: &[String]) -> Result<(), StoreError> {
     let temporary = format!("{IDENTITY}{TEMPORARY}");
-    // The first API key may be there before the first start.
-    let harmless = [LOCK, KEYS_FILE, LOST_AND_FOUND, temporary.as_str()];
+    // The first API key, or a secret for backups, may be there before the store.
+    let harmless = [LOCK, KEYS_FILE, SECRET_FILE, LOST_AND_FOUND, &temporary];
     let is_foreign = |name: &&String| !name.starts_with('.') && !harmless.contains(&name.as_str());
     match names.iter().find(is_foreign) {
         Some(name) => Err(foreign(

@@ -39,6 +39,7 @@ pub use error::StoreError;
 #[cfg(feature = "test-util")]
 pub use hash::repeat_seeds;
 pub use key::{KEY_BYTES, Key};
+pub use open_dir::make_dir;
 pub use stored_position::{ReadEpoch, StoredPosition};
 pub use tenants::TenantNumber;
 use write_batch::WriteBatch;

@@ -96,6 +96,14 @@ impl OpenDir {
     }
 }
 
+/// Creates a directory and its parents durably and privately, as for a store, if they are missing.
+///
+/// # Errors
+/// The system refuses it.
+pub fn make_dir(path: &Path) -> io::Result<()> {
+    OpenDir::open_or_make(path).map(drop)
+}
+
 /// Makes `path` absolute with as few directories as possible: a relative path that leaves the
 /// working directory by `..` then does not depend on that directory any more. Symbolic links are
 /// not resolved, so the path follows a link that is changed later.

@@ -156,8 +156,8 @@ async fn apply(
 fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
     let mut text = Plan::of(next).summary();
     let counters = next.counters().present().len();
-    if counters < next.replicas {
-        let replicas = next.replicas;
+    let replicas = next.whole().replicas;
+    if counters < replicas {
         text += &format!("Each item is then on {counters} counters instead of {replicas}.\n");
     }
     if let Some(name) = gone {
@@ -165,7 +165,7 @@ fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
             "Once the others are complete, the queues of {name} are deleted, and its data \
              directory can't be used again.\n"
         );
-        if next.replicas == 1 {
+        if replicas == 1 {
             text += &format!(
                 "With one replica, items that only {name} or its queues have are then LOST.\n"
             );

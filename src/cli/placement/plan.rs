@@ -37,7 +37,7 @@ impl Plan {
     pub(super) fn of(division: &DivisionArgs) -> Self {
         let (partitioning, changes) = (division.partitioning(), division.counters().changes());
         let (mut replicas, mut former) = (Vec::new(), Vec::new());
-        for (partition, holders) in partitioning.all().zip(division.holders()) {
+        for (partition, holders) in partitioning.all().zip(division.whole().holders()) {
             let planned = |(counter, since): (CounterName, usize)| {
                 let place = (partition, since);
                 let [name, directory] = node::replica_names(&counter, place, partitioning);

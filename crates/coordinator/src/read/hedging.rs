@@ -40,9 +40,9 @@ const LISTING_DELAY_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct ListingTime(Mutex<Duration>);
 
 impl ListingTime {
-    /// The hedging delay of a listing. The other counters keep half of its `timeout`.
-    pub(super) fn hedge_delay(&self, timeout: Duration) -> Duration {
-        let delay = (2 * *self.0.lock()).min(timeout / 2);
+    /// The hedging delay of a listing. The other counters keep half of the time that is `left`.
+    pub(super) fn hedge_delay(&self, left: Duration) -> Duration {
+        let delay = (2 * *self.0.lock()).min(left / 2);
         delay.clamp(HEDGE_DELAY, LISTING_DELAY_MAX)
     }
 

@@ -141,7 +141,8 @@ impl Coordinator {
         let members = self.inner.members.member_set();
         let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
         let timed = Q::IS_LISTING.then_some(&self.inner.listing_time);
-        let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(options.timeout));
+        let left = || deadline.saturating_duration_since(Instant::now());
+        let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
         let gathered = self.hedged_query(&members, (delay, deadline), ask).await;
         timed.inspect(|last| last.note(now.elapsed()));
         let selection = match gathered {

@@ -117,7 +117,7 @@ pub struct SecretFile {
 }
 
 /// The name of that file. A client reads no other file that a node may name.
-pub const SECRET_FILE_NAME: &str = "BACKUP-SECRET";
+pub const SECRET_FILE_NAME: &str = headcount_model::SECRET_FILE;
 
 /// The request for a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

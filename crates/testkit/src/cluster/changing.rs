@@ -37,8 +37,17 @@ impl Cluster {
         self.dir.path().join("counters.txt")
     }
 
+    /// The flags that tell a node how the cluster with these counters is divided.
+    pub(super) fn division_flags(&self, node: &str, names: &str) -> Vec<OsString> {
+        if self.setup.followers.iter().any(|name| name == node) {
+            return Vec::new();
+        }
+        let division = self.setup.division.iter().map(OsString::from);
+        division.chain(self.counters_flag(names)).collect()
+    }
+
     /// The flag that gives these names to a node. A file is written for the first node only.
-    pub(super) fn counters_flag(&self, names: &str) -> [OsString; 2] {
+    fn counters_flag(&self, names: &str) -> [OsString; 2] {
         if !self.setup.counters_file {
             return ["--counters".into(), names.into()];
         }
@@ -46,6 +55,20 @@ impl Cluster {
             std::fs::write(self.counters_file(), names).expect("written");
         }
         ["--counters-file".into(), self.counters_file().into()]
+    }
+
+    /// Stops a node as an operator does, and starts it with another flag in place of one, or with
+    /// none.
+    pub fn replace_flag(&mut self, name: &str, flag: &str, by: &[&OsStr]) {
+        let (_, member) = self.members().find(|(it, _)| it == name).expect("a node");
+        let args = member.process.command.get_args();
+        let mut args: Vec<OsString> = args.map(OsStr::to_owned).collect();
+        let at = args.iter().position(|arg| arg == flag).expect("the flag");
+        args.splice(at..at + 2, by.iter().map(OsString::from));
+        member.process.terminate();
+        member.set_command(headcount(), args);
+        member.process.restart();
+        member.process.url();
     }
 
     /// Lets the next start of a node log everything.

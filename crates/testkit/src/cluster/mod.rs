@@ -117,12 +117,12 @@ impl Cluster {
 
     fn add_coordinator(&mut self, counters: &[String], links: Links, flags: &[&str]) {
         let mut command = self.command("coordinator", &links);
-        command.args(self.counters_flag(&counters.join(",")));
+        let name = coordinator_name(self.coordinators.len());
+        command.args(self.division_flags(&name, &counters.join(",")));
         command.args(["--listen", "127.0.0.1:0"]);
         let accept_timeout = self.setup.accept_timeout_ms.to_string();
         command.args(["--accept-timeout-ms", &accept_timeout]);
         command.args(COORDINATOR_FLAGS).args(flags);
-        let name = coordinator_name(self.coordinators.len());
         self.coordinators.push(Member {
             process: Process::start(&name, command, self.dir.path()),
             links,
@@ -172,7 +172,7 @@ impl Cluster {
         if self.setup.replicas.is_some() {
             let history = self.setup.history.clone();
             let names = history.unwrap_or_else(|| self.setup.counters.join(","));
-            command.args(self.counters_flag(&names));
+            command.args(self.division_flags(name, &names));
         }
         command.args(COUNTER_FLAGS).args(flags);
         let member = Member {

@@ -28,6 +28,10 @@ pub struct Setup {
     pub address_files: bool,
     /// Whether the names of the counters are in a file, which can change.
     pub counters_file: bool,
+    /// The nodes that have no settings of partitions, replicas and counters.
+    pub(super) followers: Vec<String>,
+    /// The flags of the others for their partitions and replicas.
+    pub division: Vec<String>,
     /// The program of another release, with which all nodes start.
     pub program: Option<PathBuf>,
 }
@@ -57,6 +61,8 @@ impl Setup {
             history: None,
             address_files: false,
             counters_file: false,
+            followers: Vec::new(),
+            division: Vec::new(),
             program: None,
         }
     }
@@ -84,7 +90,13 @@ impl Setup {
     pub fn partitions(mut self, partitions: u16, replicas: u64) -> Self {
         self.replicas = Some(replicas);
         let flags = format!("--partitions {partitions} --replicas {replicas}");
-        self.flags.extend(flags.split(' ').map(str::to_owned));
+        self.division = flags.split(' ').map(str::to_owned).collect();
+        self
+    }
+
+    /// Lets these nodes follow the coordinators. They are named as their logs are.
+    pub fn followers(mut self, names: &[&str]) -> Self {
+        self.followers = names.iter().map(|&name| name.to_owned()).collect();
         self
     }
 

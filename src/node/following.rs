@@ -1,0 +1,182 @@
+//! How a node learns the settings that divide its cluster from the coordinators, if it lacks them.
+//!
+//! Invariant: such a node is where a start with the settings of a coordinator would have brought
+//! it, and takes a later history only if it continues its own. It learns nothing before the
+//! cluster is bootstrapped.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use super::NodeError;
+use super::counters_file::CountersFile;
+use crate::config::DivisionArgs;
+use headcount_log_amqp::{AmqpOptions, Heard, hear_divisions};
+use headcount_model::Division;
+use headcount_runtime::supervisor::Task;
+
+/// How long a node that starts listens for further coordinators, one of which may have a later
+/// change: a little longer than they pause between announcements.
+const OTHERS_WAIT: Duration = Duration::from_millis(1_200);
+
+/// Announcements that wait for the node. Further ones are dropped; they are repeated.
+const HEARD_MAX: usize = 64;
+
+/// Where the changes of the counters come from.
+pub(super) enum Changes {
+    /// From the node's own file, if it has one.
+    File(CountersFile),
+    /// From the coordinators.
+    Coordinators(Follower),
+}
+
+/// Follows the announcements of coordinators.
+pub(super) struct Follower {
+    division: DivisionArgs,
+    heard: mpsc::Receiver<Heard>,
+    /// The last one that was refused, so that it is logged once.
+    refused: Option<Division>,
+}
+
+impl Changes {
+    /// The changes after `division`, for a node with its `own` settings.
+    pub(super) fn since(division: DivisionArgs, own: &DivisionArgs, amqp: &AmqpOptions) -> Self {
+        Self::heard_by(division, own, || listen(amqp))
+    }
+
+    fn heard_by(
+        division: DivisionArgs,
+        own: &DivisionArgs,
+        heard: impl FnOnce() -> mpsc::Receiver<Heard>,
+    ) -> Self {
+        match division.are_several() && !own.has_counters() {
+            true => Self::Coordinators(Follower {
+                division,
+                heard: heard(),
+                refused: None,
+            }),
+            false => Self::File(CountersFile::new(division)),
+        }
+    }
+
+    /// Waits until the cluster shows what the node's `own` settings lack. Returns all of them, and
+    /// the later changes.
+    ///
+    /// # Errors
+    /// The cluster has other settings than those that are set.
+    pub(super) async fn learn(
+        own: &DivisionArgs,
+        amqp: &AmqpOptions,
+    ) -> Result<(DivisionArgs, Self), NodeError> {
+        tracing::info!("waiting to learn the partitions of the cluster from a coordinator");
+        let mut heard = listen(amqp);
+        let mut division = match next(&mut heard).await {
+            Heard::One => own.undivided(),
+            Heard::Several(cluster) => own.following(&cluster),
+        }
+        .map_err(NodeError::Conflict)?;
+        let mut changes = Self::heard_by(division.clone(), own, || heard);
+        if let Self::Coordinators(follower) = &mut changes {
+            let until = Instant::now() + OTHERS_WAIT;
+            while let Ok(later) = timeout_at(until, follower.changed()).await {
+                division = later;
+            }
+        }
+        log(&division.whole());
+        Ok((division, changes))
+    }
+
+    /// Waits for the next change; for ever if there can be none. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> DivisionArgs {
+        let division = match self {
+            Self::File(file) => file.changed().await,
+            Self::Coordinators(follower) => follower.changed().await,
+        };
+        let counters = division.counters();
+        tracing::info!(%counters, "counters have changed; partitions move");
+        division
+    }
+}
+
+fn listen(amqp: &AmqpOptions) -> mpsc::Receiver<Heard> {
+    let (hearing, heard) = mpsc::channel(HEARD_MAX);
+    let hearing = hear_divisions(amqp.clone(), hearing);
+    amqp.supervisor.spawn(Task::DivisionListener, hearing);
+    heard
+}
+
+fn log(division: &Division) {
+    match division.partitioning.only() {
+        Some(_) => tracing::info!("the cluster has one partition: each counter holds all items"),
+        None => tracing::info!(
+            partitions = division.partitioning.count(),
+            replicas = division.replicas,
+            placement = ?division.placement,
+            counters = %division.counters,
+            "following the settings of the cluster"
+        ),
+    }
+}
+
+async fn next(heard: &mut mpsc::Receiver<Heard>) -> Heard {
+    match heard.recv().await {
+        Some(heard) => heard,
+        // The listener has panicked, which ends the node.
+        None => std::future::pending().await,
+    }
+}
+
+impl Follower {
+    async fn changed(&mut self) -> DivisionArgs {
+        loop {
+            // Replicas find out for themselves if their broker was replaced by one with another
+            // cluster.
+            let Heard::Several(cluster) = next(&mut self.heard).await else {
+                continue;
+            };
+            match later(&self.division, &cluster) {
+                Ok(None) => {}
+                Ok(Some(later)) => {
+                    self.division = later;
+                    return self.division.clone();
+                }
+                Err(_) if self.refused.as_ref() == Some(&cluster) => {}
+                Err(error) => {
+                    tracing::error!(error, "a coordinator has other counters; not following it");
+                    self.refused = Some(cluster);
+                }
+            }
+        }
+    }
+}
+
+/// The settings after the changes that `cluster` has beyond `own`, if it has any.
+fn later(own: &DivisionArgs, cluster: &Division) -> Result<Option<DivisionArgs>, String> {
+    if own.counters().continues(&cluster.counters) {
+        return own.agrees_with(cluster).map(|()| None);
+    }
+    let next = own.continued(cluster.counters.clone())?;
+    next.agrees_with(cluster).map(|()| Some(next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_continuation_is_followed() {
+        let of = |flags| DivisionArgs::of_flags(&format!("--partitions 4 {flags}"));
+        let own = of("--counters c1,c2,+c3");
+        let follows = |flags| {
+            let next = later(&own, &of(flags).whole()).ok();
+            next.map(|next| next.map(|next| next.counters().to_string()))
+        };
+        assert_eq!(follows("--counters c1,c2"), Some(None));
+        assert_eq!(follows("--counters c1,c2,+c3"), Some(None));
+        let next = follows("--counters c1,c2,+c3,-c1");
+        assert_eq!(next.flatten().as_deref(), Some("c1,c2,+c3,-c1"));
+        assert_eq!(follows("--counters c1,c2,+c4,+c5"), None);
+        assert_eq!(follows("--counters c1,c2,+c3,-c1 --replicas 2"), None);
+    }
+}
