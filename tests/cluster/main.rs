@@ -36,6 +36,7 @@ mod operator;
 mod panics;
 mod partitions;
 mod placement;
+mod placement_faults;
 mod procedures;
 mod remaking;
 mod repartition;
