@@ -205,8 +205,12 @@ impl Retirements {
 
     /// The counters that still run.
     pub(super) fn counters(&self) -> Vec<Arc<dyn Peer>> {
-        let running = self.running.iter();
-        running.map(|it| Arc::clone(&it.replica.counter)).collect()
+        self.running().map(|it| Arc::clone(&it.counter)).collect()
+    }
+
+    /// The replicas that still run.
+    pub(super) fn running(&self) -> impl Iterator<Item = &Replica> {
+        self.running.iter().map(|it| &it.replica)
     }
 
     pub(super) fn into_running(self) -> impl Iterator<Item = Replica> {

@@ -42,6 +42,8 @@ pub(super) struct Replica {
     pub backups: BackupStore,
     /// Checks whether others have everything that this counter has.
     pub handover: Handover<DiskReader>,
+    /// Its store.
+    pub reader: DiskReader,
     control: CounterControl,
     task: RunningCounter,
     presence: Presence,
@@ -74,10 +76,11 @@ impl Replica {
         let backups = BackupStore {
             counter: node.counter.name().to_owned(),
             is_part: own.part.is_one_of_several(),
-            source: Arc::new(node.backups(copy_files(reader))),
+            source: Arc::new(node.backups(copy_files(reader.clone()))),
         };
         Ok(Self {
             backups,
+            reader,
             handover: node.handover(),
             counter: Arc::new(node.counter),
             control: node.control,

@@ -34,6 +34,8 @@ pub(super) struct Replicas<'c> {
     parts: watch::Sender<Parts>,
     present: Vec<Replica>,
     former: Retirements,
+    /// The number of stores among which the memory was shared last.
+    sharing: usize,
     conflicts: FuturesUnordered<oneshot::Receiver<String>>,
     pub served: ServedCounters,
     pub backups: BackupStores,
@@ -53,6 +55,7 @@ impl<'c> Replicas<'c> {
             parts: watch::Sender::new(Parts::default()),
             present: Vec::new(),
             former: Retirements::new(),
+            sharing: 0,
             conflicts: FuturesUnordered::new(),
             served: ServedCounters::default(),
             backups: BackupStores::default(),
@@ -91,6 +94,16 @@ impl<'c> Replicas<'c> {
         }
         self.serve();
         Ok(has_any)
+    }
+
+    /// Gives each running replica its share of the memory, if there are so many `stores`.
+    fn share_memory(&mut self, stores: usize) {
+        if std::mem::replace(&mut self.sharing, stores) != stores {
+            for replica in self.present.iter().chain(self.former.running()) {
+                let share = self.config.store.memory_mb / stores.max(1);
+                replica.reader.limit_memory(share);
+            }
+        }
     }
 
     fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
@@ -144,7 +157,10 @@ impl<'c> Replicas<'c> {
             tokio::select! {
                 Some(Ok(why)) = self.conflicts.next() => return NodeError::Conflict(why),
                 stepped = self.former.step() => match stepped {
-                    Ok(()) => continue,
+                    Ok(()) => {
+                        self.share_memory(self.present.len() + self.former.running().count());
+                        continue;
+                    }
                     Err(error) => return error,
                 },
                 division = changes.next() => {
@@ -180,6 +196,7 @@ impl<'c> Replicas<'c> {
             }
         }
         self.keep_division(&parts)?;
+        self.share_memory(stores);
         new.iter().try_for_each(|own| {
             let store = open_own_store(config, own, stores)?;
             self.run(own, store)

@@ -20,9 +20,9 @@ use super::run::Run;
 
 /// See the module documentation.
 pub(super) struct Filters {
-    bytes_max: u64,
-    /// Locked while room for a filter is made, so that the same room is not given to two filters.
-    making: Mutex<()>,
+    /// The budget. It is locked while room for a filter is made, so that the same room is not given
+    /// to two filters.
+    bytes_max: Mutex<u64>,
     all: Mutex<Vec<Weak<RunFilter>>>,
 }
 
@@ -39,16 +39,23 @@ pub(super) struct RunFilter {
 impl Filters {
     pub(super) fn new(bytes_max: u64) -> Self {
         Self {
-            bytes_max,
-            making: Mutex::new(()),
+            bytes_max: Mutex::new(bytes_max),
             all: Mutex::new(Vec::new()),
         }
     }
 
+    /// Changes the budget. Filters that are being built or read may exceed a lower one, until the
+    /// next filter is made.
+    pub(super) fn limit(&self, next: u64) {
+        let mut bytes_max = self.bytes_max.lock();
+        *bytes_max = next;
+        self.make_room(|shares| budget::shrink(shares, next));
+    }
+
     /// Makes an empty filter for a new run of `keys` keys, as large as the budget allows.
     pub(super) fn make(&self, keys: u64) -> Arc<RunFilter> {
-        let _making = self.making.lock();
-        let bytes = self.make_room(|shares| budget::admit(shares, keys, self.bytes_max));
+        let bytes_max = self.bytes_max.lock();
+        let bytes = self.make_room(|shares| budget::admit(shares, keys, *bytes_max));
         let made = RunFilter::new(keys);
         made.set((bytes > 0).then(|| Filter::new(bytes)));
         self.add(&made);
@@ -92,11 +99,11 @@ impl Filters {
 
     /// Reserves the shares of filters that will be read.
     fn reserve(&self, runs: &[Arc<Run>]) {
-        let _making = self.making.lock();
+        let bytes_max = self.bytes_max.lock();
         let shares = self.make_room(|shares| {
             let others = shares.len();
             shares.extend(runs.iter().map(|run| run.stored_share()));
-            budget::shrink(shares, self.bytes_max);
+            budget::shrink(shares, *bytes_max);
             shares.split_off(others)
         });
         for (run, share) in runs.iter().zip(shares) {

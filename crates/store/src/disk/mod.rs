@@ -349,7 +349,12 @@ impl DiskOptions {
     /// Memory for the filters of all runs, in bytes: the part of the limit that memtables and
     /// counts do not use, which is at least seven sixteenths.
     fn filters_bytes_max(&self) -> u64 {
+        self.filters_bytes_of(self.memory_bytes_max)
+    }
+
+    /// The same of another limit, while memtables and counts keep what they have by this one.
+    fn filters_bytes_of(&self, memory_bytes_max: usize) -> u64 {
         let used = self.memtable_slots() * MEMTABLES_SLOT_BYTES + self.counts_bytes_max();
-        self.memory_bytes_max.saturating_sub(used) as u64
+        memory_bytes_max.saturating_sub(used) as u64
     }
 }

@@ -54,6 +54,14 @@ impl DiskReader {
             shared: Arc::new(shared),
         })
     }
+
+    /// Changes [`DiskOptions::memory_bytes_max`] of an open store, at the expense of its filters.
+    /// Memtables and counts keep their memory, at most nine sixteenths of the limit at the opening.
+    /// It blocks while filters are folded; folded ones do not grow again.
+    pub fn limit_memory(&self, memory_bytes_max: usize) {
+        let bytes_max = self.shared.options.filters_bytes_of(memory_bytes_max);
+        self.shared.filters.limit(bytes_max);
+    }
 }
 
 impl StoreReader for DiskReader {

@@ -76,6 +76,25 @@ fn insert(store: &mut DiskStore, ids: std::ops::Range<u64>) -> u64 {
 }
 
 #[test]
+fn an_open_store_gives_up_memory_and_stays_exact() {
+    let mut store = open(&SimFiles::new(), MEMORY_BYTES);
+    let fill = |store: &mut DiskStore, ids: std::ops::Range<u64>| {
+        let firsts = ids.step_by(IDS_PER_COMMIT as usize);
+        let added = firsts.map(|first| insert(store, first..first + IDS_PER_COMMIT));
+        let added: u64 = added.sum();
+        store.settle().expect("settled");
+        added
+    };
+    fill(&mut store, 0..20_000);
+    let (less, of_filters) = (MEMORY_BYTES * 5 / 8, MEMORY_BYTES as u64 / 8);
+    assert!(check_memory(&store) > of_filters);
+    store.reader().limit_memory(less);
+    assert!(check_memory(&store) <= of_filters);
+    assert_eq!(fill(&mut store, 0..30_000), 10_000);
+    assert!(check_memory(&store) <= of_filters);
+}
+
+#[test]
 fn filters_stay_within_their_budget_and_counts_exact() {
     let files = SimFiles::new();
     let mut store = open(&files, MEMORY_BYTES);
