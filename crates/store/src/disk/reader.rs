@@ -55,12 +55,15 @@ impl DiskReader {
         })
     }
 
-    /// Changes [`DiskOptions::memory_bytes_max`] of an open store, at the expense of its filters.
-    /// Memtables and counts keep their memory, at most nine sixteenths of the limit at the opening.
+    /// Changes [`DiskOptions::memory_bytes_max`] of an open store, at the expense of its filters,
+    /// which keep an eighth of it. Memtables and counts keep their memory, at most nine sixteenths
+    /// of the limit at the opening.
     /// It blocks while filters are folded; folded ones do not grow again.
     pub fn limit_memory(&self, memory_bytes_max: usize) {
         let bytes_max = self.shared.options.filters_bytes_of(memory_bytes_max);
-        self.shared.filters.limit(bytes_max);
+        // Without filters, every new item would read each run.
+        let floor = memory_bytes_max as u64 / 8;
+        self.shared.filters.limit(bytes_max.max(floor));
     }
 }
 
