@@ -17,6 +17,7 @@ use super::{CLOSE_TIMEOUT, Listening, NodeError, kept_division};
 use crate::config::{CounterArgs, DivisionArgs, Reload};
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
 use headcount_log_amqp::AmqpOptions;
+use headcount_model::Partitioning;
 
 /// Limits on requests of other nodes: they contain names and positions, but no items.
 const INTERNAL_BODIES: BodyLimits = BodyLimits {
@@ -109,6 +110,15 @@ fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
     // A counter that adopts begins another cluster, and starts before its other nodes.
     let kept = match (config.adopt, partitioning_of(data_dir)) {
         (false, None) => return Ok(None),
+        (true, of) if !own.are_several() && of != Some(Partitioning::SINGLE) => {
+            return Err(NodeError::Setting {
+                key: "adopt",
+                detail: "the data directory has no store with all items. If the cluster has \
+                         several partitions, keep --adopt, and set partitions, replicas and \
+                         counters; with one, omit --adopt"
+                    .to_owned(),
+            });
+        }
         (false, Some(of)) if of.only().is_none() => kept_division::read(data_dir)?,
         _ => None,
     };

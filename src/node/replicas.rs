@@ -183,6 +183,14 @@ impl<'c> Replicas<'c> {
     fn adjust(&mut self) -> Result<(), NodeError> {
         let (parts, config) = (Arc::clone(&self.parts.borrow()), self.config);
         let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
+        // First: a counter without counters of its own could not start after a change that it has
+        // not kept.
+        match self.keep_division(&parts) {
+            Err(error) if config.division.has_counters() => {
+                tracing::warn!(%error, "the settings of the cluster were not kept");
+            }
+            kept => kept?,
+        }
         let (stores, mut new) = (stores_of(&own), Vec::new());
         for own in own {
             let is_it = |replica: &Replica| replica.counter.name() == own.name.as_str();
@@ -195,7 +203,6 @@ impl<'c> Replicas<'c> {
                 _ => {}
             }
         }
-        self.keep_division(&parts)?;
         self.share_memory(stores);
         new.iter().try_for_each(|own| {
             let store = open_own_store(config, own, stores)?;

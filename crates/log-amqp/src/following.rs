@@ -44,7 +44,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 const NOT_FOUNDED: &str = "waiting for a coordinator to bootstrap the cluster";
 const UNHEARD: &str = "no coordinator announces how this cluster is divided: start one that has \
-                       --partitions and --counters, or set these and --replicas here";
+                       --partitions and --counters, or, also if the broker has an alarm, set these \
+                       and --replicas here";
 const UNSIGNED: &str = "the division of this cluster is not signed with the secret of this node: \
                         name the file with the cluster's secret in cluster-secret-file";
 

@@ -32,8 +32,9 @@ const OTHER: &str = "this cluster has one partition, or was founded with other s
 const ANOTHER: &str = "in --counters, let a counter with a new name join instead, or append \
                        +NEW,-NEW before the change";
 
-const NOT_BEGUN: &str = "no counter has started with the last change of --counters: check it, \
-                         and start the counters with it first";
+const NOT_BEGUN: &str = "no counter has started with the last change of --counters: start the \
+                         counters with it first. If it is wrong, append its opposite, because \
+                         nodes that follow may have it already";
 
 const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
                      --counters or to the --counters-file, as on its other nodes";
