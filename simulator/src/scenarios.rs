@@ -20,6 +20,8 @@ use headcount_store::StoreReader;
 const STEP: Duration = Duration::from_secs(8);
 /// How long a cluster is watched that must not recover by itself.
 const WATCHED: Duration = Duration::from_secs(90);
+/// By then a counter that starts has heard itself, and still listens for the others.
+const STILL_LISTENS: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A schedule.
@@ -41,13 +43,17 @@ pub(crate) enum Scenario {
     DefinitionsRestored,
     /// 35: a counter joins while a node of the broker answers alone from imported definitions
     JoinsAtLoneNode,
+    /// 36: the only counter loses its marker `started` and its disk before its first renewal
+    UnmarkedBeforeRenewal,
 }
 
 impl Scenario {
     /// The number of its counters, which are `c1`, `c2` and so on.
     pub(crate) fn counters(self) -> usize {
         match self {
-            Self::QueueLostBeforeStart | Self::QueueDeclaredAgain => 1,
+            Self::QueueLostBeforeStart | Self::QueueDeclaredAgain | Self::UnmarkedBeforeRenewal => {
+                1
+            }
             _ => 3,
         }
     }
@@ -96,6 +102,7 @@ impl Scenario {
             Self::BrokerReplaced => scene.replace_broker(false).await,
             Self::DefinitionsRestored => scene.replace_broker(true).await,
             Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
+            Self::UnmarkedBeforeRenewal => scene.unmark_before_renewal(&all).await,
         }
         scene.start(&all).await;
         if self.loses_items() {
@@ -182,6 +189,29 @@ impl Scene<'_> {
         cluster.install_broker(None);
         node.stop();
         self.start(&new).await;
+    }
+
+    /// Lets counters empty their queues while the broker accepts no generation of theirs. Then they
+    /// lose their disks and their markers `started`.
+    async fn unmark_before_renewal(&self, names: &[String]) {
+        names.iter().for_each(|it| self.cluster.start_counter(it));
+        sleep(STILL_LISTENS).await;
+        self.cluster.broker.set_alarm(true);
+        sleep(STEP).await;
+        let is_renewed = |it: &String| self.cluster.running(it)?.store.generation();
+        if self.most_items() == Some(0) || names.iter().any(|it| is_renewed(it).is_some()) {
+            let why = "the scenario needs a counter with items and without a generation";
+            self.cluster.world.violated(why);
+        }
+        self.kill(names, Death::Disk).await;
+        for name in names {
+            let marker = format!("headcount.started.{name}");
+            self.cluster.broker.delete_exchange(&marker);
+        }
+        // Otherwise they would know of the batches that are lost.
+        self.kill_coordinators();
+        self.cluster.broker.set_alarm(false);
+        self.start_coordinators().await;
     }
 
     /// The number of coordinators that answer a strong read exactly.

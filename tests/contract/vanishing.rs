@@ -124,6 +124,24 @@ async fn a_counter_that_began_with_a_loss_is_told_of_the_next_one() {
     empty.is_told_of_loss("its store is empty").await;
 }
 
+/// docs/testing/schedules.md, 36. The generation queue is deleted, so that it shows as little as
+/// before a first renewal.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_that_has_consumed_never_begins_again() {
+    let cluster = Cluster::new();
+    append(&cluster.coordinator(&["c1"]), 1, 1).await;
+    let mut counter = cluster.counter("c1");
+    counter.begins().await;
+    counter.takes(1).await;
+    counter.stop().await;
+    cluster.delete_exchange(STARTED).await;
+    let (channel, queue) = (cluster.channel().await, cluster.generation_queue("c1"));
+    let deleted = channel.queue_delete(queue.into(), Default::default());
+    deleted.await.expect("deleted");
+    let mut empty = cluster.counter("c1");
+    empty.is_told_of_loss("already in operation").await;
+}
+
 /// Earlier releases create a missing queue without a marker. The queue was found missing, so this
 /// is a loss nevertheless.
 #[tokio::test(flavor = "multi_thread")]

@@ -87,6 +87,22 @@ pub(super) async fn declare(
     declared
 }
 
+/// Records that a counter is about to consume, so that its queue no longer has everything since the
+/// bootstrap. `is_founding` says that its marker `founding` exists.
+pub(super) async fn mark_started(
+    broker: &mut Broker,
+    counter: &CounterName,
+    is_founding: bool,
+) -> Result<(), BrokerError> {
+    broker.mark(&Marker::Started(counter.clone())).await?;
+    if is_founding {
+        // Otherwise an empty store would believe it again if `started` is deleted before the first
+        // renewal (docs/testing/schedules.md, 36).
+        broker.unmark(&Marker::Founding(counter.clone())).await?;
+    }
+    Ok(())
+}
+
 /// What a counter creates without a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Creation {

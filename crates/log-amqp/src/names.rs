@@ -21,7 +21,7 @@ const DISCONNECTED_TIMEOUT_MS: i64 = 0;
 pub(super) enum Marker {
     /// The bootstrap is complete: items may be published.
     Founded,
-    /// The counter's queue existed before the first item.
+    /// The counter's queue existed before the first item, and nothing was consumed from it.
     Founding(CounterName),
     /// The counter has consumed, or is about to.
     Started(CounterName),

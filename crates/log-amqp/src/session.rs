@@ -300,7 +300,7 @@ impl ConsumerSession {
             {
                 continue;
             }
-            broker.mark(&Marker::Started(self.name.clone())).await?;
+            bootstrap::mark_started(broker, &self.name, facts.founding).await?;
             self.note_started(true);
             // Not before `started`: a placed generation without that marker means another broker.
             self.keep(kept.filter(|kept| kept.is_placed)).await?;
