@@ -92,14 +92,14 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
     assert_eq!(committed.complete(), state.complete);
     for number in 0..TENANTS {
         let name = name(number);
-        let mut counts = vec![0; usize::from(shape().partitioning.count())];
+        let mut counts = shape().partitioning.zeros();
         for id in state.items.get(&name).into_iter().flatten() {
             let of_tenant = shape().partitioning.of_tenant(&name);
             let owner = of_tenant.of(&ItemHash::of_id(&id.to_string()));
             counts[usize::from(owner.0)] += 1;
         }
         let found = reader.counts(&committed, &[tenant(&name)]);
-        assert_eq!(found.finish().expect("read")[0][..], counts, "{name}");
+        assert_eq!(found.finish().expect("read"), [counts], "{name}");
     }
     for partition in 0..3 {
         for sequence in 1..6 {
