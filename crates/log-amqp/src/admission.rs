@@ -61,6 +61,17 @@ pub(super) fn scope(options: &AmqpOptions) -> String {
     format!("{}/{}", options.vhost(), options.prefix)
 }
 
+/// Whether `given` is the code of an announcement with these bytes in `scope`.
+pub(super) fn is_signed(
+    secret: &ClusterSecret,
+    scope: &str,
+    bytes: &[u8],
+    given: Option<&[u8]>,
+) -> bool {
+    let (message, given) = ([scope.as_bytes(), bytes], given.and_then(Mac::from_bytes));
+    given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &message, &given))
+}
+
 /// Decides which announcements a node believes.
 #[derive(Debug)]
 pub(super) struct Admission {
@@ -95,10 +106,7 @@ impl Admission {
         let Some(secret) = &self.secret else {
             return read(bytes).ok_or(Unbelieved::Unreadable);
         };
-        let signed = [self.scope.as_bytes(), bytes];
-        let given = given.and_then(Mac::from_bytes);
-        let is_signed =
-            given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &signed, &given));
+        let is_signed = is_signed(secret, &self.scope, bytes, given);
         if !is_signed && !secret.is_open() {
             // Strangers cost no more than this.
             return Err(Unbelieved::Unsigned);

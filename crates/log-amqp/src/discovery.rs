@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use lapin::options::{BasicAckOptions, BasicPublishOptions};
-use lapin::types::{AMQPValue, ByteArray, FieldTable, ShortString};
-use lapin::{BasicProperties, Consumer};
+use lapin::types::ShortString;
+use lapin::{Channel, Consumer};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -27,14 +27,12 @@ use super::elsewhere::{self, Silent};
 use super::layout;
 use super::listening;
 use super::sealing;
+use super::signing::{signature, signed};
 use super::subscription::{stay_bound, subscribe};
 use super::topology::Broker;
 use super::witnesses::Witnesses;
-use headcount_auth::Purpose;
 use headcount_runtime::supervisor::Task;
 
-/// The header of a message with the code of its bytes.
-const MAC_HEADER: &str = "headcount-mac";
 /// How long an announcement to a new node waits for others that are new too.
 const INTRODUCTION_DELAY: Duration = Duration::from_millis(50);
 
@@ -198,22 +196,8 @@ impl Announcer {
                 _ = ticks.tick() => {}
                 () = self.is_introduced() => {}
             }
-            let Some((bytes, properties)) = self.next_message(&broker.options) else {
-                continue;
-            };
-            let published = channel.basic_publish(
-                broker.names.presence().into(),
-                ShortString::default(),
-                BasicPublishOptions::default(),
-                &bytes,
-                properties,
-            );
-            // A timeout only means that the broker is blocked, so the connection is kept.
-            if let Ok(published) =
-                tokio::time::timeout(broker.options.confirm_timeout, published).await
-            {
-                published?;
-                dialer.worked();
+            if let Some(bytes) = self.next_message(&broker.options) {
+                publish(broker, &channel, &bytes, dialer).await?;
             }
         }
     }
@@ -227,8 +211,8 @@ impl Announcer {
         tokio::time::sleep(INTRODUCTION_DELAY).await;
     }
 
-    /// The next announcement, signed if the cluster has a secret.
-    fn next_message(&mut self, options: &AmqpOptions) -> Option<(Vec<u8>, BasicProperties)> {
+    /// The next announcement.
+    fn next_message(&mut self, options: &AmqpOptions) -> Option<Vec<u8>> {
         let mut announcement = (self.announce)();
         if let Some(secret) = &options.secret {
             let number = &self.acquaintances.number;
@@ -240,34 +224,30 @@ impl Announcer {
             node: self.node.clone(),
             announcement,
         };
-        let bytes = serde_json::to_vec(&message).ok()?;
-        let properties = signed(options, &bytes);
-        Some((bytes, properties))
+        serde_json::to_vec(&message).ok()
     }
 }
 
-/// The properties of a message with these bytes: their code, if the cluster has a secret.
-pub(super) fn signed(options: &AmqpOptions, bytes: &[u8]) -> BasicProperties {
-    let Some(secret) = &options.secret else {
-        return BasicProperties::default();
-    };
-    let scope = scope(options);
-    let code = secret
-        .key()
-        .mac(Purpose::Announcement, &[scope.as_bytes(), bytes]);
-    let mut headers = FieldTable::default();
-    let code = ByteArray::from(code.as_bytes().as_slice());
-    headers.insert(MAC_HEADER.into(), AMQPValue::ByteArray(code));
-    BasicProperties::default().with_headers(headers)
-}
-
-/// The code with which a message was signed.
-pub(super) fn signature(properties: &BasicProperties) -> Option<&[u8]> {
-    let headers = properties.headers().as_ref()?;
-    match headers.inner().get(MAC_HEADER)? {
-        AMQPValue::ByteArray(code) => Some(code.as_slice()),
-        _ => None,
+/// Publishes an announcement, signed if the cluster has a secret.
+pub(super) async fn publish(
+    broker: &Broker,
+    channel: &Channel,
+    bytes: &[u8],
+    dialer: &mut Dialer,
+) -> Result<(), BrokerError> {
+    let published = channel.basic_publish(
+        broker.names.presence().into(),
+        ShortString::default(),
+        BasicPublishOptions::default(),
+        bytes,
+        signed(&broker.options, bytes),
+    );
+    // A timeout only means that the broker is blocked, so the connection is kept.
+    if let Ok(published) = tokio::time::timeout(broker.options.confirm_timeout, published).await {
+        published?;
+        dialer.worked();
     }
+    Ok(())
 }
 
 async fn listen(

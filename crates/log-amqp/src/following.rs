@@ -17,22 +17,21 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use lapin::Consumer;
-use lapin::options::{BasicAckOptions, BasicPublishOptions};
-use lapin::types::ShortString;
+use lapin::options::BasicAckOptions;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::admission::scope;
+use super::admission::{is_signed, scope};
 use super::broker_error::BrokerError;
 use super::connection::Dialer;
-use super::discovery::{signature, signed};
+use super::discovery::publish;
 use super::elsewhere::{self, Silent};
 use super::names::{Marker, Names};
+use super::signing::signature;
 use super::subscription::subscribe;
 use super::topology::Broker;
 use super::{AmqpOptions, layout};
-use headcount_auth::{Mac, Purpose};
 use headcount_model::{CounterHistory, Division, FirstPlacement, Partitioning};
 use headcount_runtime::supervisor::Ended;
 
@@ -163,18 +162,7 @@ async fn announce(broker: &mut Broker, dialer: &mut Dialer) -> Result<(), Broker
     broker.declare_presence().await?;
     let channel = broker.fresh_channel().await?;
     loop {
-        let published = channel.basic_publish(
-            broker.names.presence().into(),
-            ShortString::default(),
-            BasicPublishOptions::default(),
-            &bytes,
-            signed(&broker.options, &bytes),
-        );
-        // A timeout only means that the broker is blocked, so the connection is kept.
-        if let Ok(published) = timeout(options.confirm_timeout, published).await {
-            published?;
-            dialer.worked();
-        }
+        publish(&broker, &channel, &bytes, dialer).await?;
         sleep(options.presence_interval).await;
     }
 }
@@ -247,11 +235,8 @@ async fn next(consumer: &mut Consumer, options: &AmqpOptions) -> Result<Division
 }
 
 fn is_believed(options: &AmqpOptions, bytes: &[u8], given: Option<&[u8]>) -> bool {
-    let (scope, given) = (scope(options), given.and_then(Mac::from_bytes));
-    let message = [scope.as_bytes(), bytes];
-    options.secret.as_ref().is_none_or(|secret| {
-        given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &message, &given))
-    })
+    let secret = options.secret.as_ref();
+    secret.is_none_or(|secret| is_signed(secret, &scope(options), bytes, given))
 }
 
 #[cfg(test)]
@@ -259,6 +244,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::signing::signed;
     use headcount_auth::ClusterSecret;
 
     const FIRST: &str = concat!(

@@ -25,6 +25,7 @@
 //! | `trouble`, `health` | reports of repeated failures, in the log and in readiness checks |
 //! | `announcement`, `discovery` | announcements, and discovery by them |
 //! | `admission`, `sealing` | which announcements are believed, and since when only signed ones |
+//! | `signing` | the header with the code of an announcement |
 //! | `conflicts` | nodes that conflict with this one |
 //! | `operator`, `remake` | operations that only an operator starts |
 //! | `management` | a client of RabbitMQ's management API |
@@ -62,6 +63,7 @@ mod remake;
 mod renewal;
 mod sealing;
 mod session;
+mod signing;
 mod startup;
 mod subscription;
 mod topology;
