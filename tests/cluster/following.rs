@@ -4,18 +4,9 @@
 //! coordinator.
 
 use crate::cluster::{Cluster, Setup};
+use crate::limits::says;
 use crate::node::items;
 use crate::wait;
-
-async fn is_not_ready(cluster: &mut Cluster, counter: &str, why: &str) {
-    let url = cluster.counter(counter).process.url();
-    wait::until(why, async || {
-        let ready = cluster.http.get(format!("{url}/readyz")).send().await;
-        let text = ready.expect("it answers").text().await.expect("a body");
-        text.contains(why).then_some(()).ok_or(text)
-    })
-    .await;
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_without_settings_follow_their_cluster() {
@@ -25,7 +16,7 @@ async fn nodes_without_settings_follow_their_cluster() {
     setup.division.extend(neighbours.map(str::to_owned));
     let mut cluster = Cluster::prepare(setup);
     cluster.start_counters();
-    is_not_ready(&mut cluster, "c1", "waiting for a coordinator").await;
+    says(&mut cluster, "c1", "waiting for a coordinator").await;
     cluster.start_coordinators();
     cluster.post_surely(1, &items("asd", 0, 50)).await;
     let replicas = cluster.replicas_hold(50).await.into_keys();
@@ -57,7 +48,7 @@ async fn nodes_without_settings_follow_their_cluster() {
     cluster.vhost.create(broker.node(0));
     let others = cluster.members().filter(|(it, _)| it != "coordinator-0");
     others.for_each(|(_, it)| it.process.restart());
-    is_not_ready(&mut cluster, "c1", "waiting for a coordinator").await;
+    says(&mut cluster, "c1", "waiting for a coordinator").await;
     wait::until("word that the broker was replaced", async || {
         let all = cluster.vhost.exchanges(broker.node(0));
         assert!(all.iter().all(|it| !it.ends_with("founded")), "{all:?}");

@@ -47,7 +47,7 @@ async fn posts_larger_than_a_message_may_be_are_counted_in_parts() {
 }
 
 /// Waits until `/readyz` of a node contains `part`.
-async fn says(cluster: &mut Cluster, who: &str, part: &str) {
+pub async fn says(cluster: &mut Cluster, who: &str, part: &str) {
     let url = match who {
         "coordinator" => cluster.coordinator(0).process.url(),
         name => cluster.counter(name).process.url(),
