@@ -33,7 +33,7 @@ pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(20);
 /// The longest hedging delay of a listing.
 const LISTING_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long the last listing took. A page costs as much as a hundred counts, so a busy counter
+/// How long the last listing took. A page costs as much as dozens of counts, so a busy counter
 /// needs longer than [`HEDGE_DELAY`]. Hedged after that, each page would be read by all counters,
 /// just when they have no time for it.
 #[derive(Default)]
