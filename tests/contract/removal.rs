@@ -116,3 +116,12 @@ async fn a_counter_that_came_back_is_not_removed() {
         "{refused:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_whose_markers_are_gone_is_still_known() {
+    let cluster = Cluster::new();
+    append(&cluster.coordinator(&["c1", "c2"]), 1, 1).await;
+    cluster.delete_exchange("founding.c2").await;
+    let removed = remove_counter(cluster.options.clone(), &name("c2")).await;
+    assert_eq!(removed, Ok(Some(1)));
+}

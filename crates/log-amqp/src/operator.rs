@@ -160,10 +160,7 @@ async fn remove(
         let queue = broker.names.queue(partition, name);
         check_stopped(broker, &queue, name).await?;
     }
-    let mut is_known = false;
-    for marker in [Marker::Founding, Marker::Started, Marker::Lost] {
-        is_known |= broker.has(&marker(name.clone())).await?;
-    }
+    let is_known = broker.knows_counter(name).await?;
     if has_last_generation(broker, name).await? {
         return Err(OperatorError::Refused(format!(
             "no other counter has renewed its generation yet. Without the one of {name}, a broker \

@@ -104,8 +104,7 @@ async fn why_not(broker: &mut Broker, name: &CounterName) -> Result<Option<Strin
             "counter {name} was removed from this cluster, and its name cannot be used again"
         )));
     }
-    let known = broker.has(&Marker::Founding(name.clone())).await?
-        || broker.has(&Marker::Started(name.clone())).await?;
+    let known = broker.knows_counter(name).await?;
     Ok((!known).then(|| format!("counter {name} never had a queue on this broker")))
 }
 

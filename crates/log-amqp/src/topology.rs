@@ -136,6 +136,21 @@ impl Broker {
         self.declare_exchange(&name, durable()).await
     }
 
+    /// Whether the counter was ever part of the cluster on this broker.
+    pub(crate) async fn knows_counter(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<bool, BrokerError> {
+        for marker in [Marker::Founding, Marker::Started, Marker::Lost] {
+            if self.has(&marker(counter.clone())).await? {
+                return Ok(true);
+            }
+        }
+        // Somebody may have deleted `started`. A queue that fails exists.
+        let queue = self.names.generation(counter);
+        Ok(!matches!(self.messages(&queue).await, Ok(None)))
+    }
+
     /// Ready messages in all of a counter's queues; none when one of its queues is missing.
     pub(crate) async fn depth(
         &mut self,
