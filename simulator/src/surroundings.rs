@@ -29,7 +29,8 @@ pub(crate) fn purge_queue(cluster: &SimCluster, name: &str) {
 }
 
 pub(crate) fn delete_exchange(cluster: &SimCluster, name: &str) {
-    // Before its first renewal, nothing else shows that a counter has consumed from this broker.
+    // Without a generation, a counter takes a broker that lacks its marker for another one, and an
+    // operator may have to accept a loss.
     let generation = cluster
         .running(name)
         .and_then(|running| running.store.generation());

@@ -134,6 +134,9 @@ async fn a_counter_that_has_consumed_never_begins_again() {
     counter.begins().await;
     counter.takes(1).await;
     counter.stop().await;
+    // Not after a second bootstrap either.
+    cluster.delete_exchange("founded").await;
+    append(&cluster.coordinator(&["c1"]), 2, 1).await;
     cluster.delete_exchange(STARTED).await;
     let (channel, queue) = (cluster.channel().await, cluster.generation_queue("c1"));
     let deleted = channel.queue_delete(queue.into(), Default::default());

@@ -190,12 +190,16 @@ async fn look(
     Ok(declaration(founded, &facts))
 }
 
-/// Marks the loss of a queue that its counter has consumed from: not only the marker of the
-/// bootstrap was deleted.
-async fn mark_if_lost(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
+/// Declares the queues of a counter in a bootstrap. If it has started, the marker of an earlier
+/// bootstrap was deleted: its queue does not have everything, and one that is missing is a loss.
+async fn found_counter(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let has_started = broker.has(&Marker::Started(counter.clone())).await?;
     if has_started && broker.depth(counter).await?.is_none() {
         broker.mark(&Marker::Lost(counter.clone())).await?;
+    }
+    broker.declare_queues(counter).await?;
+    if !has_started {
+        broker.mark(&Marker::Founding(counter.clone())).await?;
     }
     Ok(())
 }
@@ -216,9 +220,7 @@ async fn carry_out(
             // report a loss.
             renewal::publish_bootstrap(broker, &counters).await?;
             for counter in &counters {
-                mark_if_lost(broker, counter).await?;
-                broker.declare_queues(counter).await?;
-                broker.mark(&Marker::Founding(counter.clone())).await?;
+                found_counter(broker, counter).await?;
             }
             sealing::seal_new(broker).await?;
             broker.mark(&Marker::Founded).await?;

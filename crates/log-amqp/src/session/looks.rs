@@ -77,11 +77,14 @@ impl ConsumerSession {
             true => generation_queue::look(broker, name, kept).await?,
             false => QueueContent::default(),
         };
+        // Before `started`, which is declared before this one is deleted: a node that lags must not
+        // show neither.
+        let founding = broker.has(&Marker::Founding(name.clone())).await?;
         // The queue holds what this store placed there, so it has consumed from this broker.
         let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
         Ok(Facts {
             founded,
-            founding: broker.has(&Marker::Founding(name.clone())).await?,
+            founding,
             started,
             lost: broker.has(&Marker::Lost(name.clone())).await?,
             replaced: broker.has(&Marker::Replaced).await?,
