@@ -84,3 +84,13 @@ async fn a_cluster_with_one_partition_says_so() {
     assert_eq!(process.wait().code(), Some(2));
     assert!(process.log_tail().contains("must name the counters"));
 }
+
+/// Told to omit `--adopt`, it would begin before the replicas that were restored.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_counter_that_adopts_is_told_to_set_the_partitions() {
+    let mut cluster = Cluster::prepare(Setup::new().partitions(2, 2).followers(&["c1"]));
+    let process = &mut cluster.start_counter("c1", &["--adopt"]).process;
+    assert_eq!(process.wait().code(), Some(2));
+    let log = process.log_tail();
+    assert!(log.contains("keep --adopt, and set partitions"), "{log}");
+}

@@ -95,6 +95,18 @@ fn an_open_store_gives_up_memory_and_stays_exact() {
 }
 
 #[test]
+fn a_store_that_gives_up_half_of_its_memory_keeps_filters() {
+    let mut store = open(&SimFiles::new(), MEMORY_BYTES);
+    for first in (0..4_000).step_by(IDS_PER_COMMIT as usize) {
+        insert(&mut store, first..first + IDS_PER_COMMIT);
+    }
+    store.settle().expect("settled");
+    store.reader().limit_memory(MEMORY_BYTES / 2);
+    let bytes = check_memory(&store);
+    assert!((1..=MEMORY_BYTES as u64 / 16).contains(&bytes), "{bytes}");
+}
+
+#[test]
 fn filters_stay_within_their_budget_and_counts_exact() {
     let files = SimFiles::new();
     let mut store = open(&files, MEMORY_BYTES);
