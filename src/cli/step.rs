@@ -76,6 +76,7 @@ fn done(posted: PostOutcome, items: usize) -> Step {
     let PostOutcome {
         accepted,
         item_errors,
+        ..
     } = posted;
     let refused = indexes(&item_errors).len() as u64;
     let named = item_errors.is_empty() || names_items(&item_errors, items);
@@ -202,6 +203,7 @@ mod tests {
         let posted = |accepted, item_errors: &[usize]| {
             Ok(PostOutcome {
                 accepted,
+                new: None,
                 item_errors: item_errors
                     .iter()
                     .map(|&index| (index, "no".into()))

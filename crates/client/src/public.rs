@@ -147,6 +147,8 @@ pub struct PublicClient {
 pub struct PostOutcome {
     /// The number of accepted items; all of them are durable.
     pub accepted: u64,
+    /// How many of them were not counted before, if the service tells.
+    pub new: Option<u64>,
     /// The errors of the items that were not accepted, with the index of their line.
     pub item_errors: Vec<(usize, String)>,
 }
@@ -154,6 +156,7 @@ pub struct PostOutcome {
 #[derive(Deserialize)]
 struct Accepted {
     accepted: u64,
+    new: Option<u64>,
     #[serde(default)]
     errors: Vec<ItemError>,
 }
@@ -262,6 +265,7 @@ impl PublicClient {
         let accepted: Accepted = self.ask(request).await?;
         Ok(PostOutcome {
             accepted: accepted.accepted,
+            new: accepted.new,
             item_errors: by_index(accepted.errors),
         })
     }
