@@ -145,7 +145,7 @@ async fn tenants_are_listed_in_stable_order_in_pages() {
     }
     for bad in [
         "limit=0",
-        "limit=1001",
+        "limit=10001",
         "limit=x",
         "limit=1&limit=2",
         "offset=5",

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use serde::Serialize;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use utoipa::ToSchema;
 
 use super::caller::Caller;
@@ -22,10 +23,18 @@ use headcount_keys::AccessKey;
 use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName};
 use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
 
-/// Maximum number of tenants in a page of `GET /tenants`.
-const PAGE_MAX: u64 = 1_000;
+/// Maximum number of tenants in a page of `GET /tenants`. A counter scans all tenants of its
+/// memtables for each page, so an export needs large ones.
+const PAGE_MAX: u64 = 10_000;
+/// Maximum number of tenants in a page that needs no permit.
+const SMALL_PAGE_TENANTS: usize = 1_000;
+/// Maximum number of larger pages that a process reads at a time. The memory of a page counts
+/// against the limit of bodies only once it is read.
+const LARGE_PAGES_MAX: usize = 4;
 /// Default number of tenants in a page of `GET /tenants`.
 const PAGE_DEFAULT: u64 = 100;
+
+static LARGE_PAGES: Semaphore = Semaphore::const_new(LARGE_PAGES_MAX);
 
 /// A page of tenants.
 #[derive(Debug, Serialize, ToSchema)]
@@ -69,9 +78,10 @@ pub(crate) struct TenantsAnswer {
         (
             "limit" = Option<u64>,
             Query,
-            description = "Maximum number of tenants in the page; 100 by default.",
+            description = "Maximum number of tenants in the page; 100 by default. A page may \
+                have fewer although more follow: only the last one has no `next_cursor`.",
             minimum = 1,
-            maximum = 1_000,
+            maximum = 10_000,
         ),
         (
             "cursor" = Option<String>,
@@ -93,7 +103,8 @@ pub(crate) async fn get_tenants(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.only(TENANTS_PARAMS)?;
-    let range = range(&query)?;
+    let mut range = range(&query)?;
+    let _permit = admit(&mut range.limit, &LARGE_PAGES);
     let mut options = query.read_options(app.coordinator.partitioning())?;
     let mut parts = match grant.restricted() {
         None => vec![Part::Range(range)],
@@ -145,6 +156,18 @@ fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
         after: after.map(str::to_owned),
         limit: limit as usize,
     })
+}
+
+/// Takes a permit for a large page. If there is none, the page becomes a small one.
+fn admit<'a>(limit: &mut usize, permits: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
+    if *limit <= SMALL_PAGE_TENANTS {
+        return None;
+    }
+    let permit = permits.try_acquire().ok();
+    if permit.is_none() {
+        *limit = SMALL_PAGE_TENANTS;
+    }
+    permit
 }
 
 /// A part of the tenants that is read at one moment.
@@ -273,6 +296,14 @@ mod tests {
                 (found, more)
             }
         }
+    }
+
+    #[test]
+    fn a_large_page_without_a_permit_is_a_small_one() {
+        let permits = Semaphore::new(1);
+        let mut limits = [1_000, 10_000, 10_000, 5];
+        let _held = limits.each_mut().map(|limit| admit(limit, &permits));
+        assert_eq!(limits, [1_000, 10_000, 1_000, 5]);
     }
 
     proptest! {
