@@ -5,7 +5,9 @@
 
 use clap::{Parser, Subcommand};
 
+use super::add::AddArgs;
 use super::client_args::{BenchArgs, CountArgs, HealthArgs, LoadArgs, StatusArgs};
+use super::export::{ExportArgs, TenantsArgs};
 use super::keys::KeyCommand;
 use super::operator_args::{
     AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs,
@@ -25,7 +27,10 @@ Count an item, and ask for the count:
 
 Load a file, and ask again:
   headcount load items.ndjson
-  headcount count asd";
+  headcount count asd
+
+Write every tenant's count to a file:
+  headcount export > counts.csv";
 
 /// Counts items per tenant, each item once, and never loses or doubles one, whatever crashes.
 ///
@@ -63,8 +68,33 @@ pub enum Command {
     /// result on disk, and answers coordinators and other counters. Its name and its data directory
     /// belong together.
     Counter(Box<CounterArgs>),
+    /// Count ids for a tenant; safe to run again.
+    ///
+    /// The command prints how many ids were accepted and, if the service tells, how many were new.
+    /// The exit status is 0 only if every id was acknowledged.
+    #[command(after_help = "\
+Count two ids:
+  headcount add asd 5 6
+
+Put -- before a tenant or id that may begin with a hyphen:
+  headcount add -- asd -x7")]
+    Add(AddArgs),
     /// Print the counts of tenants.
     Count(CountArgs),
+    /// List the tenants with their counts, ordered by name.
+    Tenants(TenantsArgs),
+    /// Write every tenant's count to standard output, as CSV or NDJSON.
+    ///
+    /// The list is read and written page by page, each as of its own moment. The exit status is 0
+    /// only if it is complete, and every page is as exact as asked for.
+    ///
+    /// In CSV, a name that a spreadsheet would take for a formula gets an apostrophe before it.
+    /// NDJSON has every name unchanged.
+    #[command(after_help = "\
+Export all tenants, or some:
+  headcount export > counts.csv
+  headcount export --prefix eu- --format ndjson")]
+    Export(ExportArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.

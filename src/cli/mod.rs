@@ -8,13 +8,16 @@
     reason = "a command waits for all tasks that it starts"
 )]
 
+mod add;
 mod backup;
 mod batch;
 mod client_args;
 mod command;
 mod csv;
 mod error_format;
+mod export;
 mod keys;
+mod listing;
 mod load;
 mod operator;
 mod operator_args;
@@ -23,15 +26,18 @@ mod poster;
 mod print;
 mod queries;
 mod repartition;
+mod retry;
 mod source;
 mod status;
 mod step;
 mod table;
 
+pub use add::{AddArgs, AddError, add};
 pub use backup::{backup, restore, salvage};
 pub use client_args::*;
 pub use command::*;
 pub use error_format::ErrorFormat;
+pub use export::{ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants};
 pub use keys::{KeyCommand, key};
 pub use load::load;
 pub use operator::{
@@ -42,6 +48,7 @@ pub use placement::{PlacementCommand, placement};
 pub use print::print;
 pub use queries::{count, health, verify};
 pub use repartition::repartition;
+pub use retry::RetryArgs;
 pub use status::status;
 
 use std::ffi::OsString;

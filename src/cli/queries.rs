@@ -46,14 +46,19 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
     }
     let mut text = String::new();
     for row in counts {
-        let note = match (row.exact, &*row.missing_partitions) {
-            (true, _) => String::new(),
-            (false, []) => "\tnot exact".to_owned(),
-            (false, missing) => format!("\tnot exact, without the partitions {missing:?}"),
-        };
+        let note = exactness(&row);
         let _ = writeln!(text, "{}\t{}{note}", row.tenant, row.count);
     }
     Ok(print(&text) && is_as_asked)
+}
+
+/// What follows a count in its line: nothing if it is exact.
+pub(super) fn exactness(row: &TenantCount) -> String {
+    match (row.exact, &*row.missing_partitions) {
+        (true, _) => String::new(),
+        (false, []) => "\tnot exact".to_owned(),
+        (false, missing) => format!("\tnot exact, without the partitions {missing:?}"),
+    }
 }
 
 /// Prints the status that a node reports. Returns whether it was written.

@@ -25,6 +25,7 @@ mod dashboard;
 mod data_dir;
 mod deploy;
 mod edge;
+mod export;
 mod full_disk;
 mod hostile;
 mod keys;

@@ -6,6 +6,7 @@
 mod error;
 mod node_url;
 mod public;
+mod tenants;
 
 pub use error::ClientError;
 pub use node_url::{NodeUrl, build_client};
@@ -13,6 +14,7 @@ pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, PostOutcome, PublicClient, TenantCount,
     TenantGrowth,
 };
+pub use tenants::{TenantsPage, TenantsRequest};
 
 /// Returns the root cause of an error, which says more than that a request failed.
 pub fn cause(error: &reqwest::Error) -> String {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{ClientError, ItemError, by_index, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
+use super::tenants::Row;
 
 /// Timeout of a whole request. It is longer than a coordinator's own limits, so that the
 /// coordinator responds first.
@@ -134,10 +135,10 @@ pub enum HealthCheck {
 /// A client of one coordinator; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PublicClient {
-    http: reqwest::Client,
+    pub(super) http: reqwest::Client,
     items: Url,
     counts: Url,
-    base: Url,
+    pub(super) base: Url,
     /// The value of the header `Authorization`.
     authorization: Option<HeaderValue>,
 }
@@ -177,12 +178,6 @@ struct Counts {
 #[derive(Deserialize)]
 struct Counters {
     counters: Vec<CounterStatus>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    tenant: String,
-    count: u64,
 }
 
 impl PublicClient {
@@ -238,7 +233,10 @@ impl PublicClient {
         })
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, ClientError> {
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        request: RequestBuilder,
+    ) -> Result<T, ClientError> {
         let key = self.authorization.iter();
         let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
         ask(request).await
@@ -360,7 +358,7 @@ fn requests(mut tenants: &[String]) -> impl Iterator<Item = &[String]> {
 }
 
 /// Returns the URL of a path of the API below the address of a coordinator.
-fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
+pub(super) fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
     base.join(path)
         .map_err(|_| ClientError::Url(base.to_string()))
 }

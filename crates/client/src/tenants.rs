@@ -1,0 +1,79 @@
+//! The list of tenants, page by page.
+//!
+//! Invariant: the cursor of a page comes after that of its request, so no page is listed twice.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::ClientError;
+use super::public::{PublicClient, TenantCount, endpoint};
+
+/// A request for a page of tenants.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct TenantsRequest {
+    /// What the names begin with.
+    pub prefix: Option<String>,
+    /// The `next_cursor` of the previous page.
+    pub cursor: Option<String>,
+    /// Maximum number of tenants; the coordinator's default if absent.
+    pub limit: Option<usize>,
+    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
+    pub consistency: Option<String>,
+    /// A token that the page must cover to be exact.
+    pub after: Option<String>,
+}
+
+/// A page of tenants.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TenantsPage {
+    /// The tenants, in ascending order of the bytes of their names.
+    pub tenants: Vec<TenantCount>,
+    /// The cursor of the next page. Only its absence marks the last page: any may be short.
+    pub next_cursor: Option<String>,
+    /// Whether the page includes everything that the read requires. If not, it may lack tenants.
+    pub exact: bool,
+    /// The partitions whose items are not included, because none of their counters answered.
+    pub missing_partitions: Vec<u16>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Row {
+    pub(super) tenant: String,
+    pub(super) count: u64,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    tenants: Vec<Row>,
+    next_cursor: Option<String>,
+    exact: bool,
+    #[serde(default)]
+    missing_partitions: Vec<u16>,
+}
+
+impl PublicClient {
+    /// Returns a page of the tenants that have items.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn tenants(&self, request: &TenantsRequest) -> Result<TenantsPage, ClientError> {
+        let url = endpoint(&self.base, "tenants")?;
+        let listed: Listed = self.ask(self.http.get(url).query(request)).await?;
+        if listed.next_cursor.is_some() && listed.next_cursor <= request.cursor {
+            return Err(ClientError::Unexpected(
+                "it repeats a page of tenants; check that no proxy ignores the query".to_owned(),
+            ));
+        }
+        let tenants = listed.tenants.into_iter().map(|row| TenantCount {
+            tenant: row.tenant,
+            count: row.count,
+            exact: listed.exact,
+            missing_partitions: listed.missing_partitions.clone(),
+        });
+        Ok(TenantsPage {
+            tenants: tenants.collect(),
+            next_cursor: listed.next_cursor,
+            exact: listed.exact,
+            missing_partitions: listed.missing_partitions,
+        })
+    }
+}

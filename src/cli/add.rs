@@ -1,0 +1,147 @@
+//! `headcount add`: posts the ids on the command line.
+//!
+//! Invariant: nothing is posted unless every argument is valid, and no mistyped flag is taken for
+//! an id: items can't be deleted.
+
+use bytes::Bytes;
+use clap::{ArgAction, Args};
+use serde::Serialize;
+use serde_json::json;
+use thiserror::Error;
+
+use super::print::{print, print_json};
+use super::retry::{Retry, RetryArgs, remedy, warn};
+use super::{KeyArgs, UrlArgs};
+use headcount_client::{ClientError, PublicClient};
+use headcount_model::{NameError, TenantName, check_item_id};
+
+/// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
+const REQUEST_ITEMS_MAX: usize = 1_000;
+
+/// The arguments of `headcount add`.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct AddArgs {
+    /// The coordinator.
+    #[command(flatten)]
+    pub node: UrlArgs,
+    /// The API key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+    /// Tenant of the items.
+    #[arg(value_name = "TENANT", required = true, allow_negative_numbers = true)]
+    pub tenant: Option<String>,
+    /// Id of an item.
+    #[arg(value_name = "ID", required = true, allow_negative_numbers = true)]
+    pub ids: Vec<String>,
+    /// How long to retry.
+    #[command(flatten)]
+    pub retry: RetryArgs,
+    /// Print a JSON object.
+    #[arg(long)]
+    pub json: bool,
+    /// Print help.
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
+    // Clap's own -h would answer an id such as -hX3 with the help, and exit status 0.
+    #[arg(short = 'h', conflicts_with_all = ["tenant", "ids"], hide = true)]
+    short_help: bool,
+}
+
+/// Why ids were not added.
+#[derive(Debug, Error)]
+pub enum AddError {
+    /// The tenant or an id is not valid.
+    #[error("the {0} {1:?} {2}; nothing was added")]
+    Invalid(&'static str, String, NameError),
+    /// The URL or the key is not valid.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A request failed.
+    #[error(
+        "{accepted} of {ids} ids were acknowledged{}: {error}{}",
+        if *.in_doubt { ", and others may count (no id counts twice)" } else { "" },
+        remedy(.error)
+    )]
+    Stopped {
+        /// The number of acknowledged ids.
+        accepted: u64,
+        /// The number of all ids.
+        ids: usize,
+        /// Whether the outcome of an attempt is unknown.
+        in_doubt: bool,
+        /// The last failure.
+        error: ClientError,
+    },
+}
+
+/// What the service acknowledged.
+#[derive(Serialize)]
+struct Added {
+    accepted: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    new: Option<u64>,
+}
+
+/// Posts ids of one tenant. Returns whether the result was written.
+///
+/// # Errors
+/// An argument is invalid, or not every id was acknowledged.
+pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
+    let (Some(tenant), false) = (&args.tenant, args.short_help) else {
+        // This prints the help and ends the process.
+        let _ = super::parse(["headcount", "add", "--help"].map(Into::into));
+        return Ok(false);
+    };
+    TenantName::new(tenant).map_err(|why| AddError::Invalid("tenant", tenant.clone(), why))?;
+    for id in &args.ids {
+        check_item_id(id).map_err(|why| AddError::Invalid("id", id.clone(), why))?;
+    }
+    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let (mut accepted, mut new) = (0, Some(0));
+    for ids in args.ids.chunks(REQUEST_ITEMS_MAX) {
+        let (posted, in_doubt) = post(&client, tenant, ids, args).await;
+        let told = posted.map_err(|error| AddError::Stopped {
+            accepted,
+            ids: args.ids.len(),
+            in_doubt,
+            error,
+        })?;
+        accepted += ids.len() as u64;
+        // If a failed attempt counted the ids, its retry reports them as known.
+        let told = told.filter(|&told| !in_doubt || told == ids.len() as u64);
+        new = new.zip(told).map(|(sum, told)| told.saturating_add(sum));
+    }
+    Ok(match (args.json, new) {
+        (true, _) => print_json(&Added { accepted, new }),
+        (false, Some(new)) => print(&format!("{accepted} accepted, {new} new\n")),
+        (false, None) => print(&format!("{accepted} accepted\n")),
+    })
+}
+
+/// Posts one request until it is acknowledged. Returns the number of new ids if the service tells
+/// it, and whether the outcome of an attempt is unknown.
+async fn post(
+    client: &PublicClient,
+    tenant: &str,
+    ids: &[String],
+    args: &AddArgs,
+) -> (Result<Option<u64>, ClientError>, bool) {
+    let line = |id| json!({"id": id, "tenant": tenant}).to_string() + "\n";
+    let body = Bytes::from(ids.iter().map(line).collect::<String>());
+    let (mut retry, mut in_doubt) = (Retry::new(args.retry), false);
+    loop {
+        let error = match client.post_ndjson(body.clone(), false).await {
+            Ok(posted) if posted.accepted == ids.len() as u64 => return (Ok(posted.new), in_doubt),
+            Ok(posted) => {
+                let (accepted, sent) = (posted.accepted, ids.len());
+                ClientError::Unexpected(format!("it accepted {accepted} of {sent} items"))
+            }
+            Err(error) => error,
+        };
+        in_doubt |= error.is_retryable() || matches!(error, ClientError::Unexpected(_));
+        if let Err(error) = retry.after(error, |text| warn(text, args.json)).await {
+            return (Err(error), in_doubt);
+        }
+    }
+}

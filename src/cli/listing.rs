@@ -1,0 +1,88 @@
+//! The text of a list of tenants, in each of its formats.
+//!
+//! Invariant: a name is data. A spreadsheet does not compute it, and a terminal does not obey it.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use super::queries::exactness;
+use headcount_client::TenantCount;
+
+/// What begins a formula. Spreadsheets in East Asian locales also take the full-width forms.
+const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+/// A format of the list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// Lines like those of `headcount count`.
+    Text,
+    /// One JSON object.
+    Json,
+    Csv,
+    Ndjson,
+}
+
+impl Layout {
+    /// What comes before the first row.
+    pub(super) fn head(self) -> &'static str {
+        match self {
+            Self::Csv => "tenant,count\n",
+            Self::Json => "{\"tenants\":[",
+            Self::Text | Self::Ndjson => "",
+        }
+    }
+
+    /// The rows of a page, which follow `before` others.
+    pub(super) fn rows(self, rows: &[TenantCount], before: u64, terminal: bool) -> String {
+        let mut text = String::new();
+        for (row, index) in rows.iter().zip(before..) {
+            let name = || visible(&row.tenant, terminal);
+            // Serializing fails only for maps with keys that are not strings.
+            let json = || serde_json::to_string(row).unwrap_or_default();
+            let _ = match self {
+                Self::Text => writeln!(text, "{}\t{}{}", name(), row.count, exactness(row)),
+                Self::Csv => writeln!(text, "{},{}", csv_field(&name()), row.count),
+                Self::Ndjson => writeln!(text, "{}", visible(&json(), terminal)),
+                Self::Json if index == 0 => write!(text, "{}", visible(&json(), terminal)),
+                Self::Json => write!(text, ",{}", visible(&json(), terminal)),
+            };
+        }
+        text
+    }
+
+    /// What comes after the last row of a complete list.
+    pub(super) fn tail(self, exact: bool) -> String {
+        match self {
+            Self::Json => format!("],\"exact\":{exact}}}\n"),
+            Self::Text | Self::Csv | Self::Ndjson => String::new(),
+        }
+    }
+}
+
+/// Escapes control characters as JSON does, so JSON keeps its meaning. Those that set the direction
+/// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
+fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
+    let turns = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_escaped = |it: char| it.is_control() || terminal && turns(it);
+    if !text.contains(is_escaped) {
+        return text.into();
+    }
+    let shown = text.chars().map(|it| match is_escaped(it) {
+        true => format!("\\u{:04x}", u32::from(it)),
+        false => it.to_string(),
+    });
+    shown.collect()
+}
+
+/// A name as a field of CSV. `csvField` of the dashboard's `tenants.js` has the same rules.
+fn csv_field(name: &str) -> Cow<'_, str> {
+    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
+    let start = name.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
+    let is_formula = start.starts_with(FORMULA_SIGNS);
+    // Spreadsheets in many locales split at semicolons, and a formula could follow one.
+    if !is_formula && !name.contains([',', ';', '"']) && name.trim() == name {
+        return name.into();
+    }
+    let mark = if is_formula { "'" } else { "" };
+    format!("\"{mark}{}\"", name.replace('"', "\"\"")).into()
+}
