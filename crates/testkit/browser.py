@@ -2,6 +2,7 @@
 
 browser.py open URL PROCESS             a service without keys, and the number of its process
 browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line before ADMIN must be revoked
+browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             writes the pictures of the README
 """
@@ -231,6 +232,48 @@ def run_keys(browser, url, write, read, admin):
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
 
 
+def run_download(browser, url, exported):
+    messages, files = [], []
+    page = new_page(browser, messages)
+    page.on("download", lambda file: files.append(file))
+    button = page.get_by_role("button", name="Download CSV")
+    with open(exported, "rb") as file:
+        head, *rows = file.readlines()
+
+    def saves(rows):
+        with page.expect_download() as started:
+            button.click()
+        assert started.value.suggested_filename == "tenants.csv"
+        assert started.value.path().read_bytes() == b"".join(["\ufeff".encode(), head, *rows])
+        expect(page.get_by_text(f"Downloaded {len(rows):,} tenants.")).to_be_visible()
+
+    def second_page(handler):
+        page.route(lambda address: "cursor=" in address, handler, times=1)
+
+    page.goto(f"{url}/#/tenants?prefix=t-&cursor=t-00100")
+    saves([row for row in rows if row.startswith(b"t-")])
+    assert messages == [], messages
+    page.goto(f"{url}/#/tenants")
+    expect(page.get_by_label("Begins with")).to_have_value("")
+    second_page(lambda route: route.fulfill(json={"tenants": [], "exact": False}))
+    button.click()
+    expect(page.get_by_text("The counts are not exact.")).to_be_visible()
+    check_accessible(page, "a failed download")
+    second_page(lambda route: route.fulfill(status=403, json={"title": "Not allowed"}))
+    button.click()
+    expect(page.get_by_text("Not allowed. Try again.")).to_be_visible()
+    held = []
+    second_page(lambda route: held.append(route))
+    button.click()
+    expect(page.get_by_text("Reading tenants: 10,000")).to_be_visible()
+    page.get_by_role("button", name="Cancel download").click()
+    expect(page.get_by_text("The download is cancelled.")).to_be_visible()
+    held[0].continue_()
+    second_page(lambda route: route.fulfill(status=503))
+    saves(rows)
+    assert len(files) == 2, files
+
+
 def run_cluster(browser, url, name):
     page = new_page(browser, [])
     page.goto(f"{url}/#/counters")
@@ -267,7 +310,8 @@ with sync_playwright() as playwright:
     what, arguments = sys.argv[1], sys.argv[2:]
     quiet = ["--disable-background-networking", "--disable-component-update", "--disable-quic"]
     browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
-    scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move, "pictures": run_pictures}
+    scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
+                 "download": run_download, "pictures": run_pictures}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -6,6 +6,7 @@
 use reqwest::Method;
 use reqwest::header::{COOKIE, ORIGIN, SET_COOKIE};
 
+use crate::export::{FIELDS, fill};
 use crate::keys::add;
 use crate::node::{ApiResponse, Node, run};
 use headcount_testkit::browser::Browser;
@@ -28,6 +29,17 @@ fn people_sign_in_until_their_key_is_revoked() {
     let dir = data_dir.display().to_string();
     run(&["key", "revoke", "admin", "--data-dir", &dir]);
     browser.expect("ok");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_download_equals_the_export_or_does_not_happen() {
+    let node = Node::start(&[]);
+    fill(&node, FIELDS.map(|(name, _)| name)).await;
+    fill(&node, (0..10_500).map(|n| format!("t-{n:05}"))).await;
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, run(&["export", "--url", node.url()]).stdout).expect("written");
+    let path = file.path().display().to_string();
+    Browser::start("download", &[node.url(), &path]).expect("ok");
 }
 
 #[tokio::test]
