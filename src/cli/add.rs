@@ -131,15 +131,18 @@ async fn post(
     let body = Bytes::from(ids.iter().map(line).collect::<String>());
     let (mut retry, mut in_doubt) = (Retry::new(args.retry), false);
     loop {
-        let error = match client.post_ndjson(body.clone(), false).await {
+        let error = match client.try_post(body.clone(), false).await {
             Ok(posted) if posted.accepted == ids.len() as u64 => return (Ok(posted.new), in_doubt),
             Ok(posted) => {
+                in_doubt = true;
                 let (accepted, sent) = (posted.accepted, ids.len());
                 ClientError::Unexpected(format!("it accepted {accepted} of {sent} items"))
             }
-            Err(error) => error,
+            Err(failed) => {
+                in_doubt |= failed.may_count;
+                failed.error
+            }
         };
-        in_doubt |= error.is_retryable() || matches!(error, ClientError::Unexpected(_));
         if let Err(error) = retry.after(error, |text| warn(text, args.json)).await {
             return (Err(error), in_doubt);
         }

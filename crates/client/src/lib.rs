@@ -5,14 +5,15 @@
 
 mod error;
 mod node_url;
+mod post;
 mod public;
 mod tenants;
 
 pub use error::ClientError;
 pub use node_url::{NodeUrl, build_client};
+pub use post::{FailedPost, PostOutcome};
 pub use public::{
-    CounterStatus, CountsRequest, Growth, HealthCheck, PostOutcome, PublicClient, TenantCount,
-    TenantGrowth,
+    CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
 };
 pub use tenants::{TenantsPage, TenantsRequest};
 

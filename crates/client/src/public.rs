@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use reqwest::{ClientBuilder, RequestBuilder, Url};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{ClientBuilder, RequestBuilder, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::error::{ClientError, ItemError, by_index, no_answer, refusal};
+use super::error::{ClientError, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
 use super::tenants::Row;
 
@@ -136,30 +136,11 @@ pub enum HealthCheck {
 #[derive(Debug, Clone)]
 pub struct PublicClient {
     pub(super) http: reqwest::Client,
-    items: Url,
+    pub(super) items: Url,
     counts: Url,
     pub(super) base: Url,
     /// The value of the header `Authorization`.
     authorization: Option<HeaderValue>,
-}
-
-/// The outcome of a post.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PostOutcome {
-    /// The number of accepted items; all of them are durable.
-    pub accepted: u64,
-    /// How many of them were not counted before, if the service tells.
-    pub new: Option<u64>,
-    /// The errors of the items that were not accepted, with the index of their line.
-    pub item_errors: Vec<(usize, String)>,
-}
-
-#[derive(Deserialize)]
-struct Accepted {
-    accepted: u64,
-    new: Option<u64>,
-    #[serde(default)]
-    errors: Vec<ItemError>,
 }
 
 #[derive(Deserialize)]
@@ -237,34 +218,18 @@ impl PublicClient {
         &self,
         request: RequestBuilder,
     ) -> Result<T, ClientError> {
-        let key = self.authorization.iter();
-        let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
-        ask(request).await
+        let answer = self.send(request).await;
+        answer.map_err(|error| no_answer(&error))?.decode()
     }
 
-    /// Posts items in NDJSON. All accepted items are durable. With `partial`, valid items are
-    /// accepted even if others are invalid, if the release of the coordinator supports this.
-    ///
-    /// # Errors
-    /// [`ClientError`]. After a retryable one, post the same items again.
-    pub async fn post_ndjson(
-        &self,
-        body: bytes::Bytes,
-        partial: bool,
-    ) -> Result<PostOutcome, ClientError> {
-        let mut request = self
-            .http
-            .post(self.items.clone())
-            .header(CONTENT_TYPE, "application/x-ndjson")
-            .body(body);
-        if partial {
-            request = request.query(&[("partial", "true")]);
-        }
-        let accepted: Accepted = self.ask(request).await?;
-        Ok(PostOutcome {
-            accepted: accepted.accepted,
-            new: accepted.new,
-            item_errors: by_index(accepted.errors),
+    pub(super) async fn send(&self, request: RequestBuilder) -> reqwest::Result<Answer> {
+        let key = self.authorization.iter();
+        let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
+        let response = request.send().await?;
+        Ok(Answer {
+            status: response.status(),
+            headers: response.headers().clone(),
+            body: response.bytes().await?,
         })
     }
 
@@ -363,17 +328,27 @@ pub(super) fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
         .map_err(|_| ClientError::Url(base.to_string()))
 }
 
-async fn ask<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ClientError> {
-    let response = request.send().await.map_err(|error| no_answer(&error))?;
-    let status = response.status();
-    let headers = response.headers().clone();
-    let body = response.bytes().await.map_err(|error| no_answer(&error))?;
-    if status.is_success() {
-        return serde_json::from_slice(&body)
-            .map_err(|error| ClientError::Unexpected(error.to_string()));
+/// A whole response.
+pub(super) struct Answer {
+    pub status: StatusCode,
+    headers: HeaderMap,
+    pub body: bytes::Bytes,
+}
+
+impl Answer {
+    pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
+        let Self {
+            status,
+            headers,
+            body,
+        } = self;
+        if status.is_success() {
+            return serde_json::from_slice(body)
+                .map_err(|error| ClientError::Unexpected(error.to_string()));
+        }
+        let reason = status.canonical_reason().unwrap_or("unknown status");
+        Err(refusal(status.as_u16(), reason, headers, body))
     }
-    let reason = status.canonical_reason().unwrap_or("unknown status");
-    Err(refusal(status.as_u16(), reason, &headers, &body))
 }
 
 #[cfg(test)]

@@ -1,0 +1,99 @@
+//! Posts items.
+//!
+//! Invariant: the items of a failed post may count, unless the failure proves that they do not.
+
+use bytes::Bytes;
+use reqwest::header::CONTENT_TYPE;
+use serde::Deserialize;
+
+use super::error::{ClientError, ItemError, by_index, no_answer};
+use super::public::{Answer, PublicClient};
+
+/// The types of 503 with which a coordinator accepts nothing.
+const REJECTIONS: [&str; 6] = [
+    "overloaded",
+    "log-blocked",
+    "counters-lag",
+    "going-down",
+    "not-ready",
+    "disk-full",
+];
+
+/// The outcome of a post.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PostOutcome {
+    /// The number of accepted items; all of them are durable.
+    pub accepted: u64,
+    /// How many of them were not counted before, if the service tells.
+    pub new: Option<u64>,
+    /// The errors of the items that were not accepted, with the index of their line.
+    pub item_errors: Vec<(usize, String)>,
+}
+
+/// A post that was not acknowledged.
+#[derive(Debug)]
+pub struct FailedPost {
+    /// Why.
+    pub error: ClientError,
+    /// Whether its items may count nevertheless.
+    pub may_count: bool,
+}
+
+#[derive(Deserialize)]
+struct Accepted {
+    accepted: u64,
+    new: Option<u64>,
+    #[serde(default)]
+    errors: Vec<ItemError>,
+}
+
+impl PublicClient {
+    /// Posts items in NDJSON. All accepted items are durable. With `partial`, valid items are
+    /// accepted even if others are invalid, if the release of the coordinator supports this.
+    ///
+    /// # Errors
+    /// [`ClientError`]. After a retryable one, post the same items again.
+    pub async fn post_ndjson(
+        &self,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<PostOutcome, ClientError> {
+        self.try_post(body, partial).await.map_err(|it| it.error)
+    }
+
+    /// Posts as [`Self::post_ndjson`] does.
+    ///
+    /// # Errors
+    /// [`FailedPost`], which also tells whether the items may count.
+    pub async fn try_post(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
+        let request = self.http.post(self.items.clone()).body(body);
+        let mut request = request.header(CONTENT_TYPE, "application/x-ndjson");
+        if partial {
+            request = request.query(&[("partial", "true")]);
+        }
+        let answer = self.send(request).await.map_err(|error| FailedPost {
+            may_count: !error.is_connect(),
+            error: no_answer(&error),
+        })?;
+        let accepted: Accepted = answer.decode().map_err(|error| FailedPost {
+            may_count: may_count(&answer),
+            error,
+        })?;
+        Ok(PostOutcome {
+            accepted: accepted.accepted,
+            new: accepted.new,
+            item_errors: by_index(accepted.errors),
+        })
+    }
+}
+
+fn may_count(answer: &Answer) -> bool {
+    let problem: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let kind = problem["type"]
+        .as_str()
+        .and_then(|it| it.strip_prefix("urn:headcount:problem:"));
+    match answer.status.as_u16() {
+        300..500 => kind == Some("batch-too-large"),
+        _ => !kind.is_some_and(|kind| REJECTIONS.contains(&kind)),
+    }
+}
