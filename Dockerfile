@@ -20,13 +20,13 @@ WORKDIR /build
 
 # The dependencies. This layer is built again only when a manifest changes.
 COPY --from=manifests /build ./
-RUN cargo build --locked --profile dist --package headcount
+RUN cargo build --locked --profile dist --package headcount --all-features
 
 # The sources may be older than that build, and Cargo would not build them again.
 COPY crates crates
 COPY src src
 RUN find crates src -name '*.rs' -exec touch {} + \
-    && cargo build --locked --profile dist --package headcount --bin headcount
+    && cargo build --locked --profile dist --package headcount --bin headcount --all-features
 
 
 FROM debian:12.12-slim

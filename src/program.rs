@@ -82,7 +82,10 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Export(args) => asked(cli::export(&args).await, format),
         Command::Health(args) => asked(cli::health(args).await, format),
         Command::Status(args) => asked(cli::status(&args).await, format),
-        Command::Load(args) => done(cli::load(&args).await, format),
+        Command::Load(args) => match cli::load(&args).await {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => failed(&error, format, error.exit_status()),
+        },
         Command::Bench(args) => {
             let output = &mut std::io::stdout();
             done(

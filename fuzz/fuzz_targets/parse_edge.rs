@@ -1,6 +1,6 @@
 //! Reads arbitrary bytes as what users send beside JSON: compressed bodies, query strings, files of
-//! API keys, and CSV. Reading never panics, what is accepted has one meaning, and a zstd body has
-//! the content that the reference implementation reads from it.
+//! API keys, and files to load. Reading never panics, what is accepted has one meaning, and a zstd
+//! body has the content that the reference implementation reads from it.
 //!
 //! The first byte selects the kind of the rest.
 
@@ -9,20 +9,15 @@
 use std::io::Read;
 
 use headcount_http::fuzzing::{query, unpacked};
+use headcount_import::{Event, Input, Options, ReadError};
 use headcount_keys::keys_again;
 use libfuzzer_sys::fuzz_target;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use self::csv::{CsvReader, Record};
-
-#[allow(dead_code, reason = "the program uses more of it")]
-#[path = "../../src/cli/csv.rs"]
-mod csv;
-
 /// Maximum size of a decompressed body; small, so that inputs reach the limit.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Maximum size of a CSV record; small for the same reason.
-const RECORD_BYTES_MAX: usize = 1_000;
+/// Maximum number of events of a file, which may be compressed.
+const EVENTS_MAX: usize = 10_000;
 
 fuzz_target!(|input: &[u8]| {
     let Some((&kind, bytes)) = input.split_first() else {
@@ -41,7 +36,7 @@ fuzz_target!(|input: &[u8]| {
                 assert_eq!(keys_again(&again).as_ref(), Some(&again), "other keys");
             }
         }
-        _ => csv_file(bytes),
+        _ => file(bytes),
     }
 });
 
@@ -75,32 +70,43 @@ fn query_string(raw: &str) {
     assert_eq!(query(&again), Some(pairs), "other parameters");
 }
 
-/// What was read has the same fields when it is written with quotes.
-fn csv_file(bytes: &[u8]) {
-    let rows = rows(bytes);
-    let mut text = Vec::new();
-    for row in &rows {
-        for (index, field) in row.iter().enumerate() {
-            text.extend_from_slice(if index == 0 { b"\"" } else { b",\"" });
-            for &byte in field {
-                text.extend(std::iter::repeat_n(byte, 1 + usize::from(byte == b'"')));
-            }
-            text.push(b'"');
+/// What was read gives the same items when it is written as CSV.
+fn file(bytes: &[u8]) {
+    for no_header in [false, true] {
+        let options = Options {
+            no_header,
+            id_column: no_header.then(|| "1".to_owned()),
+            tenant_column: no_header.then(|| "2".to_owned()),
+            ..Options::default()
+        };
+        let found = items(bytes, &options, EVENTS_MAX);
+        // No item can be taken for this header, because none has a control character.
+        let mut text = "\x01,tenant,row\n".to_owned();
+        for item in &found {
+            let [id, tenant] = item.each_ref().map(|it| it.replace('"', "\"\""));
+            text += &format!("\"{id}\",\"{tenant}\",1\n");
         }
-        text.push(b'\n');
+        let options = Options {
+            id_column: Some("\x01".to_owned()),
+            ..Options::default()
+        };
+        assert_eq!(items(text.as_bytes(), &options, usize::MAX), found);
     }
-    // Quotes may make a record longer than allowed.
-    let again = self::rows(&text);
-    assert!(again.len() <= rows.len() && again[..] == rows[..again.len()]);
 }
 
-/// The records before the first error.
-fn rows(bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
-    let (mut reader, mut record) = (CsvReader::new(bytes, RECORD_BYTES_MAX), Record::default());
-    let mut rows = Vec::new();
-    while let Ok(true) = reader.read(&mut record) {
-        let fields = (0..record.len()).map(|index| record.get(index).unwrap_or_default().to_vec());
-        rows.push(fields.collect());
-    }
-    rows
+fn items(bytes: &[u8], options: &Options, mut events_left: usize) -> Vec<[String; 2]> {
+    let mut items = Vec::new();
+    let input = Input {
+        name: "-",
+        bytes: Box::new(bytes),
+        file: None,
+    };
+    let _ = headcount_import::read(input, options, &mut |event| {
+        if let Event::Item { id, tenant, .. } = event {
+            items.push([id, tenant].map(str::to_owned));
+        }
+        events_left = events_left.checked_sub(1).ok_or(ReadError::Stopped)?;
+        Ok(())
+    });
+    items
 }

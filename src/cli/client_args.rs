@@ -4,18 +4,16 @@
 //! the same environment configures.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use headcount_loadgen::BenchOptions;
-use headcount_units::{time, whole};
 
 use headcount_net::SocketAddress;
 
 /// The node that a client command addresses.
 #[derive(Debug, Clone, Args)]
 pub struct UrlArgs {
-    /// URL of the node: http://…, https://… or unix:/path.
+    /// URL of the node: HOST:PORT, http://…, https://… or unix:/path.
     #[arg(long, env, value_name = "URL",
           default_value = own_url(std::env::var("HEADCOUNT_LISTEN").ok().as_deref()))]
     pub url: String,
@@ -118,41 +116,6 @@ pub enum Purpose {
     Writes,
     /// To answer exactly.
     Reads,
-}
-
-/// The arguments of `headcount load`.
-#[derive(Debug, Clone, Args)]
-pub struct LoadArgs {
-    /// The coordinator.
-    #[command(flatten)]
-    pub node: UrlArgs,
-    /// The API key.
-    #[command(flatten)]
-    pub key: KeyArgs,
-    /// NDJSON or CSV file, with lines of at most 1 MiB; - is standard input. Items that come
-    /// through a pipe are posted once it is quiet for a second.
-    #[arg(value_name = "FILE", required = true)]
-    pub files: Vec<String>,
-    /// Format of the files; by default csv for names that end in .csv, else ndjson.
-    #[arg(long, value_name = "FORMAT", value_parser = ["ndjson", "csv"])]
-    pub format: Option<String>,
-    /// Items per request.
-    #[arg(long, value_name = "N", default_value = "10000",
-          value_parser = whole::<usize>(1..=100_000))]
-    pub batch_items: usize,
-    /// Maximum number of requests in flight.
-    #[arg(long, value_name = "N", default_value = "4", value_parser = whole::<usize>(1..=256))]
-    pub connections: usize,
-    /// How long to retry a batch before giving up.
-    #[arg(long, value_name = "TIME", default_value = "5min",
-          value_parser = time("s", Duration::ZERO..=Duration::from_secs(86_400)))]
-    pub retry_for_s: Duration,
-    /// Continue without rejected items; each is reported, and the exit status is 1.
-    #[arg(long)]
-    pub skip_invalid: bool,
-    /// Print the summary as a JSON object, and each event before it as one per line.
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// The arguments of `headcount bench`.

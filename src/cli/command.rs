@@ -6,9 +6,10 @@
 use clap::{Parser, Subcommand};
 
 use super::add::AddArgs;
-use super::client_args::{BenchArgs, CountArgs, HealthArgs, LoadArgs, StatusArgs};
+use super::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
 use super::export::{ExportArgs, TenantsArgs};
 use super::keys::KeyCommand;
+use super::load::LoadArgs;
 use super::operator_args::{
     AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs,
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
@@ -104,20 +105,27 @@ Export all tenants, or some:
     Status(StatusArgs),
     /// Post the items of files, in batches; safe to run again.
     ///
-    /// The command posts to a coordinator, and retries what fails.
+    /// It reads CSV and other delimited text, NDJSON and JSON arrays, also compressed with gzip or
+    /// zstd, and Parquet and xlsx if it was built with these features. The content decides, not the
+    /// name. No item counts twice.
     ///
-    /// NDJSON has one item per line: {"id":"5","tenant":"asd"}. CSV has a header that names the
-    /// columns id and tenant; other columns are ignored. Loading the same file again is safe: no
-    /// item counts twice.
-    ///
-    /// CSV is parsed strictly (RFC 4180): an unclosed quote or text after a closing quote ends the
-    /// load and names the line. Spaces around unquoted fields and column names are trimmed; the
-    /// summary says on how many lines.
+    /// Values stay byte for byte, apart from spaces around unquoted fields. The first invalid row
+    /// ends the load, and the rows before it are loaded. Items from a pipe are posted when the
+    /// oldest is a second old, and on SIGTERM or Ctrl-C.
     ///
     /// Requests without an answer and those answered with 5xx, 429 or 408 are retried, after the
     /// delay that the answer asks for. Batches that are too large (413) or too slow (408) are
-    /// halved. Redirects are not followed. The exit status is 0 only if every item was
-    /// acknowledged.
+    /// halved. Redirects are not followed. The exit status is 0 only if every row was
+    /// acknowledged or left out by --null.
+    #[command(after_help = "\
+See how a file would be read:
+  headcount load items.csv --dry-run
+
+Count customers by country, without the rows that have none:
+  headcount load sales/*.csv.gz --id-column CustomerID --tenant-column Country --null ''
+
+Count a list of ids for one tenant:
+  headcount load ids.txt --no-header --tenant acme")]
     Load(LoadArgs),
     /// Generate load on a coordinator, measure it, check its counts.
     ///

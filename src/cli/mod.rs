@@ -10,10 +10,8 @@
 
 mod add;
 mod backup;
-mod batch;
 mod client_args;
 mod command;
-mod csv;
 mod error_format;
 mod export;
 mod keys;
@@ -22,12 +20,10 @@ mod load;
 mod operator;
 mod operator_args;
 mod placement;
-mod poster;
 mod print;
 mod queries;
 mod repartition;
 mod retry;
-mod source;
 mod status;
 mod step;
 mod table;
@@ -39,7 +35,7 @@ pub use command::*;
 pub use error_format::ErrorFormat;
 pub use export::{ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants};
 pub use keys::{KeyCommand, key};
-pub use load::load;
+pub use load::{LoadArgs, load};
 pub use operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };

@@ -16,14 +16,14 @@ use crate::node::{Node, Ran, headcount, lines, run};
 use headcount_testkit::wait;
 
 /// Creates a file with this name and content.
-fn file(name: &str, content: impl AsRef<[u8]>) -> (TempDir, String) {
+pub fn file(name: &str, content: impl AsRef<[u8]>) -> (TempDir, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join(name);
     std::fs::write(&path, content).expect("written");
     (dir, path.display().to_string())
 }
 
-fn load(url: &str, flags: &[&str], path: &str) -> Ran {
+pub fn load(url: &str, flags: &[&str], path: &str) -> Ran {
     run(&[&["load", "--url", url], flags, &[path]].concat())
 }
 
@@ -32,7 +32,7 @@ type Request = (String, String);
 
 /// A server that answers each request with the result of `answer`, which gets the request and the
 /// number of earlier ones. It records all requests.
-fn server(answer: impl Fn(&Request, usize) -> String + Send + 'static) -> Server {
+pub fn server(answer: impl Fn(&Request, usize) -> String + Send + 'static) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
@@ -48,9 +48,9 @@ fn server(answer: impl Fn(&Request, usize) -> String + Send + 'static) -> Server
     Server { url, requests }
 }
 
-struct Server {
-    url: String,
-    requests: Arc<Mutex<Vec<Request>>>,
+pub struct Server {
+    pub url: String,
+    pub requests: Arc<Mutex<Vec<Request>>>,
 }
 
 fn receive(stream: &TcpStream) -> Request {
@@ -73,7 +73,7 @@ fn receive(stream: &TcpStream) -> Request {
     (first, String::from_utf8(body).expect("UTF-8"))
 }
 
-fn answer(status: &str, headers: &str, body: &str) -> String {
+pub fn answer(status: &str, headers: &str, body: &str) -> String {
     let length = body.len();
     format!(
         "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n{headers}\r\n{body}"
@@ -81,7 +81,7 @@ fn answer(status: &str, headers: &str, body: &str) -> String {
 }
 
 /// An answer that accepts all items of a body.
-fn accepted(body: &str) -> String {
+pub fn accepted(body: &str) -> String {
     let items = body.lines().count();
     answer("200 OK", "", &json!({"accepted": items}).to_string())
 }
@@ -125,7 +125,7 @@ async fn a_stray_quote_is_an_error_and_what_comes_before_it_is_loaded() {
         rows.push_str(&format!("{id},q,{note}\n"));
     }
     for (note, why) in [
-        ("5\" nail", "there is a quote inside an unquoted field"),
+        ("\"5\" nail", "there is text after the closing quote"),
         (
             "\"5 nail",
             "the quote that opens a field here is never closed",
@@ -172,10 +172,10 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
     let mut content = String::new();
     for line in 1..=400 {
         content.push_str(&match line {
-            7 => "{\"id\":7,\"tenant\":\"a\"}\n".to_owned(),
+            7 => "{\"id\":7.5,\"tenant\":\"a\"}\n".to_owned(),
             8 => "\n".to_owned(),
             9 => "no JSON\n".to_owned(),
-            // More errors than one answer lists.
+            // More errors than are shown one by one.
             200..=350 => format!("{{\"id\":\"\",\"tenant\":\"a{line}\"}}\n"),
             _ => format!("{{\"id\":\"{line}\",\"tenant\":\"a\"}}\n"),
         });
@@ -183,7 +183,8 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
     let (_dir, path) = file("items.ndjson", content);
     let stopped = load(node.url(), &[], &path);
     assert_eq!(stopped.status.code(), Some(1));
-    assert_eq!(node.count("a").await, 0);
+    assert!(stopped.stdout.starts_with("Stopped after 6 items"));
+    assert_eq!(node.count("a").await, 6);
     let loaded = load(node.url(), &["--skip-invalid"], &path);
     assert_eq!(loaded.status.code(), Some(1));
     assert_eq!(node.count("a").await, 399 - 153);
@@ -191,8 +192,10 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
         let told = format!("headcount: {path}, line {line}: ");
         loaded.stderr.contains(&told)
     };
-    assert!((200..=350).chain([7, 9]).all(named), "{}", loaded.stderr);
-    assert_eq!(loaded.stderr.lines().count(), 154, "{}", loaded.stderr);
+    assert!((200..210).chain([7, 9]).all(named), "{}", loaded.stderr);
+    assert_eq!(loaded.stderr.lines().count(), 14, "{}", loaded.stderr);
+    let others = format!("141 more ({path}, lines 210 to 350): id must not be empty");
+    assert!(loaded.stderr.contains(&others), "{}", loaded.stderr);
     assert!(
         loaded
             .stderr
@@ -209,10 +212,9 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
     assert_eq!(summary["refused"], 153);
     let told = json.stderr.lines().map(serde_json::from_str);
     let told: Vec<Value> = told.collect::<Result<_, _>>().expect("JSON");
-    assert!(
-        told.iter()
-            .any(|told| told["line"] == 9 && told["file"] == json!(path))
-    );
+    for (told, line) in told.iter().zip([7, 9].into_iter().chain(200..=350)) {
+        assert_eq!((&told["file"], &told["line"]), (&json!(path), &json!(line)));
+    }
     assert_eq!(told[153]["error"], "153 items were rejected");
 }
 

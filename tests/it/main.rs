@@ -32,6 +32,7 @@ mod keys;
 mod lifecycle;
 mod limits;
 mod load;
+mod load_files;
 mod log_lines;
 mod memory;
 mod partitions;

@@ -85,7 +85,9 @@ const STAGES: [Stage; 17] = [
     (
         "unit",
         &["cc"],
-        "cargo test --locked --workspace --lib --bins --test remote --test store",
+        // The second is without the optional formats.
+        "cargo test --locked --workspace --lib --bins --test remote --test store
+         cargo test --locked --package headcount-import",
     ),
     (
         "contract",

@@ -17,8 +17,16 @@ pub(super) struct SourceBatch {
     pub lines: Vec<u64>,
     /// NDJSON: one line per item, each with a line end.
     pub body: Bytes,
-    /// Number of bytes of the file that the batch covers.
-    pub source_bytes: u64,
+}
+
+/// Appends the line of a valid item to a body.
+pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str) {
+    for (opening, value) in [(&b"{\"id\":"[..], id), (b",\"tenant\":", tenant)] {
+        body.extend_from_slice(opening);
+        // Writing a string to memory can't fail.
+        let _ = serde_json::to_writer(&mut *body, value);
+    }
+    body.extend_from_slice(b"}\n");
 }
 
 impl SourceBatch {
@@ -30,9 +38,7 @@ impl SourceBatch {
             file: Arc::clone(&self.file),
             lines: self.lines.split_off(first_items),
             body: self.body.split_off(first_bytes),
-            source_bytes: self.source_bytes / 2,
         };
-        self.source_bytes -= second.source_bytes;
         (self, second)
     }
 
@@ -49,7 +55,6 @@ impl SourceBatch {
             file: Arc::clone(&self.file),
             lines,
             body: body.freeze(),
-            source_bytes: self.source_bytes,
         }
     }
 
@@ -73,7 +78,6 @@ mod tests {
             file: "a".into(),
             lines: lines.to_vec(),
             body: body.into(),
-            source_bytes: 101,
         }
     }
 
@@ -83,7 +87,6 @@ mod tests {
         assert_eq!(first.body, batch(&[1, 20]).body);
         assert_eq!(second.body, batch(&[300]).body);
         assert_eq!((first.lines, second.lines), (vec![1, 20], vec![300]));
-        assert_eq!(first.source_bytes + second.source_bytes, 101);
         let (first, second) = batch(&[7]).halves();
         assert_eq!(first.lines, [7]);
         assert_eq!((second.lines.len(), second.body.len()), (0, 0));

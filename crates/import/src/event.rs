@@ -1,0 +1,200 @@
+//! What reading tells its caller.
+//!
+//! Invariant: text from a file is quoted and shortened in every message.
+
+use std::fmt;
+use std::io;
+
+use headcount_model::NameError;
+use serde::Serialize;
+use thiserror::Error;
+
+use crate::{ROW_BYTES_MAX, Warning};
+
+/// Maximum number of characters of a value that a message shows.
+const SHOWN_CHARS_MAX: usize = 60;
+
+/// One thing that was read. Lines count from 1; in Parquet and xlsx they are rows.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// What kind of file it is; before its first row.
+    Detected(&'a Detected),
+    /// A valid item.
+    Item {
+        /// Where its row begins.
+        line: u64,
+        /// Its id.
+        id: &'a str,
+        /// Its tenant.
+        tenant: &'a str,
+    },
+    /// A row without a value, which [`crate::Options::nulls`] leaves out.
+    Null,
+    /// A row that is no item.
+    Invalid {
+        /// Where it begins.
+        line: u64,
+        /// Its number in a JSON array, from 1: a line may have many.
+        element: Option<u64>,
+        /// What is wrong.
+        problem: &'a Problem,
+    },
+    /// The file's first sign of this kind that it may not be read as its owner means it.
+    Warning {
+        /// Where.
+        line: u64,
+        /// The kind.
+        kind: Warning,
+        /// The text in question, quoted.
+        example: &'a str,
+    },
+    /// The reading has ended, for whatever reason.
+    End {
+        /// Lines read, including headers and blank lines.
+        lines: u64,
+        /// Rows from which spaces around a field were removed.
+        trimmed: u64,
+    },
+}
+
+/// How a file is read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Detected {
+    /// The name of a [`crate::Format`].
+    pub format: &'static str,
+    /// `gzip` or `zstd`.
+    pub compression: Option<&'static str>,
+    /// The encoding of text.
+    pub encoding: Option<&'static str>,
+    /// The character between fields.
+    pub delimiter: Option<char>,
+    /// The sheet of a workbook.
+    pub sheet: Option<String>,
+    /// The line of the header.
+    pub header_line: Option<u64>,
+    /// The column of the id, then that of the tenant unless it is given.
+    pub columns: Vec<String>,
+}
+
+impl fmt::Display for Detected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let column =
+            |at: usize, what| Some(format!("{what} from {}", shown(self.columns.get(at)?)));
+        let parts = [
+            self.compression.map(str::to_owned),
+            self.encoding.map(str::to_owned),
+            self.delimiter.map(|it| format!("delimiter {it:?}")),
+            self.sheet.as_ref().map(|it| format!("sheet {}", shown(it))),
+            self.header_line.map(|it| format!("header on line {it}")),
+            column(0, "id"),
+            column(1, "tenant"),
+        ];
+        f.write_str(self.format)?;
+        parts
+            .iter()
+            .flatten()
+            .try_for_each(|part| write!(f, ", {part}"))
+    }
+}
+
+/// Why a row is no item. Where a variant has a `&str` first, that is `id` or `tenant`.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Problem {
+    /// The row exceeds [`ROW_BYTES_MAX`].
+    #[error("longer than {ROW_BYTES_MAX} bytes")]
+    TooLong,
+    /// So does a JSON value.
+    #[error(
+        "longer than {ROW_BYTES_MAX} bytes; if the rows are in an array inside it, take that out \
+         first, as with jq .data"
+    )]
+    JsonTooLong,
+    /// A quoted field has no end.
+    #[error(
+        "the quote that opens a field here is never closed within the 1 MiB of a row; close it, or \
+         use --quotes none if quotes are text"
+    )]
+    Unclosed,
+    /// A quoted field continues after its end.
+    #[error(
+        "there is text after the closing quote of a field; inside quotes, write each quote twice, \
+         or use --quotes backslash or --quotes none"
+    )]
+    BehindQuote,
+    /// The row has the first number of fields, and the table the second.
+    #[error(
+        "wrong number of fields: {0} instead of {1}; look for a missing field or line end, an \
+         extra delimiter, or one that should be in quotes"
+    )]
+    Width(usize, usize),
+    /// The row is not a JSON object.
+    #[error("{0}")]
+    Json(String),
+    /// The bytes are not text in this encoding.
+    #[error("it is not {0}; name the file's encoding, such as --encoding windows-1252")]
+    Encoding(&'static str),
+    /// There is no value; the second text says in which way.
+    #[error("{0} {1}; --null '' leaves such rows out")]
+    NoValue(&'static str, &'static str),
+    /// No row so far has the field.
+    #[error("{0}")]
+    NoField(String),
+    /// The value is of a kind that can't be an id or a tenant; the second text says which.
+    #[error("{0} {1}")]
+    Unusable(&'static str, &'static str),
+    /// The text breaks a rule of ids and tenants.
+    #[error("{0} {1}: {2}")]
+    Name(&'static str, NameError, String),
+}
+
+impl Problem {
+    /// The message without what varies from row to row. The number of kinds is bounded.
+    #[must_use]
+    pub fn kind(&self) -> String {
+        match self {
+            Self::Width(..) => "wrong number of fields".to_owned(),
+            Self::Json(_) => "not a JSON object".to_owned(),
+            Self::NoField(_) => "a field is missing".to_owned(),
+            Self::Name(what, error, _) => format!("{what} {error}"),
+            other => other.to_string(),
+        }
+    }
+}
+
+/// Why the rest of a file is not read.
+#[derive(Debug, Error)]
+pub enum ReadError {
+    /// The caller wants no more.
+    #[error("the reading was stopped")]
+    Stopped,
+    /// An error of the operating system.
+    #[error(transparent)]
+    Io(io::Error),
+    /// The file as a whole can't be used.
+    #[error("{0}")]
+    File(String),
+    /// It can't be used from this line on.
+    #[error("line {0}: {1}")]
+    Line(u64, String),
+}
+
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        error.downcast().unwrap_or_else(Self::Io)
+    }
+}
+
+/// Text of a file for a message.
+pub(crate) fn shown(text: impl AsRef<[u8]>) -> String {
+    let text = String::from_utf8_lossy(text.as_ref());
+    let mut quoted = String::from('"');
+    for (count, letter) in text.chars().take(SHOWN_CHARS_MAX + 1).enumerate() {
+        match letter {
+            _ if count == SHOWN_CHARS_MAX => quoted.push('…'),
+            // `\N` must be shown as it is to be typed.
+            '\\' | '\'' => quoted.push(letter),
+            _ => quoted.extend(letter.escape_debug()),
+        }
+    }
+    quoted + "\""
+}

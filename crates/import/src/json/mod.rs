@@ -1,0 +1,173 @@
+//! Cuts JSON into rows: the lines of NDJSON, or the elements of arrays of any size.
+//!
+//! Invariant: only one row is in memory. An array without its end is an error, because the file may
+//! have been cut off.
+
+mod fields;
+mod scan;
+
+use std::io::{self, BufRead};
+
+use headcount_model::BYTE_ORDER_MARK;
+use memchr::memchr;
+
+use self::fields::Fields;
+use self::scan::Scanner;
+use crate::buffer::Buffer;
+use crate::rows::Rows;
+use crate::{Format, Problem, ROW_BYTES_MAX, ReadError};
+
+/// Whether an object or an array of objects begins at `offset`, and not a title in brackets.
+pub(crate) fn begins_at(text: &mut Buffer<'_>, offset: usize) -> io::Result<bool> {
+    let mut opened = None;
+    for at in offset..offset + ROW_BYTES_MAX {
+        match (opened, text.peek(at)?) {
+            (_, Some(b' ' | b'\t')) | (Some(_), Some(b'\n' | b'\r')) => {}
+            (None, byte @ Some(b'{' | b'[')) => opened = byte,
+            (Some(b'{'), Some(b'"')) | (Some(b'['), Some(b'{')) => return Ok(true),
+            _ => break,
+        }
+    }
+    Ok(false)
+}
+
+pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    let format = match rows.options.format {
+        Some(Format::Ndjson) => Format::Ndjson,
+        named => detect(text, named == Some(Format::Json))?,
+    };
+    rows.begin(format)?;
+    let mut fields = Fields::new(rows.options);
+    match format {
+        Format::Ndjson => read_lines(text, &mut fields, rows)?,
+        _ => read_values(text, &mut fields, rows)?,
+    }
+    fields.finish()
+}
+
+/// NDJSON unless the first line shows otherwise: only there can any bad row be skipped.
+fn detect(text: &mut Buffer<'_>, is_named_json: bool) -> io::Result<Format> {
+    if text.head()?.trim_ascii_start().starts_with(b"[") && begins_at(text, 0)? {
+        return Ok(Format::Json);
+    }
+    let length = line_length(text)?;
+    let line = text.buffered()[..length].trim_ascii();
+    let is_json = match (line, Scanner::default().end(line)) {
+        ([b'[', ..], end) => end.is_none_or(|end| end == line.len()),
+        ([b'{', ..], Some(end)) => matches!(line[end..].trim_ascii(), [b'{' | b',', ..]),
+        ([b'{'] | [b'{', .., b'['], None) => true,
+        _ => is_named_json,
+    };
+    Ok(if is_json {
+        Format::Json
+    } else {
+        Format::Ndjson
+    })
+}
+
+/// The length of the next line without its LF, or of more of it than a row may have.
+fn line_length(text: &mut Buffer<'_>) -> io::Result<usize> {
+    let mut seen = 0;
+    loop {
+        if let Some(length) = memchr(b'\n', &text.buffered()[seen..]) {
+            return Ok(seen + length);
+        }
+        seen = text.buffered().len();
+        if seen > ROW_BYTES_MAX || !text.extend()? {
+            return Ok(seen);
+        }
+    }
+}
+
+fn read_lines(
+    text: &mut Buffer<'_>,
+    fields: &mut Fields<'_>,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    while text.has_more()? {
+        let length = line_length(text)?;
+        rows.lines += 1;
+        let line = &text.buffered()[..length];
+        let line = line
+            .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+            .unwrap_or(line);
+        if length > ROW_BYTES_MAX {
+            rows.invalid(rows.lines, &Problem::JsonTooLong)?;
+        } else if !line.trim_ascii().is_empty() {
+            fields.take(rows.lines, line, rows)?;
+        }
+        text.consume(length);
+        text.skip_until(b'\n')?;
+    }
+    Ok(())
+}
+
+/// Reads objects and arrays of objects that follow each other. Commas between rows carry no
+/// meaning, so one too many or too few is no error.
+fn read_values(
+    text: &mut Buffer<'_>,
+    fields: &mut Fields<'_>,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let (mut line, mut before) = (rows.lines + 1, 0);
+    while let Some(byte) = text.peek(0)? {
+        let is_pair = (before, byte) == (b'\r', b'\n');
+        before = byte;
+        if !is_pair {
+            rows.lines = line;
+        }
+        match (byte, rows.element) {
+            (b'\n' | b'\r', _) => line += u64::from(!is_pair),
+            (b' ' | b'\t' | b',', _) => {}
+            (b'[', None) => rows.element = Some(0),
+            (b']', Some(_)) => rows.element = None,
+            (0xef, None) if text.head()?.starts_with(BYTE_ORDER_MARK.as_bytes()) => text.consume(2),
+            _ => {
+                rows.element = rows.element.map(|number| number + 1);
+                read_value(text, fields, rows)?;
+                line = rows.lines;
+                continue;
+            }
+        }
+        text.consume(1);
+    }
+    match rows.element {
+        Some(_) => Err(unfinished(rows.lines, "the JSON array")),
+        None => Ok(()),
+    }
+}
+
+/// Reads the value that begins on line `rows.lines`.
+fn read_value(
+    text: &mut Buffer<'_>,
+    fields: &mut Fields<'_>,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let (line, mut scanner) = (rows.lines, Scanner::default());
+    let (mut seen, mut is_too_long) = (0, false);
+    let end = loop {
+        if let Some(end) = scanner.end(&text.buffered()[seen..]) {
+            break seen + end;
+        }
+        seen = text.buffered().len();
+        if seen > ROW_BYTES_MAX {
+            is_too_long = true;
+            text.consume(std::mem::take(&mut seen));
+        }
+        if !text.extend()? {
+            return Err(unfinished(line, "the JSON value that begins here"));
+        }
+    };
+    rows.lines += scanner.line_ends;
+    match is_too_long || end > ROW_BYTES_MAX {
+        true => rows.invalid(line, &Problem::JsonTooLong)?,
+        false => fields.take(line, &text.buffered()[..end], rows)?,
+    }
+    text.consume(end);
+    Ok(())
+}
+
+fn unfinished(line: u64, what: &str) -> ReadError {
+    let why = format!("{what} has no end: the file is cut off, or a bracket or a quote is missing");
+    ReadError::Line(line, why)
+}

@@ -1,0 +1,149 @@
+//! What the user says about the files.
+//!
+//! Invariant: what is not set is detected from the content.
+
+/// A character encoding.
+pub type Encoding = &'static encoding_rs::Encoding;
+
+/// The format of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// Delimited text, with any delimiter.
+    Csv,
+    /// Delimited text with tabs.
+    Tsv,
+    /// One JSON object per line.
+    Ndjson,
+    /// JSON arrays of objects, or objects that follow each other.
+    Json,
+    /// Apache Parquet.
+    Parquet,
+    /// An Excel workbook.
+    Xlsx,
+}
+
+impl Format {
+    /// All formats.
+    pub const ALL: [Self; 6] = [
+        Self::Csv,
+        Self::Tsv,
+        Self::Ndjson,
+        Self::Json,
+        Self::Parquet,
+        Self::Xlsx,
+    ];
+
+    /// The value of `--format`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Csv => "csv",
+            Self::Tsv => "tsv",
+            Self::Ndjson => "ndjson",
+            Self::Json => "json",
+            Self::Parquet => "parquet",
+            Self::Xlsx => "xlsx",
+        }
+    }
+}
+
+/// How delimited text writes a quote inside a quoted field.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Quotes {
+    /// Twice, as in RFC 4180.
+    #[default]
+    Doubled,
+    /// After a backslash, as MySQL and Spark do.
+    Backslash,
+    /// No field is quoted, and every quote is text.
+    None,
+}
+
+impl Quotes {
+    /// All ways.
+    pub const ALL: [Self; 3] = [Self::Doubled, Self::Backslash, Self::None];
+
+    /// The value of `--quotes`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Doubled => "doubled",
+            Self::Backslash => "backslash",
+            Self::None => "none",
+        }
+    }
+}
+
+/// How to read. Each field is the flag of `headcount load` with its name.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The format.
+    pub format: Option<Format>,
+    /// The ASCII character between fields.
+    pub delimiter: Option<u8>,
+    /// The quoting of fields, which is never detected.
+    pub quotes: Quotes,
+    /// The encoding of text without a byte order mark.
+    pub encoding: Option<Encoding>,
+    /// The sheet of a workbook.
+    pub sheet: Option<String>,
+    /// Lines to pass over at the start of text or of a sheet.
+    pub skip_lines: u64,
+    /// Whether a table begins with data, so that columns are numbers.
+    pub no_header: bool,
+    /// The column of the id; `id` by default.
+    pub id_column: Option<String>,
+    /// The column of the tenant; `tenant` by default.
+    pub tenant_column: Option<String>,
+    /// The tenant of all rows, in place of a column.
+    pub tenant: Option<String>,
+    /// Texts that mean "no value". With any of them, a format's own null does too.
+    pub nulls: Vec<String>,
+}
+
+impl Options {
+    /// The columns to read: that of the id, then that of the tenant unless it is given.
+    pub(crate) fn wanted(&self) -> Vec<&str> {
+        let mut wanted = vec![self.id_column.as_deref().unwrap_or("id")];
+        if self.tenant.is_none() {
+            wanted.push(self.tenant_column.as_deref().unwrap_or("tenant"));
+        }
+        wanted
+    }
+}
+
+/// Parses the value of `--delimiter`.
+///
+/// # Errors
+/// It can't separate fields.
+pub fn parse_delimiter(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        b"comma" => Ok(b','),
+        b"semicolon" => Ok(b';'),
+        b"bar" | b"pipe" => Ok(b'|'),
+        b"space" => Ok(b' '),
+        &[byte] if !b"\"\r\n".contains(&byte) && !byte.is_ascii_alphanumeric() => Ok(byte),
+        _ => Err("use one ASCII character such as ';', or the word tab".to_owned()),
+    }
+}
+
+/// Parses the value of `--encoding`: a label of the WHATWG Encoding Standard, or Python's name.
+///
+/// # Errors
+/// There is no such encoding.
+pub fn parse_encoding(text: &str) -> Result<Encoding, String> {
+    let label = match text.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
+        "utf8" | "utf8sig" => "utf-8",
+        "utf16" | "utf16le" => "utf-16le",
+        "utf16be" => "utf-16be",
+        "latin1" => "latin1",
+        "macroman" => "macintosh",
+        "cp932" => "shift_jis",
+        "cp936" => "gbk",
+        "cp949" => "euc-kr",
+        _ => text,
+    };
+    encoding_rs::Encoding::for_label_no_replacement(label.as_bytes())
+        .ok_or_else(|| "use a name such as utf-8, utf-16le, windows-1252 or shift_jis".to_owned())
+}

@@ -1,0 +1,163 @@
+//! Reads the rows of delimited text.
+//!
+//! Invariant: a row with another number of fields than its header is no item: its values may have
+//! shifted.
+
+use std::io::BufRead;
+
+use headcount_model::BYTE_ORDER_MARK;
+
+use super::Record;
+use super::csv::{self, Dialect, Extent, Fault};
+use super::detect::{Layout, allowed, announced};
+use super::header::names_all;
+use crate::buffer::{Buffer, line_ends};
+use crate::rows::{Rows, Value};
+use crate::{Format, Problem, ReadError, Warning};
+
+pub(crate) fn read(
+    text: &mut Buffer<'_>,
+    mut layout: Layout,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    rows.detected.delimiter = Some(layout.dialect.delimiter.into());
+    rows.begin(Format::Csv)?;
+    let mut record = Record::default();
+    while text.has_more()? {
+        let mark = BYTE_ORDER_MARK.as_bytes();
+        if rows.options.no_header && text.head()?.starts_with(mark) {
+            text.consume(mark.len());
+        }
+        record.line = rows.lines + 1;
+        layout.dialect.width = layout.header.width;
+        let mut parsed = csv::peek(text, 0, layout.dialect, &mut record)?;
+        let fits = parsed.is_ok() && (record.len() == layout.header.width || record.is_blank());
+        if !fits && layout.takes_other_header(text, rows)? {
+            continue;
+        }
+        if let Ok(extent @ Extent { lines: 2.., .. }) = parsed
+            && layout.has_stray_quote(&record, &text.buffered()[..extent.bytes], rows)?
+        {
+            parsed = Err((Problem::Unclosed, 0));
+        }
+        match parsed {
+            Ok(extent) => {
+                rows.lines += extent.lines;
+                layout.take(&record, &text.buffered()[..extent.bytes], rows)?;
+                text.consume(extent.bytes);
+            }
+            Err(fault) => reject(text, fault, rows)?,
+        }
+    }
+    Ok(())
+}
+
+fn reject(
+    text: &mut Buffer<'_>,
+    (problem, at): Fault,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    rows.lines += line_ends(&text.buffered()[..at]) + 1;
+    rows.invalid(rows.lines, &problem)?;
+    text.consume(at);
+    Ok(text.skip_line()?)
+}
+
+impl Layout {
+    /// Takes a record that was written as `raw`.
+    fn take(&mut self, record: &Record, raw: &[u8], rows: &mut Rows<'_>) -> Result<(), ReadError> {
+        if self.header.absorbs(record, rows)? {
+            return Ok(());
+        }
+        let text = record
+            .text
+            .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+            .unwrap_or(&record.text);
+        let is_sep = text.get(3) == Some(&b'=') && announced(raw).is_some();
+        let is_title =
+            |title: &Record| title.text == text && title.cells().skip(1).eq(record.cells().skip(1));
+        if is_sep || self.titles.iter().any(is_title) {
+            return Ok(());
+        }
+        if record.len() != self.header.width {
+            return rows.invalid(
+                record.line,
+                &Problem::Width(record.len(), self.header.width),
+            );
+        }
+        rows.trimmed += u64::from(record.trimmed);
+        let (places, value) = (&self.header.places, |&at| {
+            Value::Text(record.cell(at).into())
+        });
+        rows.row(
+            record.line,
+            &value(&places[0]),
+            places.get(1).map(value).as_ref(),
+        )
+    }
+
+    /// Consumes the next record if it is the header of a joined file with another delimiter.
+    fn takes_other_header(
+        &mut self,
+        text: &mut Buffer<'_>,
+        rows: &mut Rows<'_>,
+    ) -> Result<bool, ReadError> {
+        let mut record = Record {
+            line: rows.lines + 1,
+            ..Record::default()
+        };
+        for delimiter in allowed(rows.options) {
+            let dialect = Dialect {
+                delimiter,
+                width: 0,
+                ..self.dialect
+            };
+            if delimiter != self.dialect.delimiter
+                && let Ok(extent) = csv::peek(text, 0, dialect, &mut record)?
+                && record.len() > 1
+                && names_all(&record, &rows.options.wanted())
+                && self.header.absorbs(&record, rows)?
+            {
+                self.dialect = dialect;
+                rows.lines += extent.lines;
+                text.consume(extent.bytes);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a record of several lines is rows between a stray quote and, say, an inch mark. If
+    /// it is also a valid row, nothing can tell, and that gets a warning.
+    fn has_stray_quote(
+        &self,
+        record: &Record,
+        raw: &[u8],
+        rows: &mut Rows<'_>,
+    ) -> Result<bool, ReadError> {
+        let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
+        let fields = |line: &[u8]| line.split(|byte| *byte == self.dialect.delimiter).count();
+        let lines = raw.split(is_end).filter(|line| !line.is_empty());
+        let like_rows = lines
+            .clone()
+            .filter(|line| fields(line) >= self.header.width)
+            .count();
+        if like_rows * 2 <= lines.count() {
+            return Ok(false);
+        }
+        let is_broken = |cell: &&[u8]| cell.iter().any(is_end);
+        let is_invalid = record.len() != self.header.width
+            || self
+                .header
+                .places
+                .iter()
+                .any(|&at| is_broken(&record.cell(at)));
+        // Two lines are as likely one value, whose second half must not become an item.
+        if is_invalid && like_rows > 2 {
+            return Ok(true);
+        }
+        let example = record.cells().find(is_broken).unwrap_or_default();
+        rows.warn(record.line, Warning::QuotedRows, example)?;
+        Ok(false)
+    }
+}

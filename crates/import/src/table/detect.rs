@@ -1,0 +1,218 @@
+//! Finds the delimiter and the header of text, or finds that it is JSON.
+//!
+//! Invariant: a delimiter is chosen only if it yields the wanted names or, without a header, if no
+//! other fits. It waits for no input beyond the line that decides.
+
+use std::io::{self, BufRead};
+
+use headcount_model::BYTE_ORDER_MARK;
+use memchr::memchr2;
+
+use super::Record;
+use super::csv::{self, Dialect};
+use super::header::{self, Header, SEARCHED_MAX};
+use crate::buffer::Buffer;
+use crate::rows::Rows;
+use crate::{Format, Options, ROW_BYTES_MAX, ReadError, json, parse_delimiter};
+
+/// The delimiters that are detected. The first that fits a header wins.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+
+/// How the rows of delimited text are read.
+pub(crate) struct Layout {
+    pub(super) dialect: Dialect,
+    pub(super) header: Header,
+    /// What was above the header; a joined file may have it again.
+    pub(super) titles: Vec<Record>,
+}
+
+/// The delimiters that the options allow.
+pub(super) fn allowed(options: &Options) -> Vec<u8> {
+    let tab = (options.format == Some(Format::Tsv)).then_some(b'\t');
+    options
+        .delimiter
+        .or(tab)
+        .map_or(DELIMITERS.to_vec(), |named| vec![named])
+}
+
+/// The delimiter of a line such as `sep=;`, which Excel understands.
+pub(super) fn announced(line: &[u8]) -> Option<u8> {
+    let line = str::from_utf8(line)
+        .ok()?
+        .trim_start_matches(BYTE_ORDER_MARK);
+    let (key, value) = line.trim_matches(['"', '\r', '\n']).split_once('=')?;
+    key.eq_ignore_ascii_case("sep")
+        .then(|| parse_delimiter(value).ok())?
+}
+
+/// Consumes the text up to its first row. `None` if it is JSON or empty; then no row is consumed.
+pub(crate) fn layout(
+    text: &mut Buffer<'_>,
+    rows: &mut Rows<'_>,
+) -> Result<Option<Layout>, ReadError> {
+    let options = rows.options;
+    let may_be_json = options.format.is_none();
+    let mut candidates: Vec<_> = allowed(options)
+        .into_iter()
+        .map(|it| (it, Vec::new()))
+        .collect();
+    let (mut offset, mut line, mut searched) = (0, rows.lines, 0);
+    while searched < SEARCHED_MAX && offset < ROW_BYTES_MAX && text.peek(offset)?.is_some() {
+        if may_be_json && json::begins_at(text, offset)? {
+            return Ok(None);
+        }
+        let end = line_end(text, offset)?;
+        let content = &text.buffered()[offset..end];
+        line += 1;
+        if let Some(delimiter) = announced(content) {
+            candidates = vec![(options.delimiter.unwrap_or(delimiter), Vec::new())];
+        } else if content
+            .iter()
+            .any(|it| !it.is_ascii_whitespace() && !DELIMITERS.contains(it))
+        {
+            searched += 1;
+            if options.no_header {
+                let delimiters: Vec<u8> = candidates.iter().map(|(it, _)| *it).collect();
+                return without_header(text, &delimiters, rows).map(Some);
+            }
+            if let Some(layout) = try_header(text, (offset, line), &mut candidates, rows)? {
+                return Ok(Some(layout));
+            }
+        }
+        offset = end;
+        if searched == 0 {
+            text.consume(std::mem::take(&mut offset));
+            rows.lines = line;
+        }
+    }
+    let is_csv = !may_be_json || rows.name.to_ascii_lowercase().ends_with(".csv");
+    let could_be_json = matches!(text.buffered().trim_ascii_start(), [] | [b'{' | b'[', ..]);
+    if options.no_header || (could_be_json && !is_csv) {
+        return Ok(None);
+    }
+    // The true delimiter splits most lines; another one may split a single line more often.
+    let split = |records: &[Record]| records.iter().filter(|record| record.len() > 1).count();
+    let likeliest = candidates
+        .iter()
+        .rev()
+        .max_by_key(|(_, records)| split(records));
+    rows.detected.delimiter = likeliest.map(|(delimiter, _)| char::from(*delimiter));
+    Err(header::not_found(
+        likeliest.iter().flat_map(|(_, records)| records),
+        rows,
+    ))
+}
+
+/// The offset after the line at `offset`, or after as much of it as a row may have.
+fn line_end(text: &mut Buffer<'_>, offset: usize) -> io::Result<usize> {
+    loop {
+        if let Some(length) = memchr2(b'\n', b'\r', &text.buffered()[offset..]) {
+            let end = offset + length + 1;
+            let is_pair = text.buffered()[end - 1] == b'\r' && text.peek(end)? == Some(b'\n');
+            return Ok(end + usize::from(is_pair));
+        }
+        if text.buffered().len() - offset > ROW_BYTES_MAX || !text.extend()? {
+            return Ok(text.buffered().len());
+        }
+    }
+}
+
+/// Reads the record at `offset` with each delimiter. If it is the header, consumes it; otherwise
+/// adds it to that delimiter's records.
+fn try_header(
+    text: &mut Buffer<'_>,
+    (offset, line): (usize, u64),
+    candidates: &mut [(u8, Vec<Record>)],
+    rows: &mut Rows<'_>,
+) -> Result<Option<Layout>, ReadError> {
+    for (delimiter, above) in candidates {
+        let mut record = Record {
+            line,
+            ..Record::default()
+        };
+        let mut dialect = Dialect {
+            delimiter: *delimiter,
+            quotes: rows.options.quotes,
+            width: 0,
+            has_lf: text.buffered().contains(&b'\n'),
+        };
+        let Ok(extent) = csv::peek(text, offset, dialect, &mut record)? else {
+            continue;
+        };
+        if !header::names_all(&record, &rows.options.wanted()) {
+            above.push(record);
+            continue;
+        }
+        let header = Header::first(&record, above, rows)?;
+        dialect.has_lf = text.buffered()[..offset + extent.bytes].ends_with(b"\n");
+        text.consume(offset + extent.bytes);
+        rows.lines = line + extent.lines - 1;
+        return Ok(Some(Layout {
+            dialect,
+            header,
+            titles: std::mem::take(above),
+        }));
+    }
+    Ok(None)
+}
+
+/// The layout of text that begins with a row.
+fn without_header(
+    text: &mut Buffer<'_>,
+    delimiters: &[u8],
+    rows: &mut Rows<'_>,
+) -> Result<Layout, ReadError> {
+    let (line, end) = (rows.lines + 1, line_end(text, 0)?);
+    let has_lf = text.buffered()[..end].ends_with(b"\n");
+    let (mut readings, mut fault) = (Vec::new(), String::new());
+    if rows.options.format.is_none() && text.buffered().starts_with(b"[") {
+        let why = "this looks like a JSON array of values; take them out with jq -r '.[]', or use \
+                   --format csv if it is none";
+        return Err(ReadError::Line(line, why.to_owned()));
+    }
+    for &delimiter in delimiters {
+        let dialect = Dialect {
+            delimiter,
+            quotes: rows.options.quotes,
+            width: 0,
+            has_lf,
+        };
+        let mut record = Record {
+            line,
+            ..Record::default()
+        };
+        match csv::peek(text, 0, dialect, &mut record)? {
+            Ok(_) => readings.push((dialect, record)),
+            Err((problem, _)) => fault = problem.to_string(),
+        }
+    }
+    let numbers = rows
+        .options
+        .wanted()
+        .into_iter()
+        .filter_map(|it| it.parse().ok());
+    let needed: usize = numbers.max().unwrap_or(1);
+    let fitting = readings
+        .iter()
+        .filter(|(_, record)| record.len() >= needed.max(2));
+    let fitting: Vec<char> = fitting
+        .map(|(dialect, _)| char::from(dialect.delimiter))
+        .collect();
+    // A list of ids such as auth0|5 must not be cut at the bar.
+    if fitting.len() > 1 || (fitting == ['|'] && needed == 1 && delimiters.len() > 1) {
+        let why = format!(
+            "each of {fitting:?} may be the delimiter or part of a value; set --delimiter (for \
+             whole lines, to a character that they do not have)"
+        );
+        return Err(ReadError::Line(line, why));
+    }
+    let widest = readings.iter().rev().max_by_key(|(_, record)| record.len());
+    // The delimiter with which the line is invalid may be the true one.
+    let widest = widest.filter(|(_, record)| record.len() > 1 || fault.is_empty());
+    let (dialect, first) = widest.ok_or(ReadError::Line(line, fault))?;
+    Ok(Layout {
+        dialect: *dialect,
+        header: Header::numbered(first, rows)?,
+        titles: Vec::new(),
+    })
+}

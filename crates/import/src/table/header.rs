@@ -1,0 +1,247 @@
+//! Tells a table's headers from its titles and its rows.
+//!
+//! Invariant: a record that could be a row is never dropped without a word.
+
+use std::collections::HashSet;
+
+use headcount_model::BYTE_ORDER_MARK;
+
+use super::Record;
+use crate::columns::{self, is_named, listed};
+use crate::event::shown;
+use crate::rows::Rows;
+use crate::{ReadError, Warning};
+
+/// Maximum number of records, without blank ones, in which the header is looked for.
+pub(crate) const SEARCHED_MAX: usize = 100;
+/// Maximum number of lines directly above the header that fit its columns and are still a title.
+const ROW_LIKE_TITLES_MAX: usize = 3;
+
+/// The columns of a table, as its latest header has them.
+pub(crate) struct Header {
+    /// Those of the id and, unless it is given, of the tenant.
+    pub places: Vec<usize>,
+    pub width: usize,
+    /// Empty if the table has no header.
+    wanted: Vec<String>,
+    record: Record,
+}
+
+/// Whether a record has every wanted name.
+#[inline]
+pub(crate) fn names_all(record: &Record, wanted: &[impl AsRef<str>]) -> bool {
+    wanted
+        .iter()
+        .all(|name| record.cells().any(|cell| is_named(cell, name.as_ref())))
+}
+
+/// The error for a table in which none of these records has every wanted name.
+pub(crate) fn not_found<'r>(
+    records: impl Iterator<Item = &'r Record>,
+    rows: &Rows<'_>,
+) -> ReadError {
+    let wanted = rows.options.wanted();
+    let likeliest = records.max_by_key(|record| {
+        let names = wanted
+            .iter()
+            .filter(|name| names_all(record, &[name]))
+            .count();
+        (
+            names,
+            record.filled().count(),
+            std::cmp::Reverse(record.line),
+        )
+    });
+    let why = likeliest.and_then(|record| Header::named(record, rows).err());
+    why.unwrap_or_else(|| ReadError::Line(1, "there is no header".to_owned()))
+}
+
+impl Header {
+    fn named(record: &Record, rows: &Rows<'_>) -> Result<Self, ReadError> {
+        let mut names = record.names();
+        if let Some(first) = names.first_mut() {
+            *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
+        }
+        let places = columns::places(&names, rows);
+        Ok(Self {
+            places: places.map_err(|why| ReadError::Line(record.line, why))?,
+            width: record.len(),
+            wanted: rows
+                .options
+                .wanted()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            record: record.clone(),
+        })
+    }
+
+    /// The header of a table: the first record with every wanted name, below the records `above`.
+    pub(crate) fn first(
+        record: &Record,
+        above: &[Record],
+        rows: &mut Rows<'_>,
+    ) -> Result<Self, ReadError> {
+        let header = Self::named(record, rows)?;
+        let is_row = |it: &&Record| {
+            it.len() == header.width && header.places.iter().all(|&at| !it.cell(at).is_empty())
+        };
+        let upwards = above.iter().rev().zip((1..record.line).rev());
+        let attached = upwards
+            .take_while(|(it, line)| it.line == *line && is_row(it))
+            .count();
+        // One name alone may be a value, such as the country code ID.
+        let may_be_value = header.wanted.len() == 1
+            && above.last().is_some_and(|it| it.filled().count() > 1)
+            && (has_numbers(record)
+                || record.cell(header.places[0]) != header.wanted[0].as_bytes());
+        if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
+            let why = format!(
+                "this could be the header, but rows come before it. If it is, use --skip-lines {}; \
+                 if not, see {}",
+                record.line - 1,
+                not_found(above.iter(), rows)
+            );
+            return Err(ReadError::Line(record.line, why));
+        }
+        if let Some(title) = above.iter().find(is_row) {
+            rows.warn(title.line, Warning::Title, title.cell(header.places[0]))?;
+        }
+        let names = record.names();
+        rows.detected.columns = header.places.iter().map(|&at| names[at].clone()).collect();
+        rows.detected.header_line = Some(record.line);
+        Ok(header)
+    }
+
+    /// The columns of a table without a header, whose first row is `first`.
+    pub(crate) fn numbered(first: &Record, rows: &mut Rows<'_>) -> Result<Self, ReadError> {
+        let width = first.len();
+        let place = |wanted: &str| match wanted.parse::<usize>() {
+            Ok(number) if (1..=width).contains(&number) => Some(number - 1),
+            _ => (width == 1 && wanted == "id").then_some(0),
+        };
+        let places: Option<Vec<usize>> = rows.options.wanted().into_iter().map(place).collect();
+        let Some(places) = places else {
+            let why = format!(
+                "with --no-header, --id-column and --tenant-column need numbers from 1 to {width} \
+                 (--tenant NAME replaces the second); the first row has {}",
+                listed(&first.names())
+            );
+            return Err(ReadError::Line(first.line, why));
+        };
+        let id = first.cell(places[0]);
+        if is_named(id, "id") || id.ends_with(b"_id") {
+            rows.warn(first.line, Warning::Header, id)?;
+        }
+        rows.detected.columns = places.iter().map(|at| (at + 1).to_string()).collect();
+        Ok(Self {
+            places,
+            width,
+            wanted: Vec::new(),
+            record: Record::default(),
+        })
+    }
+
+    /// Whether a record below the header is no row: blank, a console's decoration, or the header of
+    /// a joined file, whose columns then apply.
+    #[inline]
+    pub(crate) fn absorbs(
+        &mut self,
+        record: &Record,
+        rows: &mut Rows<'_>,
+    ) -> Result<bool, ReadError> {
+        if record.is_blank() || self.wanted.is_empty() {
+            return Ok(record.is_blank());
+        }
+        let kind = match names_all(record, &self.wanted) {
+            true => self.judge(record, rows.has_any),
+            false if self.is_decoration(record) => return Ok(true),
+            false if self.has_name_as_value(record) => Kind::Suspect,
+            false => return Ok(false),
+        };
+        let text = record.names().join(",");
+        match kind {
+            Kind::Row | Kind::SameHeader => {}
+            Kind::Suspect => rows.warn(record.line, Warning::Header, text.as_bytes())?,
+            Kind::OtherHeader => rows.warn(record.line, Warning::OtherHeader, text.as_bytes())?,
+            Kind::Ambiguous => {
+                let why = format!(
+                    "{} may be a row or the header of a file with other columns; give such files \
+                     as separate arguments, or use --skip-lines and --no-header if it is a row",
+                    shown(text)
+                );
+                return Err(ReadError::Line(record.line, why));
+            }
+        }
+        let is_header = matches!(kind, Kind::SameHeader | Kind::OtherHeader);
+        if is_header {
+            *self = Self::named(record, rows)?;
+        }
+        Ok(is_header)
+    }
+
+    /// Whether a record is the rule under the header, or a footer such as `(2 rows)`.
+    fn is_decoration(&self, record: &Record) -> bool {
+        if record.line == self.record.line + 1 {
+            // One dash is a value, except in Markdown, whose lines begin with the delimiter.
+            let least = 1 + usize::from(!record.cell(0).is_empty());
+            let is_rule = |it: &[u8]| it.len() >= least && it.iter().all(|it| b"-+:".contains(it));
+            return record.filled().all(is_rule);
+        }
+        let ends = [" row)", " rows)", " affected)"];
+        matches!(record.text[..], [b'(', b'0'..=b'9', ..])
+            && record.len() == 1
+            && ends.iter().any(|end| record.text.ends_with(end.as_bytes()))
+    }
+
+    fn has_name_as_value(&self, record: &Record) -> bool {
+        let mut values = self.places.iter().map(|&at| record.cell(at));
+        values.any(|value| self.wanted.iter().any(|name| name.as_bytes() == value))
+    }
+
+    /// What a record is that has the wanted names, which may also be values.
+    fn judge(&self, record: &Record, is_after_rows: bool) -> Kind {
+        let plain = |cell| {
+            String::from_utf8_lossy(cell)
+                .trim_start_matches(BYTE_ORDER_MARK)
+                .to_owned()
+        };
+        let folded = |cell| plain(cell).trim().to_lowercase();
+        let known: HashSet<String> = self.record.filled().map(folded).collect();
+        let found: HashSet<String> = record.filled().map(folded).collect();
+        let names = self
+            .places
+            .iter()
+            .filter(|&&at| known.contains(&folded(record.cell(at))));
+        let is_same = |&at: &usize| plain(record.cell(at)) == plain(self.record.cell(at));
+        let is_in_place = self.places.iter().all(is_same);
+        match (known.intersection(&found).count(), names.count()) {
+            (shared, _) if known == found && (shared > 1 || is_in_place) => Kind::SameHeader,
+            (_, names) if names == 2 || is_in_place || known == found => Kind::OtherHeader,
+            // The first header was a title that is the name of the column.
+            _ if known.len() == 1 && !is_after_rows => Kind::OtherHeader,
+            _ if has_numbers(record) && !has_numbers(&self.record) => Kind::Row,
+            (2.., _) if record.len() != self.width => Kind::OtherHeader,
+            (2.., 1..) => Kind::Ambiguous,
+            _ => Kind::Suspect,
+        }
+    }
+}
+
+/// What a record below a header is.
+#[derive(Clone, Copy)]
+enum Kind {
+    Row,
+    /// A row, with a warning.
+    Suspect,
+    Ambiguous,
+    /// A header with other names, with a warning.
+    OtherHeader,
+    /// The header again, in any order.
+    SameHeader,
+}
+
+/// Whether a cell begins with a digit, as values often do and names seldom.
+fn has_numbers(record: &Record) -> bool {
+    record.filled().any(|cell| cell[0].is_ascii_digit())
+}

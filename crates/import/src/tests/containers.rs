@@ -1,0 +1,158 @@
+//! Encodings, compressions and binary formats.
+//!
+//! Invariant: the samples were written by other programs than the libraries that read them.
+
+use super::*;
+
+const ZSTD: &[u8] = include_bytes!("../../samples/items.csv.zst");
+const PARQUET: &[u8] = include_bytes!("../../samples/types.parquet");
+const XLSX: &[u8] = include_bytes!("../../samples/book.xlsx");
+
+fn gzip(content: &[u8]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::none());
+    encoder.read_to_end(&mut packed).unwrap();
+    packed
+}
+
+#[test]
+fn encodings_give_the_same_items() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let utf16 = |text: &str| text.encode_utf16().flat_map(order).collect::<Vec<u8>>();
+        check(utf16(CLEAN), "", TWO);
+        check(gzip(&utf16(&format!("\u{feff}{CLEAN}"))), "", TWO);
+        let broken = [utf16("id\n"), order(0xd800).into(), utf16("\n😀\n")].concat();
+        check(broken, "for=a", &["2: it is not UTF-16…", "😀@a"]);
+    }
+    check(b"id,tenant\n1,caf\xe9\n2,caf\xe9", "encoding=cp1252", TWO);
+    check(format!("\u{feff}{CLEAN}"), "encoding=latin-1", TWO);
+    check("id\né", "for=a encoding=latin1", &["2? Garbled", "Ã©@a"]);
+    check(b"\xff\xfe\0\0i\0\0\0", "", &["! the file is UTF-32…"]);
+}
+
+#[test]
+fn joined_streams_are_read_to_their_end() {
+    check(gzip(CLEAN.as_bytes()).repeat(2), "", &TWO.repeat(2));
+    check(
+        [b"\x50\x2a\x4d\x18\x01\0\0\0x", ZSTD].concat().repeat(2),
+        "",
+        &TWO.repeat(2),
+    );
+}
+
+#[test]
+fn a_stream_that_is_cut_off_or_damaged_is_an_error_and_invents_no_item() {
+    for mut packed in [gzip(CLEAN.as_bytes()), ZSTD.to_vec()] {
+        *packed.last_mut().unwrap() ^= 1;
+        for length in 4..=packed.len() {
+            let mut told = events(&packed[..length], "");
+            assert!(
+                told.pop().unwrap().contains("is cut off or damaged"),
+                "{length}"
+            );
+            assert_eq!(told, TWO[..told.len()]);
+        }
+    }
+}
+
+#[test]
+fn other_formats_are_named() {
+    check(
+        b"\xfd7zXZ\0\0\x04",
+        "",
+        &["! the file is compressed with xz…"],
+    );
+    check(
+        b"\xd0\xcf\x11\xe0\xa1\xb1",
+        "",
+        &["! the file is an xls workbook…"],
+    );
+    check(b"PK\x03\x04\x14\0\0\0", "", &["! …unzip -p"]);
+    check("PAR1,id\n7,1\n", "for=a", &["1@a"]);
+}
+
+#[test]
+fn parquet_is_read_or_its_feature_is_named() {
+    if !cfg!(feature = "parquet") {
+        return check(
+            PARQUET,
+            "",
+            &["! the file is Parquet, which needs the cargo feature parquet…"],
+        );
+    }
+    check(gzip(PARQUET), "", &["a@café", "2: id is null…", "c@café"]);
+    for (column, told) in [
+        ("signed", &["-1@a", "null", "9223372036854775807@a"][..]),
+        ("unsigned", &["1@a", "null", "18446744073709551615@a"]),
+        (
+            "double",
+            &["1? Float", "17850@a", "null", "3: id is a number so long…"],
+        ),
+        (
+            "decimal",
+            &["-5@a", "null", "1000000000000000000000000000000@a"],
+        ),
+        ("cents", &["0.05@a", "null", "-12.50@a"]),
+        (
+            "uuid",
+            &["00000000-0000-0000-0000-0000000000ff@a", "null", "null"],
+        ),
+        ("user.name", &["x@a", "null", "null"]),
+        ("list.list.element", &["! the column…"]),
+        ("day", &["! the column \"day\" is not…"]),
+        (
+            "other",
+            &["! the header has no column other; it has \"ID\"…"],
+        ),
+    ] {
+        check(PARQUET, &format!("for=a null= id={column}"), told);
+    }
+    check(PARQUET.repeat(2), "", &["! …as separate arguments"]);
+    check(&PARQUET[..500], "", &["! it can't be read as Parquet…"]);
+}
+
+#[test]
+fn xlsx_is_read_or_its_feature_is_named() {
+    if !cfg!(feature = "xlsx") {
+        return check(
+            XLSX,
+            "",
+            &["! the file is xlsx, which needs the cargo feature xlsx…"],
+        );
+    }
+    let may = [
+        "1@café",
+        "007@café",
+        "123456789012345@b",
+        "8: id is a number so long…",
+        "9: id is a date…",
+        "null",
+    ];
+    check(XLSX, "sheet=may null=", &may);
+    check(XLSX.repeat(2), "", &["! …as separate arguments"]);
+    check(
+        XLSX,
+        "id=plan sheet=May null=",
+        &[
+            "a@café",
+            "6: id is a formula…",
+            "null",
+            "null",
+            "null",
+            "null",
+        ],
+    );
+    check(XLSX, "id=user", &["u@c"]);
+    check(XLSX, "sheet=June skip=1 no-header id=1 tenant=2", &["9@c"]);
+    check(
+        XLSX,
+        "",
+        &["! the sheets \"May\" \"June\" have the columns…--sheet"],
+    );
+    check(
+        XLSX,
+        "sheet=x",
+        &["! --sheet must…\"Notes\" \"May\" \"June\""],
+    );
+    check(XLSX, "id=x", &["! line 1: the header has no column x…"]);
+}

@@ -1,0 +1,120 @@
+//! JSON and NDJSON.
+//!
+//! Invariant: each case lists every event of its file.
+
+use super::*;
+
+#[test]
+fn spellings_of_json_give_the_same_items() {
+    let a = r#"{"ID":7,"id":"1","tenant":"caf\u00e9","x":["]}\"\\"],"\ud800":1e999}"#;
+    let b = r#"{"Tenant":"café","Id":2}"#;
+    for shape in [
+        "A\nB\n",
+        "\n A\r\n \r\n\u{feff}B",
+        "A\rB\r",
+        "AB",
+        "A,\nB",
+        "[A,B]",
+        "[\n A,\n B,\n]\n",
+        "[]\n[A]\u{feff}[B]",
+    ] {
+        check(shape.replace('A', a).replace('B', b), "", TWO);
+    }
+    check("{\n \"id\": 1\n}\n{\n \"id\": 2\n}\n", "for=café", TWO);
+    check("{\"id\":\n1}\n{\"id\":2}", "for=café format=json", TWO);
+    check("[]", "", &["1? Empty"]);
+}
+
+#[test]
+fn an_integer_of_any_length_is_its_digits() {
+    let digits = format!("-{}", "1234567890".repeat(40));
+    check(
+        format!("{{\"id\":{digits},\"tenant\":7}}"),
+        "",
+        &[&format!("{digits}@7")],
+    );
+}
+
+#[test]
+fn paths_lead_into_objects_and_a_missing_one_lists_the_others() {
+    let content = "{\"user\":{\"id\":1},\"org\":\"café\"}\n{\"user.id\":2,\"org\":\"café\"}\n";
+    check(content, "id=user.id tenant=org", TWO);
+    let told = "1: the row has no field id; it has \"user.id\" \"org\". Try: headcount load \
+        'my file' --id-column user.id --tenant-column org --dry-run";
+    check(
+        content,
+        "tenant=org",
+        &[told, "2: the row has no field id…"],
+    );
+    check(
+        content,
+        "tenant=org null=",
+        &["null", "null", "! line 1: the row has no field id…"],
+    );
+    check(
+        "{\"x\":1}\n{\"id\":null}\n{\"id\":1}",
+        "for=a null=",
+        &["null", "null", "1@a"],
+    );
+    check(
+        "{\"data\":[{\"id\":1}]}",
+        "for=a",
+        &["1: if the rows are in the array \"data\"…"],
+    );
+}
+
+#[test]
+fn a_bad_row_is_named_and_hides_no_other() {
+    let long = format!("{{\"id\":7,\"x\":\"{}\"}}", "x".repeat(2 * ROW_BYTES_MAX));
+    for (row, why) in [
+        (
+            "{\"id\":5.0}",
+            "id must be a string or an integer, not a number with a fraction",
+        ),
+        (
+            "{\"id\":true}",
+            "id must be a string or an integer, not a boolean",
+        ),
+        ("{\"id\":null}", "id is null; --null"),
+        ("{\"id\":7,\"id\":8}", "id occurs more than once"),
+        ("{\"id\":\"\\ud800\"}", "id must not contain one half"),
+        ("{\"id\":NaN}", "is not JSON"),
+        ("7", "a row must be a JSON object"),
+        (&long, "longer than 1048576 bytes"),
+    ] {
+        let told = ["1@a", &format!("2: {why}…"), "2@a"];
+        check(format!("{{\"id\":1}}\n{row}\n{{\"id\":2}}"), "for=a", &told);
+        check(
+            format!("[{{\"id\":1}},\r\n{row},{{\"id\":2}}]"),
+            "for=a",
+            &told,
+        );
+    }
+    for first in ["oops", "{\"id\":", "[INFO] begins"] {
+        check(
+            format!("{first}\n{{\"id\":1}}\n"),
+            "for=a",
+            &["1: …", "1@a"],
+        );
+    }
+}
+
+#[test]
+fn an_array_may_be_longer_than_a_row_but_must_end() {
+    let element = format!("{{\"id\":1,\"x\":\"{:1000}\"}}", "");
+    check(
+        format!("[{}]", vec![element; 3_000].join(",")),
+        "for=a",
+        &["1@a"; 3_000],
+    );
+    check(
+        "[{\"id\":1},",
+        "for=a",
+        &["1@a", "! line 1: the JSON array has no end…"],
+    );
+    check(
+        "[{\"id\":1},\n{\"id\":2",
+        "for=a",
+        &["1@a", "! line 2: the JSON value…"],
+    );
+}

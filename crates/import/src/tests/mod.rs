@@ -1,0 +1,185 @@
+//! Files, and all that is read from them.
+//!
+//! Invariant: a small file gives the same whether it arrives at once or byte by byte.
+
+mod containers;
+mod delimited;
+mod json;
+
+use std::io::{self, Read};
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use crate::*;
+
+const CLEAN: &str = "id,tenant\n1,café\n2,café\n";
+const TWO: &[&str] = &["1@café", "2@café"];
+
+struct Trickle<'a>(&'a [u8]);
+
+impl Read for Trickle<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(&mut into[..1])
+    }
+}
+
+/// Options from words such as `id=user null=`.
+fn options(words: &str) -> Options {
+    let mut options = Options::default();
+    for word in words.split_whitespace() {
+        let (key, value) = word.split_once('=').unwrap_or((word, ""));
+        match key {
+            "id" => options.id_column = Some(value.into()),
+            "tenant" => options.tenant_column = Some(value.into()),
+            "for" => options.tenant = Some(value.into()),
+            "sheet" => options.sheet = Some(value.into()),
+            "null" => options.nulls.push(value.into()),
+            "quotes" => {
+                options.quotes = Quotes::ALL
+                    .into_iter()
+                    .find(|it| it.name() == value)
+                    .unwrap()
+            }
+            "no-header" => options.no_header = true,
+            "skip" => options.skip_lines = value.parse().unwrap(),
+            "delimiter" => options.delimiter = Some(parse_delimiter(value).unwrap()),
+            "encoding" => options.encoding = Some(parse_encoding(value).unwrap()),
+            "format" => options.format = Format::ALL.into_iter().find(|it| it.name() == value),
+            _ => panic!("{word}"),
+        }
+    }
+    options
+}
+
+/// A line for each row and warning, and for the error at the end.
+fn events(bytes: impl Read, words: &str) -> Vec<String> {
+    let mut told = Vec::new();
+    let input = Input {
+        name: "my file",
+        bytes: Box::new(bytes),
+        file: None,
+    };
+    let ended = read(input, &options(words), &mut |event| {
+        told.extend(match event {
+            Event::Item { id, tenant, .. } => Some(format!("{id}@{tenant}")),
+            Event::Null => Some("null".to_owned()),
+            Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
+            Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
+            Event::Detected(_) | Event::End { .. } => None,
+        });
+        Ok(())
+    });
+    told.extend(ended.err().map(|error| format!("! {error}")));
+    told
+}
+
+/// Compares all events. In `expected`, one `…` stands for any text.
+#[track_caller]
+fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
+    let content = content.as_ref();
+    let told = events(content, words);
+    let fits = |(told, expected): (&String, &&str)| match expected.split_once('…') {
+        Some((start, end)) => told.starts_with(start) && told.ends_with(end),
+        None => told == expected,
+    };
+    let is_right = told.len() == expected.len() && told.iter().zip(expected).all(fits);
+    let shown = event::shown(content);
+    assert!(is_right, "{shown} gave {told:#?}, not {expected:#?}");
+    if content.len() < 10_000 {
+        assert_eq!(
+            events(Trickle(content), words),
+            told,
+            "{shown}, byte by byte"
+        );
+    }
+}
+
+#[test]
+fn a_stopped_input_yields_each_whole_row_and_not_the_unfinished_one() {
+    struct Stopped;
+    impl Read for Stopped {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::other(ReadError::Stopped))
+        }
+    }
+    for (content, words) in [
+        ("tenant,id\na,1\na,23", ""),
+        ("tenant;id\r\na;\"1\"\r\n", ""),
+        ("1\n", "no-header for=a"),
+        ("{\"id\":1}\n", "for=a"),
+        ("[{\"id\":1},{\"id\":23", "for=a"),
+    ] {
+        let told = events(content.as_bytes().chain(Stopped), words);
+        assert_eq!(told, ["1@a", "! the reading was stopped"], "{content}");
+    }
+    let told = events(b"id\n\"1\n2\n".chain(Stopped), "for=a");
+    assert_eq!(
+        told,
+        ["! line 2: a quote is still open, so 2 lines are not loaded"]
+    );
+}
+
+#[test]
+fn suspicious_values_count_as_written_and_get_one_warning() {
+    for (value, kind) in [
+        ("NULL", "Null(\"NULL\")"),
+        ("\\N", "Null(\"\\\\N\")"),
+        ("NA", "Null(\"NA\")"),
+        ("nan", "Null(\"NaN\")"),
+        ("5.0", "Decimal"),
+        ("-5,00", "Decimal"),
+        ("1.23457E+15", "Exponent"),
+        ("1,23457E+15", "Exponent"),
+        ("1e+05", "Exponent"),
+        ("1,000", "Grouped"),
+        ("=\"05\"", "Formula"),
+        ("5\u{a0}", "Padded"),
+        ("Total", "Total"),
+    ] {
+        let told = [
+            &*format!("2? {kind}"),
+            &format!("{value}@a"),
+            &format!("b@{value}"),
+        ];
+        check(format!("id;tenant\n{value};a\nb;{value}\n"), "", &told);
+    }
+    for value in ["007", "12e45", "10.0.0.0", "1.5", "nullable", "5.", "é"] {
+        assert_eq!(Warning::of(value), None, "{value}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn what_is_written_is_read(
+        table in prop::collection::vec(("x[a\",;| é\\\\]{0,6}x", "[a\",;\t\r\n é]{0,6}"), 1..6),
+        delimiter in "[,;\t|]",
+        end in "\n|\r\n|\r",
+    ) {
+        let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
+        let mut text = format!("note{delimiter}id{end}");
+        for (id, note) in &table {
+            text += &format!("{}{delimiter}{}{end}", quoted(note), quoted(id));
+        }
+        let objects = table.iter().map(|(id, note)| serde_json::json!({"a": [note], "id": id}));
+        let expected: Vec<String> = table.iter().map(|(id, _)| format!("{id}@t")).collect();
+        for text in [text, format!("{:#}", objects.collect::<serde_json::Value>())] {
+            let mut told = events(Trickle(text.as_bytes()), "for=t");
+            told.retain(|event| !event.ends_with("? QuotedRows"));
+            prop_assert_eq!(&told, &expected);
+        }
+    }
+
+    #[test]
+    fn any_bytes_are_read_or_refused_however_they_arrive(
+        head in prop::sample::select(vec!["id,tenant\n", "[{\"id\":1", "{\"id\":", "1,2,3,4,5"]),
+        rest in prop::collection::vec(prop::sample::select(&b"a1\",; \r\n{}[]\\\xff"[..]), 1..40),
+    ) {
+        let bytes = [head.as_bytes(), &rest].concat();
+        let told = events(&bytes[..], "");
+        prop_assert!(!told.is_empty());
+        prop_assert_eq!(events(Trickle(&bytes), "").len(), told.len());
+    }
+}

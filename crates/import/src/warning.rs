@@ -1,0 +1,160 @@
+//! Signs that a file is not read as its owner means it.
+//!
+//! Invariant: a warning never changes a value: a changed id would count a second time.
+
+/// What exporters write for a missing value, in any case.
+const NULLS: [&str; 17] = [
+    "NULL",
+    "\\N",
+    "NA",
+    "N/A",
+    "NaN",
+    "None",
+    "nil",
+    "undefined",
+    "<NA>",
+    "(null)",
+    "<nil>",
+    "-",
+    "#N/A",
+    "#REF!",
+    "#VALUE!",
+    "#DIV/0!",
+    "#NAME?",
+];
+
+/// A kind of warning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Warning {
+    /// This marker of a missing value.
+    Null(&'static str),
+    /// `5.0`.
+    Decimal,
+    /// `1.23457E+15`.
+    Exponent,
+    /// `1,234`.
+    Grouped,
+    /// `="005"`.
+    Formula,
+    /// White space at an end of a value that is not trimmed.
+    Padded,
+    /// `Total`.
+    Total,
+    /// A row with the names of the columns, which is not clearly a header.
+    Header,
+    /// A later header that differs from the one before it.
+    OtherHeader,
+    /// UTF-8 that is read in another encoding.
+    Garbled,
+    /// A line above the header that could be a row.
+    Title,
+    /// A quoted field whose lines could be rows.
+    QuotedRows,
+    /// A column of floating-point numbers.
+    Float,
+    /// A file without rows.
+    Empty,
+}
+
+impl Warning {
+    /// The warning about the value of an id or a tenant, if there is one.
+    pub(crate) fn of(value: &str) -> Option<Self> {
+        if value.starts_with(char::is_whitespace) || value.ends_with(char::is_whitespace) {
+            return Some(Self::Padded);
+        }
+        if let Some(rest) = after_digits(value.strip_prefix('-').unwrap_or(value)) {
+            return Self::of_number(rest);
+        }
+        // Most ids end here.
+        if value.as_bytes().last()?.is_ascii_digit() {
+            return None;
+        }
+        let is = |word: &&str| word.eq_ignore_ascii_case(value);
+        let null = NULLS.into_iter().find(is).map(Self::Null);
+        null.or(value.starts_with("=\"").then_some(Self::Formula))
+            .or(["Total", "Totals", "Grand total"]
+                .iter()
+                .any(is)
+                .then_some(Self::Total))
+    }
+
+    /// The warning about a value of which `rest` follows the first digits.
+    fn of_number(rest: &str) -> Option<Self> {
+        let is_digits = |text| after_digits(text) == Some("");
+        let Some(fraction) = rest.strip_prefix(['.', ',']) else {
+            // Without the sign, `12e45` is more likely hexadecimal.
+            let exponent = rest.strip_prefix(['e', 'E'])?.strip_prefix('+')?;
+            return is_digits(exponent).then_some(Self::Exponent);
+        };
+        if let Some(exponent) = after_digits(fraction)?.strip_prefix(['e', 'E']) {
+            return is_digits(exponent.trim_start_matches(['+', '-'])).then_some(Self::Exponent);
+        }
+        if rest.starts_with(',') && fraction.split(',').all(|it| it.len() == 3 && is_digits(it)) {
+            return Some(Self::Grouped);
+        }
+        fraction
+            .bytes()
+            .all(|byte| byte == b'0')
+            .then_some(Self::Decimal)
+    }
+
+    /// The message, which begins with the example.
+    #[must_use]
+    pub fn message(self, example: &str) -> String {
+        let text = match self {
+            Self::Null(_) => {
+                return format!(
+                    "{example} looks like a missing value, and counts like any other; --null '{}' \
+                     leaves such rows out",
+                    example.trim_matches('"')
+                );
+            }
+            Self::Decimal => {
+                "looks like an integer that was exported as a decimal; it counts as written, apart \
+                 from the same number without the decimal part"
+            }
+            Self::Exponent => {
+                "looks like a long number that a spreadsheet rounded, so that different values may \
+                 count as one; export the column as text"
+            }
+            Self::Grouped => {
+                "has thousands separators; it counts as written, apart from the plain number"
+            }
+            Self::Formula => "looks like a spreadsheet's formula; it counts as written",
+            Self::Padded => "begins or ends with white space; it counts as written",
+            Self::Total => {
+                "looks like a row of totals, and counts like any other; --null with that text \
+                 leaves it out"
+            }
+            Self::Header => {
+                "could be a header, but is read as a row; give files with different columns as \
+                 separate arguments, and use --no-header only for files that have none"
+            }
+            Self::OtherHeader => {
+                "is taken for another header; if it is a row, use --skip-lines and --no-header"
+            }
+            Self::Garbled => {
+                "looks like UTF-8 that --encoding garbles; omit the flag for this file"
+            }
+            Self::Title => {
+                "is above the header and not loaded; if it is a row, move the header to the top"
+            }
+            Self::QuotedRows => {
+                "is one quoted field, but its lines look like rows; if they are, remove the stray \
+                 quote and load the file again"
+            }
+            Self::Float => {
+                "is a column of floating-point numbers; whole ones count as their digits, without \
+                 a decimal part"
+            }
+            Self::Empty => "has no rows",
+        };
+        format!("{example} {text}")
+    }
+}
+
+/// What follows the digits with which `text` begins; `None` if there are none.
+fn after_digits(text: &str) -> Option<&str> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    (digits > 0).then(|| &text[digits..])
+}

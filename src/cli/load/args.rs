@@ -1,0 +1,128 @@
+//! The arguments of `headcount load`.
+//!
+//! Invariant: a flag about the files applies to all of them.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use headcount_import::{Encoding, Format, Options, Quotes, parse_delimiter, parse_encoding};
+use headcount_model::TenantName;
+use headcount_units::{time, whole};
+
+use crate::cli::{KeyArgs, UrlArgs};
+
+const COLUMNS: &str = "Columns";
+const DETECTED: &str = "Detected unless set";
+/// Another name of NDJSON.
+const JSONL: &str = "jsonl";
+
+/// The arguments of `headcount load`.
+#[derive(Debug, Clone, Args)]
+pub struct LoadArgs {
+    /// The coordinator.
+    #[command(flatten)]
+    pub node: UrlArgs,
+    /// The API key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+    /// File to load; - is standard input.
+    #[arg(value_name = "FILE", default_value = "-")]
+    pub files: Vec<String>,
+    /// Post nothing: show what is detected, the first items and every problem.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Continue without invalid rows; they are reported, and the exit status is 1.
+    #[arg(long)]
+    pub skip_invalid: bool,
+    /// How delimited text writes a quote inside quotes; with none, all quotes are text.
+    #[arg(long, value_name = "HOW", default_value = "doubled", value_parser = quotes())]
+    pub quotes: Quotes,
+    /// Items per request.
+    #[arg(long, value_name = "N", default_value = "10000",
+          value_parser = whole::<usize>(1..=100_000))]
+    pub batch_items: usize,
+    /// Maximum number of requests in flight.
+    #[arg(long, value_name = "N", default_value = "4", value_parser = whole::<usize>(1..=256))]
+    pub connections: usize,
+    /// How long to retry a batch before giving up.
+    #[arg(long, value_name = "TIME", default_value = "5min",
+          value_parser = time("s", Duration::ZERO..=Duration::from_secs(86_400)))]
+    pub retry_for_s: Duration,
+    /// Print the summary as a JSON object, and each event before it as one per line.
+    #[arg(long)]
+    pub json: bool,
+    /// Column of the id: a name, a dotted path in JSON, or a number from 1 with --no-header. By
+    /// default id.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub id_column: Option<String>,
+    /// Column of the tenant. By default tenant.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub tenant_column: Option<String>,
+    /// Count all rows for this tenant.
+    #[arg(long, value_name = "NAME", help_heading = COLUMNS, conflicts_with = "tenant_column",
+          value_parser = TenantName::new)]
+    pub tenant: Option<TenantName>,
+    /// The first row is data.
+    #[arg(long, help_heading = COLUMNS)]
+    pub no_header: bool,
+    /// Leave out rows whose id or tenant is this text, or is null or absent in JSON or Parquet.
+    /// Repeatable; '' is an empty field.
+    #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
+    #[arg(allow_negative_numbers = true)]
+    pub nulls: Vec<String>,
+    /// Format of the files.
+    #[arg(long, value_name = "FORMAT", help_heading = DETECTED, value_parser = formats())]
+    pub format: Option<String>,
+    /// Character between fields, or the word tab.
+    #[arg(long, value_name = "CHAR", help_heading = DETECTED, value_parser = parse_delimiter)]
+    pub delimiter: Option<u8>,
+    /// Encoding of files without a byte order mark, such as windows-1252. UTF-8 and UTF-16 are
+    /// detected.
+    #[arg(long, value_name = "NAME", help_heading = DETECTED, value_parser = parse_encoding)]
+    pub encoding: Option<Encoding>,
+    /// Sheet of an xlsx workbook.
+    #[arg(long, value_name = "NAME", help_heading = DETECTED)]
+    pub sheet: Option<String>,
+    /// Lines above the table.
+    #[arg(long, value_name = "N", help_heading = DETECTED)]
+    pub skip_lines: Option<u64>,
+}
+
+fn formats() -> PossibleValuesParser {
+    let value = |format: Format| {
+        PossibleValue::new(format.name()).aliases((format == Format::Ndjson).then_some(JSONL))
+    };
+    Format::ALL.map(value).into()
+}
+
+fn quotes() -> impl TypedValueParser<Value = Quotes> {
+    let named = |name| {
+        Quotes::ALL
+            .into_iter()
+            .find(|it| it.name() == name)
+            .unwrap_or_default()
+    };
+    PossibleValuesParser::new(Quotes::ALL.map(Quotes::name)).map(named)
+}
+
+impl LoadArgs {
+    pub(super) fn options(&self) -> Options {
+        Options {
+            format: match self.format.as_deref() {
+                Some(JSONL) => Some(Format::Ndjson),
+                name => Format::ALL.into_iter().find(|it| Some(it.name()) == name),
+            },
+            delimiter: self.delimiter,
+            quotes: self.quotes,
+            encoding: self.encoding,
+            sheet: self.sheet.clone(),
+            skip_lines: self.skip_lines.unwrap_or(0),
+            no_header: self.no_header,
+            id_column: self.id_column.clone(),
+            tenant_column: self.tenant_column.clone(),
+            tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
+            nulls: self.nulls.clone(),
+        }
+    }
+}

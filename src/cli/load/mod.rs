@@ -1,0 +1,203 @@
+//! `headcount load`: posts the items of files until all of them are durable.
+//!
+//! Invariant: it succeeds only if every item was acknowledged. Whatever the outcome, the summary
+//! accounts for every row that was read, and it is safe to run again.
+
+mod args;
+mod batch;
+mod input;
+mod poster;
+mod report;
+mod source;
+mod summary;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+pub use self::args::LoadArgs;
+use self::batch::SourceBatch;
+use self::poster::Poster;
+use self::report::Report;
+use self::source::{SourceError, read_files};
+use self::summary::{Summary, Totals};
+use super::print::{print, print_json};
+use headcount_client::{ClientError, PublicClient};
+use headcount_import::ReadError;
+
+/// Maximum number of batches read ahead of those in flight.
+const READ_AHEAD: usize = 4;
+/// How long posting goes on after a signal; `docker stop` kills after ten seconds.
+const GRACE_MAX: Duration = Duration::from_secs(8);
+/// How long a stopped reader is awaited. One that opens a named pipe may never return.
+const READER_END_MAX: Duration = Duration::from_secs(1);
+
+/// The reason why not every item was loaded.
+#[derive(Debug, Error)]
+pub enum LoadError {
+    /// A file can't be read. The items before the fault are loaded.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    /// The thread that reads the files could not be started, or panicked.
+    #[error("the thread that reads the files failed: {0}")]
+    Thread(std::io::Error),
+    /// Signals can't be received.
+    #[error("signals can't be received: {0}")]
+    Signals(std::io::Error),
+    /// The coordinator can't be used.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A batch was rejected; other batches may be loaded.
+    #[error("{file}, lines {first_line} to {last_line}: {error}{item_errors}")]
+    Batch {
+        /// The file.
+        file: String,
+        /// Line of the first rejected item, from 1.
+        first_line: u64,
+        /// Line of the last one.
+        last_line: u64,
+        /// The error from the coordinator.
+        error: ClientError,
+        /// The errors of items, by line.
+        item_errors: String,
+    },
+    /// All files were read, and all items were loaded except the rejected ones, which were
+    /// reported.
+    #[error("{0} items were rejected")]
+    Skipped(u64),
+    /// The signal with this number arrived.
+    #[error("stopped by signal {0}; loading the same input again is safe")]
+    Signal(u8),
+}
+
+impl LoadError {
+    /// The exit status; for a signal, the one that a shell gives a process that it killed.
+    #[must_use]
+    pub fn exit_status(&self) -> u8 {
+        match self {
+            Self::Signal(number) => 128 + number,
+            _ => 1,
+        }
+    }
+}
+
+/// What the reading thread and the posting task share.
+struct Load {
+    args: LoadArgs,
+    totals: Totals,
+    report: Report,
+    /// Tells the reader to end.
+    stop: AtomicBool,
+    /// The first reason why the posting did not reach the end.
+    failure: Mutex<Option<LoadError>>,
+}
+
+impl Load {
+    fn fail(&self, error: LoadError) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.failure.lock().get_or_insert(error);
+    }
+}
+
+/// Loads files. Prints progress on a terminal, and a summary at the end.
+///
+/// # Errors
+/// Not every item was acknowledged. Load the same files again once the cause is fixed.
+pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
+    let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
+    let client = (!args.dry_run).then(client).transpose()?;
+    let load = Arc::new(Load {
+        args: args.clone(),
+        totals: Totals::default(),
+        report: Report::new(args),
+        stop: AtomicBool::new(false),
+        failure: Mutex::default(),
+    });
+    let interrupted = interrupted(&load).map_err(LoadError::Signals)?;
+    let started = Instant::now();
+    let (batches, reading) = start_reading(Arc::clone(&load))?;
+    tokio::select! {
+        () = post_all(&load, client, batches) => {}
+        () = interrupted => {}
+    }
+    let read = match timeout(READER_END_MAX, reading).await {
+        Ok(Ok(read)) => read.map_err(LoadError::from),
+        _ => Err(LoadError::Thread(std::io::Error::other(
+            "it ended unexpectedly",
+        ))),
+    };
+    let failure = load.failure.lock().take();
+    if let (Some(_), Err(LoadError::Source(also))) = (&failure, &read)
+        && matches!(also.error, ReadError::Line(..))
+    {
+        load.report.error(&also.to_string());
+    }
+    let outcome = failure.map_or(read, Err);
+    let outcome = match load.totals.refused.get() {
+        0 => outcome,
+        refused => outcome.and(Err(LoadError::Skipped(refused))),
+    };
+    load.report.finish();
+    let summary = Summary::new(&load.totals, args, started.elapsed(), &outcome);
+    // The items are loaded even if the summary can't be written.
+    let _ = match args.json {
+        true => print_json(&summary),
+        false => print(&summary.text()),
+    };
+    outcome
+}
+
+/// Stops the reader at the first signal. Ends at the second, or [`GRACE_MAX`] after the first.
+fn interrupted(load: &Load) -> std::io::Result<impl Future<Output = ()>> {
+    let (term, int) = (SignalKind::terminate(), SignalKind::interrupt());
+    let (mut terms, mut ints) = (signal(term)?, signal(int)?);
+    let mut next = async move || {
+        tokio::select! {
+            _ = terms.recv() => term,
+            _ = ints.recv() => int,
+        }
+    };
+    Ok(async move {
+        load.fail(LoadError::Signal(next().await.as_raw_value() as u8));
+        let _ = timeout(GRACE_MAX, next()).await;
+    })
+}
+
+/// Posts until the reader ends or a batch fails. Requests in flight are awaited even then, so that
+/// the summary knows what counted.
+async fn post_all(load: &Load, client: Option<PublicClient>, mut batches: Batches) {
+    let batches = stream::poll_fn(|context| batches.poll_recv(context));
+    let Some(client) = client else {
+        return batches.for_each(async |_| {}).await;
+    };
+    let poster = Poster::new(client, load);
+    let batches = batches.take_until(poster.failed());
+    batches
+        .for_each_concurrent(load.args.connections, |batch| poster.post(batch))
+        .await;
+}
+
+/// Reads the files on a separate thread. Unlike a thread of the runtime, it does not delay the end
+/// of the process.
+fn start_reading(load: Arc<Load>) -> Result<(Batches, Reading), LoadError> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD);
+    let (ended, reading) = oneshot::channel();
+    std::thread::Builder::new()
+        .name("reader".to_owned())
+        .spawn(move || {
+            // Fails if the load has ended already.
+            let _ = ended.send(read_files(&load, &sender));
+        })
+        .map_err(LoadError::Thread)?;
+    Ok((receiver, reading))
+}
+
+type Batches = mpsc::Receiver<SourceBatch>;
+type Reading = oneshot::Receiver<Result<(), SourceError>>;

@@ -1,0 +1,241 @@
+//! Posts batches until each item is durable or rejected.
+//!
+//! Invariant: an item that is counted as accepted was acknowledged, and each rejected item is
+//! reported with its line. An item is in doubt from the first request that may have counted it
+//! until it is acknowledged or named as invalid.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use indicatif::HumanCount;
+use tokio::sync::watch;
+
+use super::batch::SourceBatch;
+use super::{Load, LoadError};
+use crate::cli::step::{BACKOFF_MIN, ItemErrors, Step, TOO_LARGE, indexes, longer, step, wait};
+use headcount_client::{ClientError, PublicClient};
+
+/// Posts several batches concurrently.
+pub(super) struct Poster<'a> {
+    client: PublicClient,
+    load: &'a Load,
+    /// Maximum number of items per request, according to the responses so far.
+    fitting: AtomicUsize,
+    /// After a batch has failed, no request begins.
+    has_failed: watch::Sender<bool>,
+}
+
+impl<'a> Poster<'a> {
+    pub(super) fn new(client: PublicClient, load: &'a Load) -> Self {
+        Self {
+            client,
+            load,
+            fitting: AtomicUsize::new(usize::MAX),
+            has_failed: watch::Sender::new(false),
+        }
+    }
+
+    /// Waits until a batch has failed.
+    pub(super) async fn failed(&self) {
+        // The sender outlives the wait.
+        let _ = self.has_failed.subscribe().wait_for(|it| *it).await;
+    }
+
+    /// Posts a batch, in parts if necessary.
+    pub(super) async fn post(&self, batch: SourceBatch) {
+        // The remaining parts, and whether each is in doubt; the next one is last.
+        let mut parts = vec![(batch, false)];
+        while let Some((part, mut in_doubt)) = parts.pop() {
+            let settled = match part.lines.len() {
+                0 => continue,
+                items if items > self.fitting.load(Ordering::Relaxed) => Ok(Settled::Halve),
+                _ => self.settle(&part, &mut in_doubt).await,
+            };
+            match settled {
+                Ok(Settled::Done) => {}
+                Ok(Settled::Halve) => {
+                    let (first, second) = part.halves();
+                    parts.extend([(second, in_doubt), (first, in_doubt)]);
+                }
+                Ok(Settled::Leave(item_errors)) => {
+                    let left = indexes(&item_errors);
+                    self.note_refused(&part, &item_errors);
+                    if in_doubt {
+                        self.load.totals.in_doubt.subtract(left.len() as u64);
+                    }
+                    parts.push((part.without(&left), in_doubt));
+                }
+                Err(error) => {
+                    self.has_failed.send_replace(true);
+                    return self.load.fail(refused(&part, error));
+                }
+            }
+        }
+    }
+
+    /// Posts a part until its outcome is known or the time for retries is over.
+    async fn settle(
+        &self,
+        part: &SourceBatch,
+        in_doubt: &mut bool,
+    ) -> Result<Settled, ClientError> {
+        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        while !*self.has_failed.borrow() {
+            let error = match self.attempt(part, in_doubt).await {
+                Step::Done { refused, .. } => {
+                    self.note_refused(part, &refused);
+                    break;
+                }
+                Step::Halve => return Ok(Settled::Halve),
+                Step::Leave(item_errors) => return Ok(Settled::Leave(item_errors)),
+                Step::Again(error) => error,
+                Step::Refuse(error) => return Err(error),
+            };
+            let left = self.load.args.retry_for_s.saturating_sub(started.elapsed());
+            if left.is_zero() {
+                return Err(error);
+            }
+            self.load.totals.retries.add(1);
+            self.load.report.retry(&error);
+            let asked = match error {
+                ClientError::Unavailable { retry_after, .. } => retry_after,
+                _ => None,
+            };
+            let _ = tokio::time::timeout(wait(backoff, asked, spread(), left), self.failed()).await;
+            backoff = longer(backoff);
+        }
+        Ok(Settled::Done)
+    }
+
+    /// Sends one request, and keeps the totals true before and after it.
+    async fn attempt(&self, part: &SourceBatch, in_doubt: &mut bool) -> Step {
+        let Load {
+            args,
+            totals,
+            report,
+            ..
+        } = self.load;
+        let (items, was_in_doubt) = (part.lines.len(), *in_doubt);
+        if !was_in_doubt {
+            totals.in_doubt.add(items as u64);
+        }
+        let posted = self
+            .client
+            .try_post(part.body.clone(), args.skip_invalid)
+            .await;
+        let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
+        *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
+        let posted = posted.map_err(|failed| failed.error);
+        if let Err(ClientError::Refused {
+            status: TOO_LARGE, ..
+        }) = &posted
+        {
+            // So that further batches of this size are not sent only to be rejected.
+            self.fitting
+                .fetch_min((items / 2).max(1), Ordering::Relaxed);
+        }
+        let step = step(posted, items, args.skip_invalid);
+        if let Step::Done { accepted, .. } = step {
+            *in_doubt = false;
+            totals.accepted.add(accepted);
+            // A request without an answer may have counted them first.
+            match new.filter(|new| !was_in_doubt || *new == accepted) {
+                Some(new) => totals.new.add(new),
+                None => totals.maybe_new.add(accepted),
+            }
+            report
+                .progress
+                .set_message(format!("{} items", HumanCount(totals.accepted.get())));
+        }
+        if !*in_doubt {
+            totals.in_doubt.subtract(items as u64);
+        }
+        step
+    }
+
+    /// Reports each rejected item with its line.
+    fn note_refused(&self, part: &SourceBatch, item_errors: &ItemErrors) {
+        self.load
+            .totals
+            .refused
+            .add(indexes(item_errors).len() as u64);
+        for (index, detail) in item_errors {
+            let (line, detail) = (part.lines[*index], without_index(detail));
+            self.load
+                .report
+                .rejected(&part.file, line, "rejected by the service", detail);
+        }
+    }
+}
+
+/// Outcome of a part.
+enum Settled {
+    /// Or given up, because another batch failed.
+    Done,
+    Halve,
+    Leave(ItemErrors),
+}
+
+/// A random factor between 0.5 and 1.5, so that many clients do not retry at the same time.
+fn spread() -> f64 {
+    let mut byte = [0_u8];
+    // If random bytes are unavailable, the factor is 0.5.
+    let _ = getrandom::fill(&mut byte);
+    0.5 + f64::from(byte[0]) / 256.0
+}
+
+fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
+    if let ClientError::Refused { detail, .. } | ClientError::Unavailable { detail, .. } =
+        &mut error
+    {
+        // The service speaks of one request, and other requests have counted.
+        *detail = detail.replace("No items were accepted", "These lines were not accepted");
+    }
+    let mut item_errors = String::new();
+    if let ClientError::Refused {
+        detail,
+        item_errors: named,
+        ..
+    } = &mut error
+    {
+        *detail = without_index(detail).to_owned();
+        for (index, detail) in named {
+            if let Some(line) = part.lines.get(*index) {
+                item_errors.push_str(&format!("\n  line {line}: {}", without_index(detail)));
+            }
+        }
+    }
+    LoadError::Batch {
+        file: part.file.to_string(),
+        first_line: part.lines.first().copied().unwrap_or_default(),
+        last_line: part.lines.last().copied().unwrap_or_default(),
+        error,
+        item_errors,
+    }
+}
+
+/// A detail without the index of the line in the request, which would be confused with the line in
+/// the file.
+fn without_index(detail: &str) -> &str {
+    let rest = detail
+        .strip_prefix("line index ")
+        .and_then(|rest| rest.split_once(": "));
+    match rest {
+        Some((index, rest)) if index.bytes().all(|byte| byte.is_ascii_digit()) => rest,
+        _ => detail,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn waits_spread() {
+        let waits: HashSet<u64> = (0..64).map(|_| (spread() * 1e6) as u64).collect();
+        assert!(waits.len() > 8);
+        assert!(waits.iter().all(|wait| (500_000..1_500_000).contains(wait)));
+    }
+}

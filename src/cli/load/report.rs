@@ -1,0 +1,195 @@
+//! What a load says while it runs: progress, warnings, rejected rows, and the view of a dry run.
+//!
+//! Invariant: as text, the output is bounded however many rows are rejected. As JSON, every
+//! rejected row is named.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use headcount_client::ClientError;
+use headcount_import::{Detected, Warning};
+use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::LoadArgs;
+use crate::cli::print::{print, print_error, print_json_error};
+
+/// Rejected rows of one kind that get a line of their own.
+const SHOWN_ROWS_MAX: u64 = 10;
+/// Ranges of lines that are listed for the others of that kind.
+const LISTED_RANGES_MAX: usize = 20;
+/// Minimum interval between messages about retries when no progress bar shows them.
+const NOTICE_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) struct Report {
+    /// In bytes of input.
+    pub progress: ProgressBar,
+    json: bool,
+    rejected: Mutex<BTreeMap<String, Rejected>>,
+    warned: Mutex<Vec<Warning>>,
+    noticed_at: Mutex<Option<Instant>>,
+}
+
+impl Report {
+    pub(super) fn new(args: &LoadArgs) -> Self {
+        Self {
+            progress: progress_bar(&args.files),
+            json: args.json,
+            rejected: Mutex::default(),
+            warned: Mutex::default(),
+            noticed_at: Mutex::default(),
+        }
+    }
+
+    /// Writes to standard error.
+    fn tell(&self, text: &str, event: &Value) {
+        self.progress.suspend(|| match self.json {
+            true => print_json_error(event),
+            false => print_error(text),
+        });
+    }
+
+    /// Writes a result of a dry run. With JSON, standard output has only the summary.
+    fn show(&self, text: &str, event: &Value) {
+        self.progress.suspend(|| match self.json {
+            true => print_json_error(event),
+            false => drop(print(text)),
+        });
+    }
+
+    pub(super) fn error(&self, text: &str) {
+        self.tell(text, &json!({"error": text}));
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        self.tell(text, &json!({"warning": text}));
+    }
+
+    pub(super) fn detected(&self, file: &str, detected: &Detected) {
+        let event = json!({"file": file, "detected": detected});
+        self.show(&format!("{file}: {detected}\n"), &event);
+    }
+
+    pub(super) fn item(&self, file: &str, line: u64, id: &str, tenant: &str) {
+        let item = json!({"id": id, "tenant": tenant});
+        let event = json!({"file": file, "line": line, "item": item});
+        self.show(&format!("  line {line}: {item}\n"), &event);
+    }
+
+    /// Tells the first warning of its kind; but each file without rows.
+    pub(super) fn warning(&self, file: &str, line: u64, kind: Warning, example: &str) {
+        let mut warned = self.warned.lock();
+        if kind == Warning::Empty || !warned.contains(&kind) {
+            warned.push(kind);
+            let text = format!("{file}, line {line}: {}", kind.message(example));
+            // Without `file` and `line`, by which programs know a rejected row.
+            self.tell(&format!("warning: {text}"), &json!({"warning": text}));
+        }
+    }
+
+    pub(super) fn rejected(&self, file: &str, line: u64, kind: &str, detail: &str) {
+        if self.json
+            || self
+                .rejected
+                .lock()
+                .entry(kind.to_owned())
+                .or_default()
+                .add(file, line)
+        {
+            let event = json!({"file": file, "line": line, "detail": detail});
+            self.tell(&format!("{file}, line {line}: {detail}"), &event);
+        }
+    }
+
+    /// Tells a retry: on the progress bar, or in an occasional line if the bar is hidden.
+    pub(super) fn retry(&self, error: &ClientError) {
+        let text = format!("retrying: {error}");
+        if !self.progress.is_hidden() {
+            return self.progress.set_message(text);
+        }
+        let mut noticed_at = self.noticed_at.lock();
+        if noticed_at.is_none_or(|at| at.elapsed() >= NOTICE_EVERY) {
+            *noticed_at = Some(Instant::now());
+            self.tell(&text, &json!({"trying_again": error.to_string()}));
+        }
+    }
+
+    /// Shows only items from now on: a file is not read from its start to its end.
+    pub(super) fn without_bytes(&self) {
+        self.progress.set_style(ProgressStyle::default_spinner());
+    }
+
+    /// Ends the progress bar, and sums up the rejected rows that were not shown.
+    pub(super) fn finish(&self) {
+        self.progress.finish_and_clear();
+        for (kind, rejected) in &*self.rejected.lock() {
+            if rejected.rows > SHOWN_ROWS_MAX {
+                print_error(&format!("{}: {kind}", rejected.others()));
+            }
+        }
+    }
+}
+
+/// The rejected rows of one kind.
+#[derive(Default)]
+struct Rejected {
+    rows: u64,
+    /// File, first line and last line of those that were not shown.
+    ranges: Vec<(String, u64, u64)>,
+    has_unlisted: bool,
+}
+
+impl Rejected {
+    /// Returns whether to show the row.
+    fn add(&mut self, file: &str, line: u64) -> bool {
+        self.rows += 1;
+        let is_full = self.ranges.len() == LISTED_RANGES_MAX;
+        match self.ranges.last_mut() {
+            _ if self.rows <= SHOWN_ROWS_MAX => return true,
+            Some((name, _, last)) if name == file && (*last..=*last + 1).contains(&line) => {
+                *last = line
+            }
+            _ if is_full => self.has_unlisted = true,
+            _ => self.ranges.push((file.to_owned(), line, line)),
+        }
+        false
+    }
+
+    fn others(&self) -> String {
+        let range = |(_, first, last): &(String, u64, u64)| match first == last {
+            true => first.to_string(),
+            false => format!("{first} to {last}"),
+        };
+        let files = self.ranges.chunk_by(|a, b| a.0 == b.0).map(|ranges| {
+            let lines: Vec<String> = ranges.iter().map(range).collect();
+            format!("{}, lines {}", ranges[0].0, lines.join(", "))
+        });
+        let rest = self.has_unlisted.then(|| "--json lists all".to_owned());
+        let places = files.chain(rest).collect::<Vec<_>>().join("; ");
+        format!("{} more ({places})", HumanCount(self.rows - SHOWN_ROWS_MAX))
+    }
+}
+
+fn progress_bar(files: &[String]) -> ProgressBar {
+    if !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let sizes = files.iter().map(|file| {
+        let metadata = std::fs::metadata(file).ok()?;
+        metadata.is_file().then_some(metadata.len())
+    });
+    let (bar, template) = match sizes.sum() {
+        Some(total) => (
+            ProgressBar::new(total),
+            "{bar:40} {percent}% {bytes}/{total_bytes}, {bytes_per_sec}, {eta} left, {msg}",
+        ),
+        None => (
+            ProgressBar::no_length(),
+            "{spinner} {bytes}, {bytes_per_sec}, {msg}",
+        ),
+    };
+    let style = ProgressStyle::with_template(template);
+    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}

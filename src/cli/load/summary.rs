@@ -1,0 +1,179 @@
+//! The totals of a load, and how they are told.
+//!
+//! Invariant: each row that was read is acknowledged, left out, rejected, in doubt or not loaded.
+
+use std::fmt::Write;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use indicatif::HumanCount;
+use serde::Serialize;
+
+use super::{LoadArgs, LoadError};
+
+/// A number that the reader and the poster share.
+#[derive(Default)]
+pub(super) struct Total(AtomicU64);
+
+impl Total {
+    pub(super) fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn subtract(&self, count: u64) {
+        self.0.fetch_sub(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Totals over all files. [`Summary`] describes those that it has too.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub lines: Total,
+    pub trimmed: Total,
+    pub read_valid: Total,
+    pub read_invalid: Total,
+    pub left_out: Total,
+    pub refused: Total,
+    pub accepted: Total,
+    pub new: Total,
+    /// Acknowledged items of which it is not known whether they were new.
+    pub maybe_new: Total,
+    /// Includes those in flight, so that it is right whenever the posting is abandoned.
+    pub in_doubt: Total,
+    pub retries: Total,
+}
+
+/// Result of a load.
+#[derive(Serialize)]
+pub(super) struct Summary {
+    /// Whether every item of the files is durable.
+    loaded: bool,
+    dry_run: bool,
+    #[serde(skip)]
+    skips: bool,
+    /// Whether all files were read and posted completely.
+    #[serde(skip)]
+    to_the_end: bool,
+    /// Lines read, including headers and blank lines.
+    lines: u64,
+    /// Rows read.
+    read: u64,
+    /// Items acknowledged.
+    items: u64,
+    /// Those of them that were not counted before, if that is known.
+    new: Option<u64>,
+    /// Rows without a value, by `--null`.
+    left_out: u64,
+    /// Invalid rows, and items that the service rejected.
+    refused: u64,
+    /// Items that were posted without a clear answer: they may count or not.
+    in_doubt: u64,
+    /// Valid items that certainly were not accepted.
+    not_loaded: u64,
+    /// CSV records from which spaces around a field were removed.
+    trimmed: u64,
+    /// Retried requests.
+    retries: u64,
+    seconds: f64,
+}
+
+impl Summary {
+    pub(super) fn new(
+        totals: &Totals,
+        args: &LoadArgs,
+        elapsed: Duration,
+        outcome: &Result<(), LoadError>,
+    ) -> Self {
+        let (items, refused) = (totals.accepted.get(), totals.refused.get());
+        let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
+        let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
+        Self {
+            loaded: outcome.is_ok() && !args.dry_run,
+            dry_run: args.dry_run,
+            skips: args.skip_invalid,
+            to_the_end: matches!(outcome, Ok(()) | Err(LoadError::Skipped(_))),
+            lines: totals.lines.get(),
+            read,
+            items,
+            new: (items > 0 && totals.maybe_new.get() == 0).then(|| totals.new.get()),
+            left_out,
+            refused,
+            in_doubt,
+            not_loaded: read.saturating_sub(items + left_out + refused + in_doubt),
+            trimmed: totals.trimmed.get(),
+            retries: totals.retries.get(),
+            seconds: (elapsed.as_secs_f64() * 1e3).round() / 1e3,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut text = match self.dry_run {
+            true => "Dry run: nothing was posted\n".to_owned(),
+            false => format!(
+                "{} {} items in {:.1} s ({} items/s) from {} lines read, {} retries\n",
+                if self.to_the_end {
+                    "Loaded"
+                } else {
+                    "Stopped after"
+                },
+                HumanCount(self.items),
+                self.seconds,
+                HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
+                HumanCount(self.lines),
+                HumanCount(self.retries),
+            ),
+        };
+        if self.new.is_some() || self.read != self.items {
+            let rows = if self.read == 1 { "row" } else { "rows" };
+            let _ = writeln!(
+                text,
+                "{} {rows} read: {}",
+                HumanCount(self.read),
+                self.rows()
+            );
+        }
+        if self.in_doubt > 0 {
+            text += "Items in doubt may count or not; load them again, nothing counts twice\n";
+        }
+        if self.refused > 0 && !self.dry_run {
+            let _ = match self.skips {
+                true => writeln!(text, "{} items were rejected", HumanCount(self.refused)),
+                false => writeln!(
+                    text,
+                    "--dry-run shows invalid rows; --skip-invalid skips them"
+                ),
+            };
+        }
+        if self.trimmed > 0 {
+            let lines = HumanCount(self.trimmed);
+            let _ = writeln!(
+                text,
+                "Spaces around fields were removed on {lines} lines of CSV"
+            );
+        }
+        text
+    }
+
+    /// What became of the rows.
+    fn rows(&self) -> String {
+        let new = self.new.map(|new| format!(" ({} new)", HumanCount(new)));
+        let acknowledged = format!("acknowledged{}", new.unwrap_or_default());
+        let parts = [
+            (self.items, acknowledged.as_str()),
+            (
+                self.not_loaded,
+                if self.dry_run { "valid" } else { "not loaded" },
+            ),
+            (self.in_doubt, "in doubt"),
+            (self.left_out, "left out without a value"),
+            (self.refused, "rejected"),
+        ];
+        let parts = parts.iter().filter(|(count, _)| *count > 0);
+        let parts = parts.map(|(count, what)| format!("{} {what}", HumanCount(*count)));
+        parts.collect::<Vec<_>>().join(", ")
+    }
+}
