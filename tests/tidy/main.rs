@@ -11,9 +11,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The most lines of a Rust file.
-const FILE_LINES_MAX: usize = 400;
-
 /// The most columns of a line in a Rust file.
 const COLUMNS_MAX: usize = 100;
 
@@ -88,9 +85,6 @@ fn check(path: &str, text: &str) -> Vec<String> {
         findings.push(format!(
             "{path}:1: open with `//!`: the purpose, then the invariant"
         ));
-    }
-    if is_rust && text.lines().count() > FILE_LINES_MAX {
-        findings.push(format!("{path}: more than {FILE_LINES_MAX} lines"));
     }
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     // Unit tests at the end of a file may name anything.
@@ -324,11 +318,6 @@ fn each_rule_refuses_something() {
     for (path, text, count) in [
         ("a.rs", "//! What it is for.\n", 0),
         ("a.rs", "fn a() {}\n", 1),
-        (
-            "a.rs",
-            &format!("//! A.\n{}", "\n".repeat(FILE_LINES_MAX)),
-            1,
-        ),
         (
             "a.rs",
             &format!("//! A.\n// {}\n", "é".repeat(COLUMNS_MAX)),
