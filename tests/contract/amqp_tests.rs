@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, StoreStatus, wire};
 use headcount_log_amqp::{Poison, SMALL_FRAME_BYTES, SkipOutcome, skip_poison};
-use headcount_model::{Batch, BatchId, Partition};
+use headcount_model::{Batch, BatchId, Mark, Partition, history_mark};
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
@@ -176,7 +176,8 @@ async fn an_adopted_store_stays_whole() {
         ..StoreStatus::default()
     };
     let mut counter = cluster.counter_over("c1", Arc::new(Mutex::new(adopted)));
-    counter.consumes().await;
+    let marks = counter.takes(2).await;
+    assert_eq!(*marks[0], history_mark(marks[1].id().epoch, Mark::Held));
     let appended = append(&log, 1, 1).await;
     assert_eq!(counter.takes(1).await, [appended]);
     let mut empty = cluster.counter("c2");
@@ -186,7 +187,7 @@ async fn an_adopted_store_stays_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_adopted_store_comes_first_or_not_at_all() {
+async fn an_adopted_store_that_comes_late_makes_its_history_required() {
     let cluster = Cluster::new();
     let _log = cluster.coordinator(&["c1", "c2"]);
     let mut other = cluster.counter("c2");
@@ -199,12 +200,12 @@ async fn an_adopted_store_comes_first_or_not_at_all() {
         ..StoreStatus::default()
     };
     let mut counter = cluster.counter_over("c1", Arc::new(Mutex::new(adopted)));
-    let refused = counter.next().await;
-    assert!(
-        matches!(&refused, Err(DeliveryError::Refused(why)) if why.contains("first")),
-        "{refused:?}"
+    let epoch = counter.takes(2).await[0].id().epoch;
+    assert_eq!(
+        *other.takes(1).await[0],
+        history_mark(epoch, Mark::Required)
     );
-    assert!(!cluster.has_marker("replaced").await);
+    assert!(cluster.has_marker("replaced").await);
 }
 
 /// Its items would be added to the count of another tenant.

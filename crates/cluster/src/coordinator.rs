@@ -16,8 +16,8 @@ use headcount_coordinator::{
     ReportedState,
 };
 use headcount_log_amqp::{
-    AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, NamedCounters, Nodes, Presence, Role,
-    Sighting,
+    AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, NamedCounters,
+    Nodes, Presence, Role, Sighting,
 };
 use headcount_model::{BarrierEpochs, CounterName, Epoch};
 use headcount_rpc::Replica;
@@ -85,6 +85,7 @@ impl CoordinatorNode {
             witnesses: witnesses.collect::<Vec<_>>().into(),
             ..settings.amqp
         };
+        let across = amqp.across_partitions.clone();
         let (presence, log, conflicts) = join(amqp, own, counters);
         let coordinator = Coordinator::new(
             settings.epoch,
@@ -99,6 +100,7 @@ impl CoordinatorNode {
         let membership = Membership {
             coordinator: coordinator.clone(),
             remotes,
+            across,
             configured: named,
             former,
         };
@@ -134,9 +136,13 @@ fn join(
     let log_status = Arc::new(OnceLock::<watch::Receiver<LogStatus>>::new());
     let announce = {
         let (own, status) = (own.clone(), Arc::clone(&log_status));
+        let across = amqp.across_partitions.clone();
         Arc::new(move || {
             let status = status.get().map(|status| status.borrow());
-            with_log(own.clone(), status.as_deref())
+            Announcement {
+                services: across.relayed(),
+                ..with_log(own.clone(), status.as_deref())
+            }
         })
     };
     let node = own.name.clone();
@@ -178,6 +184,7 @@ fn texts<'n>(names: impl IntoIterator<Item = &'n CounterName>) -> Vec<String> {
 struct Membership {
     coordinator: Coordinator,
     remotes: Arc<Remotes>,
+    across: AcrossPartitions,
     /// The names in the settings. They stay members.
     configured: Vec<String>,
     /// The names that these have replaced; `None` if there is one partition, which never moves.
@@ -270,6 +277,7 @@ impl Membership {
                 });
             }
         }
+        self.across.note(nodes);
         let changes = self.remotes.update(nodes);
         for (name, remote) in changes.added {
             let is_configured = self.configured.contains(&name);

@@ -16,9 +16,9 @@ use headcount_counter::{
 use headcount_log::StoreStatus;
 use headcount_log_amqp::{
     self as amqp, AmqpDeliveries, AmqpLog, AmqpOptions, AmqpRole, Announcement, BrokerHealth,
-    ConsumerStatus, Presence,
+    ConsumerStatus, Nodes, Presence, ServiceClaim,
 };
-use headcount_model::{BarrierEpochs, CounterName};
+use headcount_model::{BarrierEpochs, CounterName, Origin};
 use headcount_runtime::supervisor::Task;
 use headcount_store::{Store, StoreReader};
 
@@ -73,8 +73,15 @@ impl<S: Store> CounterNode<S> {
         let (nodes_sender, nodes) = watch::channel(Arc::default());
         let ask = Arc::clone(&store_status);
         let deliveries = AmqpDeliveries::start(amqp.clone(), name.clone(), ask, nodes);
+        let learn = learn_service(amqp.origin.clone(), Arc::clone(&store_status));
         let disconnected = disconnected(deliveries.status(), amqp.health.clone());
-        let announce = announce(settings.own, reader, store_status, deliveries.status());
+        let announce = announce(
+            settings.own,
+            amqp.origin.clone(),
+            reader,
+            store_status,
+            deliveries.status(),
+        );
         let (node, own) = (format!("{name}-{life:016x}"), announce());
         let presence = Presence::start(amqp.clone(), node.clone(), announce);
         let conflicts = detect_conflicts(&supervisor, presence.everybody(), node, own);
@@ -82,6 +89,7 @@ impl<S: Store> CounterNode<S> {
             let remotes = Arc::clone(&remotes);
             move |nodes| {
                 remotes.update(nodes);
+                learn(nodes);
                 nodes_sender.send_replace(Arc::clone(nodes));
             }
         });
@@ -139,22 +147,46 @@ impl<S: Store> CounterNode<S> {
 /// Returns a function that builds the counter's current announcement.
 fn announce(
     own: Announcement,
+    origin: Option<watch::Sender<Origin>>,
     reader: impl StoreReader,
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
     consuming: watch::Receiver<ConsumerStatus>,
 ) -> Arc<dyn Fn() -> Announcement + Send + Sync> {
     Arc::new(move || {
-        let has_history = store_status().has_history();
+        let status = store_status();
+        let services = origin
+            .iter()
+            .map(|it| ServiceClaim::of(&it.borrow(), status))
+            .collect();
         let state = reader.committed();
         Announcement {
             complete: state.complete(),
-            holds_position: has_history,
+            holds_position: status.has_history(),
+            services,
             started: consuming.borrow().started,
             tenants: state.tenants(),
             items: state.items(),
             ..own.clone()
         }
     })
+}
+
+/// Returns a function that takes the name of the service from announcements.
+fn learn_service(
+    origin: Option<watch::Sender<Origin>>,
+    store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+) -> impl Fn(&Nodes) + Send {
+    move |nodes| {
+        let (Some(origin), status) = (&origin, store_status()) else {
+            return;
+        };
+        let admitted = amqp::claims(nodes).filter(|it| !it.arriving && it.service.name().is_some());
+        if let Some(oldest) = admitted.min_by_key(|claim| claim.service.name()) {
+            origin.send_if_modified(|own| {
+                !ServiceClaim::of(own, status).arriving && own.service.learn(&oldest.service)
+            });
+        }
+    }
 }
 
 /// Returns a function that says why the counter is not connected to the broker, if it is not.

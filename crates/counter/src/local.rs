@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::answer::CommittedGuard;
 use super::progress::Watching;
 use super::waiting::Lack;
-use headcount_model::{BatchId, Growth, TenantRange};
+use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
     Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, GROWTH_TENANTS, ListQuery,
     Listing, QueryError, ReadRequirement, Replica, Status,
@@ -206,6 +206,14 @@ impl<R: StoreReader> Answers<ListQuery> for LocalCounter<R> {
     }
 }
 
+/// Why the counter lacks items, if it has heard that the cluster is restored and has none of that.
+fn not_restored(committed: &CommittedGuard<'_>) -> Option<String> {
+    let holes = committed.position().live().with_holes();
+    holes
+        .get(Partition(0), RESTORED_EPOCH)
+        .map(|_| NOT_RESTORED.to_owned())
+}
+
 impl<R: StoreReader> Replica for LocalCounter<R> {
     fn name(&self) -> &str {
         &self.name
@@ -241,7 +249,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             disk_bytes: stats.disk_bytes,
             memory_bytes: stats.memory_bytes,
             runs: stats.runs,
-            doubt,
+            doubt: not_restored(&committed).or(doubt),
             doubt_ms_ago: doubted_at.map(ms_since),
             problem: self.progress.problem(),
             disconnected: (self.disconnected)(),

@@ -280,8 +280,9 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                 }
             }
             pending.items += batch.item_count();
-            // Barriers may have waited long in a node that was cut off from the broker.
-            if !batch.is_barrier() {
+            // Barriers may have waited long in a node that was cut off from the broker, and the
+            // marks of a history have no time.
+            if batch.item_count() > 0 {
                 pending.accepted_at_ms = pending.accepted_at_ms.max(Some(batch.accepted_at_ms()));
             }
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::ServiceClaim;
 use headcount_model::{CounterName, Epoch};
 
 /// How long a silent node is remembered while the broker is connected.
@@ -91,6 +92,9 @@ pub struct Announcement {
     /// The epoch of a coordinator, as 32 hex digits; absent in releases without this field.
     #[serde(skip_serializing_if = "Option::is_none", with = "epoch")]
     pub epoch: Option<Epoch>,
+    /// A counter's claim about its service, or those that a coordinator hears in any partition.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: Vec<ServiceClaim>,
     /// Grows with each announcement of a life.
     #[serde(skip_serializing_if = "is_default")]
     pub number: u64,

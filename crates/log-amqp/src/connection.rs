@@ -77,6 +77,18 @@ pub(super) async fn publish(
     published.await
 }
 
+/// Publishes a persistent message to the queues that are bound to a fanout exchange.
+pub(super) async fn publish_to_all(
+    channel: &Channel,
+    exchange: &str,
+    bytes: &[u8],
+) -> lapin::Result<PublisherConfirm> {
+    let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
+    let (key, options) = (ShortString::default(), BasicPublishOptions::default());
+    let published = channel.basic_publish(exchange.into(), key, options, bytes, properties);
+    published.await
+}
+
 /// The pause before attempt `failures + 1`: it doubles from 100 ms to 5 s. A random factor from a
 /// half to one spreads the reconnects of nodes that lost the same broker.
 pub(super) fn pause(failures: u32, random: u64) -> Duration {

@@ -25,6 +25,7 @@
 //! | `trouble`, `health` | reports of repeated failures, in the log and in readiness checks |
 //! | `announcement`, `discovery` | announcements, and discovery by them |
 //! | `admission`, `sealing` | which announcements are believed, and since when only signed ones |
+//! | `service` | the identity of the service, and which restored history may join it |
 //! | `signing` | the header with the code of an announcement |
 //! | `conflicts` | nodes that conflict with this one |
 //! | `operator`, `remake` | operations that only an operator starts |
@@ -62,6 +63,7 @@ mod queue_monitor;
 mod remake;
 mod renewal;
 mod sealing;
+mod service;
 mod session;
 mod signing;
 mod startup;
@@ -88,13 +90,14 @@ pub use operator::{
 pub use publisher::{AmqpLog, AmqpRole, LogStatus, NamedCounters, Rename};
 pub use remake::{QueueFault, remake_queue};
 pub use sealing::{SealOptions, seal_cluster};
+pub use service::{AcrossPartitions, ServiceClaim, claims};
 pub use url::{AmqpUrl, AmqpUrlError};
 pub use witnesses::Witnesses;
 
 use std::time::Duration;
 
 use headcount_auth::ClusterSecret;
-use headcount_model::{CounterName, Partitioning};
+use headcount_model::{CounterName, Origin, Partitioning};
 use headcount_runtime::supervisor::Supervisor;
 
 /// The type of a counter's queues.
@@ -149,6 +152,11 @@ pub struct AmqpOptions {
     pub witnesses: Witnesses,
     /// The interval at which a node announces itself.
     pub presence_interval: Duration,
+    /// What the store of a counter is part of. Its service changes as the counter hears others; the
+    /// owner of the store keeps that.
+    pub origin: Option<tokio::sync::watch::Sender<Origin>>,
+    /// Shared by the copies of these options for the partitions of one node.
+    pub across_partitions: AcrossPartitions,
     /// Records the errors of the broker's operations.
     pub health: BrokerHealth,
     /// Supervises the tasks of this log.
@@ -198,6 +206,8 @@ impl AmqpOptions {
             depth_interval: Duration::from_secs(1),
             witnesses: Witnesses::default(),
             presence_interval: Duration::from_secs(1),
+            origin: None,
+            across_partitions: AcrossPartitions::default(),
             health: BrokerHealth::default(),
             supervisor: Supervisor::default(),
         }

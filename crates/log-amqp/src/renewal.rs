@@ -49,7 +49,7 @@ enum RenewalError {
 }
 
 /// A new random generation.
-fn draw() -> Result<Generation, BrokerError> {
+pub(super) fn draw() -> Result<Generation, BrokerError> {
     let mut generation = Generation([0; _]);
     getrandom::fill(&mut generation.0)
         .map_err(|error| BrokerError::Undone(format!("no random bytes available: {error}")))?;

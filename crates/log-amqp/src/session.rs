@@ -5,6 +5,7 @@
 //! nothing is delivered before the startup protocol is complete. Deliveries return to the broker
 //! only by closing the channel.
 
+mod arrival;
 mod hand_over;
 mod looks;
 
@@ -252,12 +253,16 @@ impl ConsumerSession {
         renewals: &mut Renewals,
         here: Knows,
     ) -> Result<DeliveryStream, End> {
-        let mut peers = None;
+        let (mut peers, mut has_arrived) = (None, false);
         loop {
             check_layout(broker).await?;
-            let store_status = (self.store_status)();
+            let store_status = self.status_to_decide();
             let facts = self.look(broker, store_status.generation, here).await?;
             self.note_started(facts.started);
+            if !has_arrived && self.arrive(broker, facts).await? {
+                has_arrived = true;
+                continue;
+            }
             let decision = decide(&self.name, facts, store_status, peers.as_ref());
             let keeps = decision.keeps(&facts);
             let may_create = decision.may_create();

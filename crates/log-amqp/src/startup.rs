@@ -44,8 +44,6 @@ pub(super) struct Peers {
     /// A counter that holds a position but has no `started` marker: the broker is younger than its
     /// items.
     pub older_than_broker: Option<String>,
-    /// A counter that has started.
-    pub started: Option<String>,
     /// A counter that has not checked yet whether it has started.
     pub unsure: Option<String>,
 }
@@ -131,7 +129,7 @@ pub(super) fn decide(
         return Decision::Refuse(OF_ANOTHER.to_owned());
     }
     if store_status.has_history() && !facts.started {
-        return decide_on_younger_broker(name, facts, store_status, peers);
+        return decide_on_younger_broker(name, facts, store_status);
     }
     if !facts.founded {
         return Decision::Wait { replaced: false };
@@ -163,7 +161,6 @@ fn decide_on_younger_broker(
     name: &CounterName,
     facts: Facts,
     store_status: StoreStatus,
-    peers: Option<&Peers>,
 ) -> Decision {
     if !store_status.adopted {
         if !facts.founded {
@@ -176,17 +173,6 @@ fn decide_on_younger_broker(
             ),
             replaced: true,
         };
-    }
-    let Some(peers) = peers.filter(|peers| peers.unsure.is_none()) else {
-        return Decision::Listen;
-    };
-    if let Some(other) = &peers.started {
-        return Decision::Refuse(format!(
-            "counter {name} adopts a store with a history, but counter {other} has already started \
-             on this broker without that history. Start the adopting counter first, on its own \
-             virtual host: stop the other counters, use an empty virtual host, and start them with \
-             empty data directories once the adopting counter runs"
-        ));
     }
     if !facts.founded {
         return Decision::Wait { replaced: true };
@@ -229,7 +215,7 @@ fn decide_first_start(
         ));
     }
     if is_restored {
-        // Another counter has the history, and may not begin once this one has.
+        // Another counter has the history, and until it connects, nothing else tells that.
         return Decision::Wait { replaced: false };
     }
     let Some(peers) = peers.filter(|peers| peers.unsure.is_none()) else {
@@ -291,9 +277,8 @@ pub(super) fn judge_peers(
             continue;
         }
         let slot = match announcement.started {
-            Some(true) => &mut peers.started,
             Some(false) if announcement.holds_position => &mut peers.older_than_broker,
-            Some(false) => continue,
+            Some(_) => continue,
             None => &mut peers.unsure,
         };
         slot.get_or_insert_with(|| announcement.name.clone());

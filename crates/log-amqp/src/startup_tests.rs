@@ -123,8 +123,8 @@ fn nothing_begins_before_the_founding() {
     assert_eq!(alone(unfounded, WHOLE), Decision::Wait { replaced: true });
 }
 
-/// Of several partitions, each counter may have the history of some. If it began, the one that has
-/// the history would be refused.
+/// Of several partitions, each counter may have the history of some. If it began, it would answer
+/// exactly without the history until that connects.
 #[test]
 fn an_empty_store_waits_for_the_one_that_was_restored() {
     let empty = StoreStatus {
@@ -167,10 +167,17 @@ fn a_founding_counter_without_its_queue_has_lost() {
 /// docs/testing/schedules.md, 20: only a position without its own `started` marker disqualifies.
 #[test]
 fn a_peer_that_has_started_does_not_disqualify() {
-    let peers = Peers {
-        started: Some("c2".to_owned()),
-        ..Peers::default()
+    let started = Announcement {
+        role: Role::Counter,
+        started: Some(true),
+        holds_position: true,
+        ..Announcement::default()
     };
+    let heard = Sighting {
+        announcement: started.into(),
+        seen_at: Instant::now(),
+    };
+    let peers = judge_peers(&name(), &[("c2".to_owned(), heard)].into(), |_| true);
     assert_eq!(
         decide(&name(), FOUNDED, EMPTY, Some(&peers)),
         Decision::Begin
@@ -267,21 +274,12 @@ fn a_removed_counter_stops() {
 }
 
 #[test]
-fn an_adopted_store_stays_whole_when_it_is_the_first() {
-    assert_eq!(decide(&name(), FOUNDED, ADOPTED, None), Decision::Listen);
-    assert_eq!(alone(FOUNDED, ADOPTED), Decision::Adopt);
+fn an_adopted_store_stays_whole_whoever_has_started() {
+    assert_eq!(decide(&name(), FOUNDED, ADOPTED, None), Decision::Adopt);
     assert_eq!(
         alone(RUNNING, ADOPTED),
         Decision::Consume,
         "only the first start adopts"
-    );
-    let peers = Peers {
-        started: Some("c2".to_owned()),
-        ..Peers::default()
-    };
-    let refused = decide(&name(), FOUNDED, ADOPTED, Some(&peers));
-    assert!(
-        matches!(refused, Decision::Refuse(why) if why.contains("Start the adopting counter first"))
     );
     for facts in [
         Facts {
@@ -347,7 +345,6 @@ fn only_fresh_counters_other_than_oneself_are_peers() {
     );
     nodes.insert("6".to_owned(), sighting("c6", Role::Counter, None, false));
     let expected = Peers {
-        started: Some("c4".to_owned()),
         older_than_broker: Some("c5".to_owned()),
         unsure: Some("c6".to_owned()),
     };
