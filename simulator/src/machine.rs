@@ -135,7 +135,7 @@ impl SimCluster {
             amqp: self.amqp(&client, &supervisor, vec![counter_name.clone()]),
             name: counter_name,
             store,
-            adopt: false,
+            adopt: self.witnessed.lock().adopters.contains(name),
             own: Announcement {
                 role: Role::Counter,
                 name: name.to_owned(),

@@ -45,6 +45,8 @@ pub(crate) enum Scenario {
     JoinsAtLoneNode,
     /// 36: the only counter loses its marker `started` and its disk before its first renewal
     UnmarkedBeforeRenewal,
+    /// 37: the history arrives after the other counters have begun empty, and its counter crashes
+    HistoryComesLate,
 }
 
 impl Scenario {
@@ -67,7 +69,10 @@ impl Scenario {
     pub(crate) fn loses_items(self) -> bool {
         !matches!(
             self,
-            Self::TwoLostDisks | Self::EarlyConsumer | Self::JoinsAtLoneNode
+            Self::TwoLostDisks
+                | Self::EarlyConsumer
+                | Self::JoinsAtLoneNode
+                | Self::HistoryComesLate
         )
     }
 
@@ -103,6 +108,7 @@ impl Scenario {
             Self::DefinitionsRestored => scene.replace_broker(true).await,
             Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
             Self::UnmarkedBeforeRenewal => scene.unmark_before_renewal(&all).await,
+            Self::HistoryComesLate => scene.bring_history_late(&all).await,
         }
         scene.start(&all).await;
         if self.loses_items() {
@@ -212,6 +218,40 @@ impl Scene<'_> {
         self.kill_coordinators();
         self.cluster.broker.set_alarm(false);
         self.start_coordinators().await;
+    }
+
+    /// Begins again on an empty broker, without the only counter that has the items. That one
+    /// crashes at random moments until it has made itself known, and then stays away for a while.
+    async fn bring_history_late(&self, all: &[String]) {
+        let (cluster, world, (first, others)) =
+            (self.cluster, &self.cluster.world, all.split_at(1));
+        self.start(all).await;
+        self.kill_coordinators();
+        let is_whole = || cluster.has_all(&first[0]) && cluster.complete().contains_key(&first[0]);
+        while !is_whole() && !world.is_over() {
+            sleep(STEP).await;
+        }
+        sleep(STEP).await;
+        self.kill(first, Death::Process).await;
+        self.kill(others, Death::Disk).await;
+        cluster.broker.stop();
+        cluster.broker.replace_disk(None);
+        cluster.broker.start();
+        cluster.witnessed.lock().consumers.clear();
+        cluster.witnessed.lock().adopters.insert(first[0].clone());
+        // Until the history has connected, nothing can know of it.
+        world.set_lenient(true);
+        self.start_coordinators().await;
+        self.start(others).await;
+        let marker = format!("headcount.started.{}", first[0]);
+        while !cluster.broker.has_exchange(&marker) && !world.is_over() {
+            cluster.start_counter(&first[0]);
+            world.pause(1 << world.below(13)).await;
+            cluster.kill_counter(&first[0], Death::Process);
+        }
+        sleep(STEP).await;
+        world.set_lenient(false);
+        sleep(4 * STEP).await;
     }
 
     /// The number of coordinators that answer a strong read exactly.

@@ -44,6 +44,8 @@ pub(crate) struct Witnessed {
     pub unmarked: HashSet<String>,
     /// Those that have taken a batch out of their queue at this broker.
     pub consumers: HashSet<String>,
+    /// Those whose store an operator has declared to be the history of the cluster.
+    pub adopters: HashSet<String>,
     /// The accepted losses after which a counter has become complete.
     repaired: HashSet<LossId>,
 }
@@ -161,7 +163,8 @@ impl SimCluster {
             }
             Step::CreatesExchange(marker) if marker == format!("headcount.started.{name}") => {
                 let claims_history = committed.complete() && !committed.position().is_empty();
-                match claims_history && !is_unmarked() {
+                let adopts = self.witnessed.lock().adopters.contains(&name);
+                match claims_history && !is_unmarked() && !adopts {
                     true => Err("it starts at another broker and is still complete".to_owned()),
                     false => Ok(()),
                 }
