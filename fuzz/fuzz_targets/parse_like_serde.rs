@@ -3,30 +3,42 @@
 
 #![no_main]
 
+use std::collections::BTreeMap;
+
 use headcount_model::{ItemHash, TenantName, check_item_id};
 use headcount_parse::parse_json;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 /// Maximum number of items in a body.
 const ITEMS_MAX: usize = 100;
 
+/// The text of a string or an integer. A `Value` would round a long integer.
+fn text(value: &RawValue) -> Option<String> {
+    let written = value.get();
+    let digits = written.strip_prefix('-').unwrap_or(written);
+    match digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => Some(written.to_owned()),
+        false => serde_json::from_str(written).ok(),
+    }
+}
+
 /// The item in a value, if it is one.
-fn item(value: &Value) -> Option<(String, ItemHash)> {
-    let id = value.get("id")?.as_str()?;
-    check_item_id(id).ok()?;
-    let tenant = TenantName::new(value.get("tenant")?.as_str()?).ok()?;
-    Some((tenant.as_str().to_owned(), ItemHash::of_id(id)))
+fn item(value: &RawValue) -> Option<(String, ItemHash)> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(value.get()).ok()?;
+    let id = text(fields.get("id")?)?;
+    check_item_id(&id).ok()?;
+    let tenant = TenantName::new(&text(fields.get("tenant")?)?).ok()?;
+    Some((tenant.as_str().to_owned(), ItemHash::of_id(&id)))
 }
 
 /// The items of a body, sorted; none if one of them is invalid.
-fn expected(value: &Value) -> Option<Vec<(String, ItemHash)>> {
-    let mut items: Vec<_> = match value {
-        Value::Array(values) if values.len() <= ITEMS_MAX => {
-            values.iter().map(item).collect::<Option<_>>()?
-        }
-        Value::Object(_) => vec![item(value)?],
-        _ => return None,
+fn expected(body: &[u8]) -> Option<Vec<(String, ItemHash)>> {
+    let mut items: Vec<_> = match serde_json::from_slice::<Vec<&RawValue>>(body) {
+        Ok(values) if values.len() > ITEMS_MAX => return None,
+        Ok(values) => values.into_iter().map(item).collect::<Option<_>>()?,
+        Err(_) => vec![item(serde_json::from_slice(body).ok()?)?],
     };
     items.sort_unstable();
     Some(items)
@@ -63,10 +75,10 @@ fuzz_target!(|body: &[u8]| {
     };
     // A repeated field is invalid; `serde_json` keeps the last one.
     if let Some(items) = parsed(body) {
-        assert_eq!(Some(items), expected(&value));
+        assert_eq!(Some(items), expected(body));
     }
     let Ok(once) = serde_json::to_vec(&value) else {
         return;
     };
-    assert_eq!(parsed(&once), expected(&value));
+    assert_eq!(parsed(&once), expected(&once));
 });

@@ -77,8 +77,9 @@ async fn arrays_and_ndjson_are_all_or_nothing() {
         json!(0)
     );
 
-    let bad =
-        json!([{"id": "x", "tenant": "a"}, {"id": 7, "tenant": "a"}, {"id": "", "tenant": "\n"}]);
+    let bad = json!([
+        {"id": "x", "tenant": "a"}, {"id": null, "tenant": "a"}, {"id": "", "tenant": "\n"}
+    ]);
     let answer = node.post(&bad).await;
     answer.assert_problem(422, "invalid-items");
     assert_eq!(
@@ -87,7 +88,7 @@ async fn arrays_and_ndjson_are_all_or_nothing() {
             (
                 Some(1),
                 Some("/1/id"),
-                Some("id must be a string, not a number")
+                Some("id must be a string or an integer, not null")
             ),
             (Some(2), Some("/2/id"), Some("id must not be empty")),
             (
@@ -309,4 +310,28 @@ async fn the_api_describes_itself_without_any_other_host() {
     node.get("/docs/none.js")
         .await
         .assert_problem(404, "not-found");
+}
+
+#[tokio::test]
+async fn an_integer_is_the_same_item_as_its_digits() {
+    let node = Node::start(&[]);
+    // A 64-bit integer holds neither of the first two, and a float takes them for one.
+    for id in ["18446744073709551616", "18446744073709551617", "-5", "5"] {
+        let number = node
+            .post_as(None, format!(r#"{{"id":{id},"tenant":7}}"#))
+            .await;
+        assert_eq!(number.json["new"], json!(1), "{}", number.text);
+        let string = node.post(&json!({"id": id, "tenant": "7"})).await;
+        assert_eq!(string.json["new"], json!(0), "{}", string.text);
+    }
+    let rounded = node.post_as(None, r#"{"id":6.0,"tenant":7}"#).await;
+    rounded.assert_problem(422, "invalid-items");
+    assert_eq!(node.count("7").await, 4);
+    let described = node.get("/openapi.json").await.json;
+    let item = &described["components"]["schemas"]["Item"];
+    assert_eq!(item["required"], json!(["id", "tenant"]));
+    for field in ["id", "tenant"] {
+        let types = [0, 1].map(|at| &item["properties"][field]["oneOf"][at]["type"]);
+        assert_eq!(types, ["string", "integer"]);
+    }
 }

@@ -176,7 +176,7 @@ fn faults(answer: &ApiResponse) -> Vec<(u64, String)> {
 async fn the_valid_items_of_a_body_count_where_that_is_asked_for() {
     let node = Node::start(&["--items-max", "1000"]);
     let body = json!([
-        {"id": "1", "tenant": "p"}, {"id": 2, "tenant": "p"}, {"id": "3", "tenant": "p"}, 4
+        {"id": "1", "tenant": "p"}, {"id": 2.5, "tenant": "p"}, {"id": "3", "tenant": "p"}, 4
     ]);
     let body = body.to_string().into_bytes();
     let answer = post(&node, "/items?partial=true", &[JSON], body.clone()).await;
@@ -261,4 +261,29 @@ async fn unknown_parameters_are_named_with_the_nearest_known_one() {
         let named = format!("The nearest known parameter is {nearest}.");
         assert!(detail.contains(&named), "{detail}");
     }
+}
+
+#[tokio::test]
+async fn a_body_that_is_not_what_its_headers_say_is_told_what_it_is() {
+    let node = Node::start(&[]);
+    let array = items("a", 0, 2);
+    let lines = format!("{}\n{}\n", array[0], array[1]).into_bytes();
+    let [short, long] = [format!("{array}"), format!("{array:#}")].map(String::into_bytes);
+    let table = b"id,tenant\n1,a\n".to_vec();
+    for (kind, body, status, remedy) in [
+        (JSON, &lines, 400, "Content-Type: application/x-ndjson"),
+        (NDJSON, &short, 422, "Content-Type: application/json"),
+        (NDJSON, &long, 400, "Content-Type: application/json"),
+        (NDJSON, &gzip(&lines), 400, "Content-Encoding: gzip"),
+        (JSON, &table, 400, "headcount load"),
+        (("Content-Type", "text/csv"), &table, 415, "headcount load"),
+    ] {
+        let answer = post(&node, "/items", &[kind], body.clone()).await;
+        assert_eq!(answer.status, status, "{}", answer.text);
+        assert!(answer.text.contains(remedy), "{}", answer.text);
+    }
+    let partly = post(&node, "/items?partial=true", &[NDJSON], short).await;
+    assert_eq!(partly.status, 200);
+    assert!(partly.text.contains("application/json"), "{}", partly.text);
+    assert_eq!(node.count("a").await, 0);
 }

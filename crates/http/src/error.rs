@@ -127,6 +127,12 @@ impl Problem {
         self.request_id = Some(id.into());
     }
 
+    /// Adds sentences to the detail.
+    pub(crate) fn with_hint(mut self, hint: &str) -> Self {
+        self.detail.extend([" ", hint]);
+        self
+    }
+
     /// Marks that the request was refused for whom it comes from.
     pub(crate) fn refused(self) -> Self {
         Self {

@@ -177,7 +177,7 @@ async fn an_answer_does_not_tell_which_way_its_request_took() {
         (&[zipped], item),
         (&[("content-type", "text/plain")], item),
         (&[], "{"),
-        (&[], r#"{"id":5,"tenant":""}"#),
+        (&[], r#"{"id":5.5,"tenant":""}"#),
         (&[], &three),
         (&[], &long),
     ];

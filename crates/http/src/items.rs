@@ -15,7 +15,9 @@ use utoipa::{IntoResponses, ToSchema};
 use super::caller::Caller;
 use super::error::{PROBLEM_JSON, Problem, to_json};
 use super::grant::{Grant, unauthorized};
+use super::item_schema::{Item, ItemOrItems};
 use super::media::{self, Packing};
+use super::mislabelled;
 use super::options::{ITEM_PARAMS, POST_PARAMS, PathParams, QueryParams};
 use super::room::{BodyPermit, Client};
 use super::unpack::unpack;
@@ -30,44 +32,6 @@ pub(super) const ITEMS_ROUTE: &str = "/items";
 /// Maximum size of a body that is parsed on the thread that received it, in bytes. A longer one
 /// would block other requests on that thread for more than about a millisecond.
 const PARSE_INLINE_BYTES_MAX: usize = 64 * 1024;
-
-/// An item of a tenant. It counts once, however often it is posted.
-#[derive(ToSchema)]
-#[schema(example = json!({"id": "5", "tenant": "asd"}))]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `parse` reads bodies"
-)]
-pub(crate) struct Item {
-    /// Identifies the item within its tenant. Compared byte for byte. `.` and `..` are not allowed.
-    #[schema(
-        min_length = 1,
-        max_length = 512,
-        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
-    )]
-    id: String,
-    /// The tenant that the item counts for. Compared byte for byte. `.` and `..` are not allowed.
-    #[schema(
-        min_length = 1,
-        max_length = 256,
-        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
-    )]
-    tenant: String,
-}
-
-/// One item, or an array of items.
-#[derive(ToSchema)]
-#[serde(untagged)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `parse` reads bodies"
-)]
-pub(crate) enum ItemOrItems {
-    /// One item.
-    One(Item),
-    /// At most 100,000 items. Either all or none are accepted, unless `partial` is set.
-    Many(Vec<Item>),
-}
 
 /// The response to a post.
 #[derive(Debug, Serialize, ToSchema)]
@@ -127,7 +91,7 @@ enum PostProblems {
         "errors": [{
             "index": 1,
             "pointer": "/1/id",
-            "detail": "id must be a string, not a number",
+            "detail": "id must be a string or an integer, not null",
         }],
     }))]
     Invalid(Problem),
@@ -331,12 +295,10 @@ impl ParseOptions {
             true => Invalid::IsLeftOut(&mut has_room),
             false => Invalid::RefusesAll,
         };
-        Ok(headcount_parse::parse(
-            self.format,
-            body,
-            self.items_max,
-            invalid,
-        )?)
+        match headcount_parse::parse(self.format, body, self.items_max, invalid) {
+            Ok(items) if items.left_out.is_empty() => Ok(items),
+            faulty => mislabelled::explain(faulty, self.format, body),
+        }
     }
 }
 

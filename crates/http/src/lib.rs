@@ -35,11 +35,13 @@ mod health;
 #[cfg(feature = "test-util")]
 mod in_process;
 mod internal;
+mod item_schema;
 mod items;
 mod loss;
 mod measure;
 mod media;
 mod methods;
+mod mislabelled;
 mod options;
 mod permits;
 mod rejections;

@@ -71,7 +71,8 @@ fn format(kind: Option<&HeaderValue>) -> Result<Format, Problem> {
     format.filter(|_| utf8).ok_or_else(|| {
         Problem::unsupported_media_type(
             "Send application/json (one item or an array) or application/x-ndjson (one item per \
-             line), in UTF-8.",
+             line), in UTF-8. The command headcount load posts files of other formats, such as \
+             CSV.",
         )
     })
 }

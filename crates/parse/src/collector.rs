@@ -12,6 +12,10 @@ use headcount_model::{
 /// count twice, because they are kept once and written once.
 const FAULT_BYTES: usize = size_of::<ItemError>() + 64;
 
+/// What is wrong with a [`Field::Inexact`].
+const INEXACT: &str = "must not be a number with a fraction or an exponent: write all digits of \
+                       the integer, or put it in quotes";
+
 /// Collects valid items by tenant, and errors.
 pub(crate) struct Collector<'r> {
     items_max: usize,
@@ -120,7 +124,8 @@ impl<'r> Collector<'r> {
             Field::Unpaired => {
                 "must not contain one half of a surrogate pair (\\ud800 to \\udfff)".to_owned()
             }
-            Field::Other(found) => format!("must be a string, not {found}"),
+            Field::Inexact => INEXACT.to_owned(),
+            Field::Other(found) => format!("must be a string or an integer, not {found}"),
         };
         let detail = format!("{} {why}", &pointer[1..]);
         self.fault(index, position, pointer, detail);

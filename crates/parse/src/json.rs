@@ -23,7 +23,11 @@ pub(crate) enum RawItem<'a> {
 pub(crate) enum Field<'a> {
     Missing,
     Repeated,
+    /// A string, or an integer as it is written.
     Text(Cow<'a, str>),
+    /// A number with a fraction or an exponent. Whoever wrote it may have rounded it, so that two
+    /// ids would count as one.
+    Inexact,
     /// A string with one half of a surrogate pair: valid by the grammar of JSON, but not Unicode
     /// text.
     Unpaired,
@@ -203,7 +207,7 @@ impl Name {
     }
 }
 
-/// Converts a value of any type into a field, which keeps only strings.
+/// Converts a value of any type into a field, which keeps only strings and integers.
 fn field(value: &RawValue) -> Field<'_> {
     let text = value.get();
     let found = match text.as_bytes().first() {
@@ -220,9 +224,19 @@ fn field(value: &RawValue) -> Field<'_> {
         Some(b'[') => "an array",
         Some(b't' | b'f') => "a boolean",
         Some(b'n') => "null",
-        _ => "a number",
+        _ => return number(text),
     };
     Field::Other(found)
+}
+
+/// Converts a JSON number. Its value is never computed, so no digit of a long one is lost.
+// Out of line, so that the code for strings stays small.
+#[inline(never)]
+fn number(text: &str) -> Field<'_> {
+    match text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
+        true => Field::Inexact,
+        false => Field::Text(Cow::Borrowed(text)),
+    }
 }
 
 /// Reads a body again that has half of a surrogate pair where [`BodySeed`] requires Unicode text:

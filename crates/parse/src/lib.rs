@@ -8,6 +8,8 @@
 mod collector;
 mod json;
 #[cfg(test)]
+mod number_tests;
+#[cfg(test)]
 mod tests;
 
 use serde::Serialize;

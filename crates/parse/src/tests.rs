@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use headcount_model::{ItemHash, TenantItems, TenantName};
 
-fn invalid(body: &str) -> Vec<(usize, String, String)> {
+pub(super) fn invalid(body: &str) -> Vec<(usize, String, String)> {
     match parse_json(body.as_bytes(), 1_000) {
         Err(ParseError::Invalid(errors)) => errors
             .into_iter()
@@ -17,11 +17,11 @@ fn invalid(body: &str) -> Vec<(usize, String, String)> {
     }
 }
 
-fn expect(index: usize, pointer: &str, detail: &str) -> (usize, String, String) {
+pub(super) fn expect(index: usize, pointer: &str, detail: &str) -> (usize, String, String) {
     (index, pointer.to_owned(), detail.to_owned())
 }
 
-fn items(groups: &[(&str, &[&str])]) -> Items {
+pub(super) fn items(groups: &[(&str, &[&str])]) -> Items {
     let tenants: Vec<TenantItems> = groups
         .iter()
         .map(|(tenant, ids)| TenantItems {
@@ -82,13 +82,14 @@ fn ndjson_skips_blank_lines_and_names_the_line() {
 
 #[test]
 fn every_fault_is_named_by_index_and_pointer() {
+    let mistyped = |name, found| format!("{name} must be a string or an integer, not {found}");
     let body =
-        r#"[{"id":"1","tenant":"a"},{"id":5,"tenant":null},{"id":"","id":"x","tenant":"."},7,{}]"#;
+        r#"[{"id":"1","tenant":"a"},{"id":{},"tenant":null},{"id":"","id":"x","tenant":"."},7,{}]"#;
     assert_eq!(
         invalid(body),
         [
-            expect(1, "/1/id", "id must be a string, not a number"),
-            expect(1, "/1/tenant", "tenant must be a string, not null"),
+            expect(1, "/1/id", &mistyped("id", "an object")),
+            expect(1, "/1/tenant", &mistyped("tenant", "null")),
             expect(2, "/2/id", "id occurs more than once"),
             expect(2, "/2/tenant", "tenant must not be \".\" or \"..\""),
             expect(
@@ -104,13 +105,8 @@ fn every_fault_is_named_by_index_and_pointer() {
         invalid(r#"{"id":"\u0000","tenant":[]}"#),
         [
             expect(0, "/id", "id must not contain control characters"),
-            expect(0, "/tenant", "tenant must be a string, not an array"),
+            expect(0, "/tenant", &mistyped("tenant", "an array")),
         ]
-    );
-    let huge = r#"{"id":1e999,"tenant":"a\"b","x":-1e-999}"#;
-    assert_eq!(
-        invalid(huge),
-        [expect(0, "/id", "id must be a string, not a number")]
     );
     assert_eq!(invalid(r#""text""#)[0].1, "");
     assert_eq!(invalid("null")[0].1, "");
@@ -306,7 +302,7 @@ fn places(items: &Items) -> Vec<(usize, &str)> {
 
 #[test]
 fn the_valid_items_of_a_body_come_without_the_others() {
-    let body = br#"[{"id":1,"tenant":"a"},{"id":"1","tenant":"a"},7,{"id":"2","tenant":"a"},{}]"#;
+    let body = br#"[{"id":[],"tenant":"a"},{"id":"1","tenant":"a"},7,{"id":"2","tenant":"a"},{}]"#;
     let parsed = partly(Format::Json, body, 5, 1 << 20).expect("partly");
     assert_eq!(parsed.tenants, items(&[("a", &["1", "2"])]).tenants);
     assert_eq!(parsed.count, 2);

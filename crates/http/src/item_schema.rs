@@ -1,0 +1,62 @@
+//! The body of a post, as the OpenAPI description has it.
+//!
+//! Invariant: it describes what `headcount_parse` accepts; in words where a schema can't.
+
+#![expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `parse` reads bodies"
+)]
+
+use utoipa::ToSchema;
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Schema, Type};
+
+use headcount_model::{ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX};
+
+/// An item of a tenant. It counts once, however often it is posted.
+#[derive(ToSchema)]
+#[schema(example = json!({"id": "5", "tenant": "asd"}))]
+pub(crate) struct Item {
+    #[schema(schema_with = id)]
+    id: String,
+    #[schema(schema_with = tenant)]
+    tenant: String,
+}
+
+/// One item, or an array of items.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum ItemOrItems {
+    /// One item.
+    One(Item),
+    /// At most 100,000 items. Either all or none are accepted, unless `partial` is set.
+    Many(Vec<Item>),
+}
+
+fn id() -> Schema {
+    name("Identifies the item within its tenant.", ITEM_ID_CHARS_MAX)
+}
+
+fn tenant() -> Schema {
+    name("The tenant that the item counts for.", TENANT_CHARS_MAX)
+}
+
+fn name(description: &str, chars_max: usize) -> Schema {
+    let string = ObjectBuilder::new()
+        .schema_type(Type::String)
+        .description(Some(
+            "Compared byte for byte. `.` and `..` are not allowed.",
+        ))
+        .min_length(Some(1))
+        .max_length(Some(chars_max))
+        .pattern(Some("^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"));
+    // JSON Schema sees the value of a number, not how it is written.
+    let integer = ObjectBuilder::new()
+        .schema_type(Type::Integer)
+        .description(Some(format!(
+            "The same as the string of its sign and digits, at most {chars_max} characters: `5` \
+             is `\"5\"`. It must be written without a fraction and an exponent: `5.0` and `1e3` \
+             are refused, because such a number may have been rounded."
+        )));
+    let either = OneOfBuilder::new().item(string).item(integer);
+    Schema::OneOf(either.description(Some(description)).build())
+}
