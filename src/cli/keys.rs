@@ -2,10 +2,10 @@
 //!
 //! Invariant: the text of a key is printed once, and stored nowhere.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
-use headcount_units::{time, whole};
+use headcount_units::{moment, time, whole};
 use serde::Serialize;
 
 use super::backup::date;
@@ -46,7 +46,12 @@ pub struct AddKeyArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
     /// What the key may do; can be repeated.
-    #[arg(long = "scope", value_name = "SCOPE", required = true)]
+    #[arg(
+        long = "scope",
+        value_name = "SCOPE",
+        required = true,
+        value_delimiter = ','
+    )]
     pub scopes: Vec<ScopeArg>,
     /// Tenant that the key may name; can be repeated. By default it may name all.
     #[arg(long = "tenant", value_name = "TENANT", value_parser = tenant)]
@@ -54,9 +59,10 @@ pub struct AddKeyArgs {
     /// Beginning of tenants that the key may name; can be repeated.
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = prefix)]
     pub prefixes: Vec<String>,
-    /// Time until the key expires, such as 90d; by default it never does.
-    #[arg(long, value_name = "TIME", value_parser = time("", Duration::from_secs(1)..=VALID_MAX))]
-    pub expires: Option<Duration>,
+    /// When the key expires: after a time such as 90d, when a day such as 2027-06-01 begins in UTC,
+    /// or at 2027-06-01T18:00+02:00. By default it never does.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| expiry(text, SystemTime::now()))]
+    pub expires: Option<Expiry>,
     /// Requests in a second; more get 429. By default they are not limited.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub requests_per_s: Option<u64>,
@@ -114,6 +120,56 @@ impl From<ScopeArg> for Scope {
     }
 }
 
+/// When a key expires.
+#[derive(Debug, Clone, Copy)]
+pub enum Expiry {
+    /// This long after it is made.
+    After(Duration),
+    /// This long after the Unix epoch.
+    At(Duration),
+}
+
+fn expiry(text: &str, now: SystemTime) -> Result<Expiry, String> {
+    let Some(seconds) = moment(text) else {
+        let after = time("", Duration::from_secs(1)..=VALID_MAX)(text).map(Expiry::After);
+        return after.map_err(|why| format!("{why}, or a date that exists, as YYYY-MM-DD"));
+    };
+    let at = Duration::from_secs(seconds.try_into().unwrap_or(0));
+    match (SystemTime::UNIX_EPOCH + at).duration_since(now) {
+        Ok(left) if left <= VALID_MAX => Ok(Expiry::At(at)),
+        Ok(_) => Err("it must be within 100 years; without it, a key never expires".to_owned()),
+        Err(_) => Err("it is in the past (a day begins at 00:00 UTC); name a later one".to_owned()),
+    }
+}
+
+/// Warnings about names that were probably meant as lists or patterns. They are not refused,
+/// because a tenant may have such a name.
+fn warnings(args: &AddKeyArgs) -> impl Iterator<Item = String> {
+    let tenants = args.tenants.iter().map(|name| ("tenant", name.as_str()));
+    let prefixes = args.prefixes.iter().map(|name| ("prefix", name.as_str()));
+    tenants.chain(prefixes).filter_map(|(flag, name)| {
+        let (mistaken, remedy) = match (name.contains(','), name.ends_with('*')) {
+            (true, _) => ("list", format!("one --{flag} for each")),
+            (_, true) => ("pattern", "--prefix".to_owned()),
+            _ => return None,
+        };
+        Some(format!(
+            "warning: {name:?} is one {flag}, not a {mistaken}; if you meant several, revoke the \
+             key and add it with {remedy}"
+        ))
+    })
+}
+
+/// A tenant or prefix for the list: in quotes if it could be read as several, as a prefix, or as
+/// all tenants.
+fn quoted(name: &str) -> String {
+    let is_special = |c: char| c.is_whitespace() || matches!(c, ',' | '*' | '"');
+    match name == "all" || name.contains(is_special) {
+        true => format!("{name:?}"),
+        false => name.to_owned(),
+    }
+}
+
 fn tenant(text: &str) -> Result<TenantName, String> {
     TenantName::new(text).map_err(|error| format!("a tenant {error}"))
 }
@@ -151,7 +207,10 @@ pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyFileError> {
 }
 
 fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
-    let expires = args.expires.map(|time| now_ms + time.as_millis() as u64);
+    let expires = args.expires.map(|expiry| match expiry {
+        Expiry::After(time) => now_ms + time.as_millis() as u64,
+        Expiry::At(time) => time.as_millis() as u64,
+    });
     let (key, text) = NewKey {
         name: args.name.clone(),
         scopes: args.scopes.iter().copied().map(Scope::from).collect(),
@@ -166,6 +225,9 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
     .make()?;
     let file = args.file.file();
     file.add(key)?;
+    for warning in warnings(args) {
+        print_error(&warning);
+    }
     if args.file.keys.keys_file.is_none() && !node::is_used(&args.file.dir.data_dir) {
         print_error(
             "no service has used this data directory yet: if yours runs already, it does not see \
@@ -204,11 +266,11 @@ fn list(args: &ListKeysArgs, now_ms: u64) -> Result<bool, KeyFileError> {
 
 fn row(key: &AccessKey, now_ms: u64) -> [String; 5] {
     let scopes: Vec<&str> = key.scopes.iter().map(|scope| scope.as_str()).collect();
-    let prefixes = key.prefixes.iter().map(|prefix| format!("{prefix}*"));
+    let prefixes = key.prefixes.iter().map(|prefix| quoted(prefix) + "*");
     let tenants: Vec<String> = key
         .tenants
         .iter()
-        .map(ToString::to_string)
+        .map(|name| quoted(name.as_str()))
         .chain(prefixes)
         .collect();
     let expires = match key.expires_at_ms {

@@ -169,8 +169,8 @@ pub struct RepartitionArgs {
 /// The arguments of `headcount restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Backup directory; - reads a backup from standard input.
-    #[arg(long, value_name = "DIRECTORY")]
+    /// Backup directory, or a backup in one file; - reads that from standard input.
+    #[arg(long, value_name = "PATH")]
     pub from: String,
     /// The new data directory.
     #[command(flatten)]

@@ -214,6 +214,8 @@ fn a_node_with_a_certificate_is_not_announced_without_tls() {
     let tls = "tls_cert_file = \"FILE\"\ntls_key_file = \"FILE\"\namqp_url = \"amqp://a\"\n";
     let refused = counter(&["--advertise-url=http://c1:3000"], tls, b"").expect_err("refused");
     assert!(refused.contains("must begin with https://"), "{refused}");
+    let bare = counter(&["--advertise-url=c1:3000"], tls, b"").expect_err("refused");
+    assert!(bare.contains("such as http://host:3001"), "{bare}");
     counter(&["--advertise-url=https://c1:3000"], tls, b"").expect("valid");
 }
 
@@ -368,4 +370,13 @@ fn what_is_wrong_names_where_it_is_from_and_shows_nothing() {
         "amqp-url-file is \"/none\" (from the file SETTINGS): No such file or directory (os error \
          2)"
     );
+}
+
+#[test]
+fn a_syntax_error_names_its_line_and_setting_but_no_value() {
+    let settings = "\u{feff}# The broker\namqp_url = \"amqp://u:hunter2@a\n";
+    let error = serve(&[], settings).expect_err("refused");
+    let place = "the settings file SETTINGS (from --config): line 2, column 31, in amqp_url: ";
+    assert!(error.starts_with(place), "{error}");
+    assert!(!error.contains("hunter2"), "{error}");
 }

@@ -16,6 +16,7 @@ mod division;
 mod log_filter;
 mod reload;
 mod sources;
+mod syntax;
 mod values;
 
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};

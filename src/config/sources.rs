@@ -11,8 +11,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command};
 
-use super::check_private;
-use headcount_model::BYTE_ORDER_MARK;
+use super::{check_private, syntax, values};
 
 /// Settings whose values may contain passwords.
 const SECRETS: [&str; 2] = ["amqp-url", "management-url"];
@@ -227,17 +226,14 @@ fn variable(key: &str) -> String {
 
 /// Reads the settings in a file. The error says what is wrong.
 fn read_file(path: &str) -> Result<BTreeMap<String, String>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let table: toml::Table = text
-        .trim_start_matches(BYTE_ORDER_MARK)
-        .parse()
-        .map_err(|error: toml::de::Error| error.message().to_owned())?;
+    let text = values::read(path)?;
     let nodes = super::nodes();
     let known = nodes
         .iter()
         .flat_map(super::settings)
         .map(|arg| arg.get_id().as_str());
     let known: Vec<&str> = known.collect();
+    let table = syntax::parse(&text, &known)?;
     let mut values = BTreeMap::new();
     for (name, value) in table {
         if !known.contains(&name.as_str()) {

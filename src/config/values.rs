@@ -86,7 +86,8 @@ pub(super) fn path(text: &str) -> Parsed<PathBuf> {
 /// Parses the URL at which other nodes reach this one.
 pub(super) fn node_url(text: &str) -> Parsed<String> {
     const FORM: &str = "it must be a URL such as http://host:3001, or unix:/path of a socket";
-    let NodeUrl { base, socket } = NodeUrl::parse(text).map_err(|_| FORM)?;
+    // It is announced as it is, also to nodes of releases that need the scheme.
+    let NodeUrl { base, socket } = NodeUrl::parse_with_scheme(text).map_err(|_| FORM)?;
     if socket.is_some() {
         return Ok(text.to_owned());
     }
@@ -254,7 +255,7 @@ pub(super) fn certificates(path: &str) -> Result<String, String> {
 }
 
 /// Reads a text file, without a byte order mark.
-fn read(path: &str) -> Result<String, String> {
+pub(super) fn read(path: &str) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| error.to_string())?;
     if UTF_16_MARKS.iter().any(|mark| bytes.starts_with(mark)) {
         return Err("it is UTF-16; save it as UTF-8".to_owned());

@@ -4,7 +4,7 @@
 //! everything in it was recounted.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::NodeError;
 use super::owner::Owner;
-use super::stores::options;
+use super::stores::{options, refuse_file};
 use super::system::{new_epoch, system};
 use crate::config::StoreArgs;
 use headcount_auth::ClusterSecret;
@@ -37,7 +37,7 @@ use headcount_store::disk::{
 /// of a service that runs alone have the same name in their stores.
 const COUNTER_FILE_NAME: &str = ".counter";
 
-/// Bytes of standard input that are read at once.
+/// Bytes of a backup in one file that are read at once.
 const INPUT_BYTES: usize = 256 * 1024;
 
 /// The reason why a backup was not made or restored.
@@ -62,6 +62,14 @@ pub enum CopyError {
         dir: PathBuf,
         /// The error of the operating system.
         source: io::Error,
+    },
+    /// What should be a backup in one file can't be restored.
+    #[error("{name}: {why}")]
+    Input {
+        /// The file, or standard input.
+        name: String,
+        /// What is wrong, and what to do.
+        why: String,
     },
     /// Standard input or standard output failed.
     #[error("{0}: {1}")]
@@ -149,6 +157,7 @@ pub async fn back_up(
     to: &Path,
     mut progress: impl FnMut(u64),
 ) -> Result<BackupSummary, CopyError> {
+    refuse_file(to, "--to, or write one file with --to - > FILE").map_err(BackupError::from)?;
     let mut dir = BackupDir::open(to)?;
     let request = BackupRequest {
         has: dir.has()?,
@@ -199,11 +208,14 @@ pub async fn back_up_to(
     Ok(received)
 }
 
-/// Makes a data directory from the backup in the directory `from`.
+/// Makes a data directory from the backup in the directory or file `from`.
 ///
 /// # Errors
 /// [`CopyError`].
 pub fn restore(from: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
+    if !from.is_dir() {
+        return restore_file(from, to);
+    }
     let parts = BackupDir::read(from)?;
     let parts = parts.map(|part| Ok(part.map_err(BackupError::from)?));
     let mut summary = restore_parts(parts, to)?;
@@ -218,13 +230,71 @@ pub fn restore(from: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> 
 /// # Errors
 /// [`CopyError`].
 pub fn restore_from(input: &mut impl Read, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    let mut buffer = vec![0; INPUT_BYTES];
-    let parts = std::iter::from_fn(|| match input.read(&mut buffer) {
-        Ok(0) => None,
-        Ok(bytes) => Some(Ok(buffer[..bytes].to_vec())),
-        Err(error) => Some(Err(CopyError::Stream("standard input", error))),
-    });
-    restore_parts(parts, to)
+    restore_parts(parts_of(input, "standard input")?, to)
+}
+
+fn restore_file(path: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
+    let name = &path.display().to_string();
+    let mut file = File::open(path).map_err(|error| unusable(name, error))?;
+    // Checked first, so that a bad copy leaves no unfinished data directory, which would hinder the
+    // next attempt. A pipe can be read only once.
+    if path.is_file() {
+        let damaged = |error| unusable(name, format!("{error}; restore another copy"));
+        let mut check = BackupCheck::default();
+        for part in parts_of(&mut file, name)? {
+            check.push(&part?).map_err(damaged)?;
+        }
+        check.finish().map_err(damaged)?;
+        file.rewind().map_err(|error| unusable(name, error))?;
+    }
+    restore_parts(parts_of(&mut file, name)?, to)
+}
+
+/// The parts of `input`, if it begins like a backup.
+fn parts_of(
+    input: &mut impl Read,
+    name: &str,
+) -> Result<impl Iterator<Item = Result<Vec<u8>, CopyError>>, CopyError> {
+    let mut read = move || {
+        let mut part = Vec::with_capacity(INPUT_BYTES);
+        let filled = input
+            .by_ref()
+            .take(INPUT_BYTES as u64)
+            .read_to_end(&mut part);
+        filled.map(|_| part).map_err(|error| unusable(name, error))
+    };
+    let first = read()?;
+    if let Some(why) = why_no_backup(&first) {
+        return Err(unusable(
+            name,
+            format!("{}: {why}", BackupError::NotABackup),
+        ));
+    }
+    let parts = std::iter::once(Ok(first)).chain(std::iter::repeat_with(read));
+    Ok(parts.take_while(|part| !part.as_ref().is_ok_and(Vec::is_empty)))
+}
+
+/// What a file that begins with `head` is instead of a backup, and what to do.
+fn why_no_backup(head: &[u8]) -> Option<&'static str> {
+    Some(match head {
+        [b'H', b'C', b'B', b'K', ..] => return None,
+        [b'H', b'C', b'B', b'I', ..] => "it is one file of a backup directory; name the directory",
+        [] => "it is empty; check the command that wrote it",
+        [0x1f, 0x8b, ..] => "it is compressed; unpack it with gzip -d first",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed; unpack it with zstd -d first",
+        _ if head.get(257..262) == Some(b"ustar") => "it is an archive; unpack it with tar first",
+        _ => {
+            "name a directory or a file that headcount backup wrote; a file of items is for \
+             headcount load"
+        }
+    })
+}
+
+fn unusable(name: &str, why: impl ToString) -> CopyError {
+    CopyError::Input {
+        name: name.to_owned(),
+        why: why.to_string(),
+    }
 }
 
 fn restore_parts(
@@ -232,6 +302,7 @@ fn restore_parts(
     to: &StoreArgs,
 ) -> Result<BackupSummary, CopyError> {
     let path = &to.dir.data_dir;
+    refuse_file(path, "--data-dir").map_err(BackupError::from)?;
     let owner = Owner::of(path);
     let mut dir = RestoredDir::create(path, now_ms())?;
     for part in parts {

@@ -13,6 +13,7 @@ use super::partitions::{own_replicas, partitions};
 use super::replica::Surroundings;
 use super::replicas::{Replicas, stores_of};
 use super::skeleton::{Skeleton, end};
+use super::stores::refuse_file;
 use super::{CLOSE_TIMEOUT, Listening, NodeError, kept_division};
 use crate::config::{CounterArgs, DivisionArgs, Reload};
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
@@ -36,6 +37,7 @@ pub async fn counter(
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
     let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
+    refuse_file(data_dir, "--data-dir")?;
     let known = known(&config)?;
     let stores = known.as_ref().map(|it| stores_to_come(&config, it));
     let stores = stores.transpose()?.unwrap_or(1);

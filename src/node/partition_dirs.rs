@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use super::NodeError;
-use super::stores::is_data_dir;
+use super::stores::{is_data_dir, refuse_file};
 use headcount_model::{Partition, Partitioning};
 use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
 
@@ -176,6 +176,7 @@ pub(super) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
 /// # Errors
 /// No service would start with the directory.
 pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeError> {
+    refuse_file(data_dir, "--data-dir")?;
     refuse_unfinished(data_dir)?;
     let Some(partitioning) = partitioning_of(data_dir).filter(|it| it.only().is_none()) else {
         return Ok((vec![data_dir.to_owned()], None));

@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::local_partition::open_local;
 use super::owner::Owner;
 use super::partition_dirs::{UNFINISHED, local_dirs, part_of, refuse_part, stores_in};
-use super::stores::{open_reader, options, verify};
+use super::stores::{open_reader, options, refuse_file, verify};
 use super::system::{new_epoch, raise_files_limit};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::StoreArgs;
@@ -100,6 +100,7 @@ pub fn repartition(
         .components()
         .collect();
     refuse_if(to.symlink_metadata().is_ok(), &to, NOT_NEW)?;
+    refuse_file(&to, "--to")?;
     refuse_if(part_of(&to).is_some(), &to, CALLED_A_PART)?;
     let real = |path: &Path| path.canonicalize().map_err(making(&to));
     let is_inside = real(to.parent().unwrap_or(&to))?.starts_with(real(&from.dir.data_dir)?);

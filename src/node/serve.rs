@@ -14,7 +14,7 @@ use super::coordinator::partitioned;
 use super::keys::open_keys;
 use super::local_partition::{partitioning, start_all};
 use super::skeleton::{Skeleton, end};
-use super::stores::RunningCounter;
+use super::stores::{RunningCounter, refuse_file};
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
 use crate::config::{Reload, ServeArgs};
 use headcount_http::{self as http, App};
@@ -32,6 +32,10 @@ pub async fn serve(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
+    refuse_file(&config.store.dir.data_dir, "--data-dir").map_err(|error| NodeError::Setting {
+        key: "data-dir",
+        detail: error.to_string(),
+    })?;
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());
     let Skeleton {

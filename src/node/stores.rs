@@ -126,8 +126,23 @@ pub(super) fn options(memory_bytes_max: usize) -> DiskOptions {
     }
 }
 
+/// Refuses a file in the place of the directory `path`, or of one above it. The operating system
+/// would name neither the file nor the `flag` that has it.
+pub(super) fn refuse_file(path: &Path, flag: &str) -> Result<(), StoreError> {
+    // Without a final slash, with which a file is not found.
+    let mut parts = path.components().as_path().ancestors();
+    match parts.find(|part| part.exists()) {
+        Some(file) if !file.is_dir() => Err(StoreError::Foreign {
+            path: file.to_owned(),
+            detail: format!("is a file, where a directory is needed; name a directory with {flag}"),
+        }),
+        _ => Ok(()),
+    }
+}
+
 /// Opens the existing store of counter `name`.
 pub(super) fn open_existing(config: &StoreArgs, name: &str) -> Result<DiskStore, NodeError> {
+    refuse_file(&config.dir.data_dir, "--data-dir")?;
     let dir = DataDir::open_existing(&config.dir.data_dir)?;
     let owner = &dir.identity().counter;
     if owner != name {
@@ -179,6 +194,8 @@ pub(super) fn is_data_dir(path: &Path) -> bool {
 /// empty or can't be written.
 pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), NodeError> {
     let from = &config.dir.data_dir;
+    refuse_file(from, "--data-dir")?;
+    refuse_file(to, "--to")?;
     let part = part_of(from).or_else(|| part_of(&from.canonicalize().ok()?));
     if part != part_of(to) || partitioning_of(from).is_some_and(|it| it.only().is_none()) {
         return Err(NodeError::Setting {

@@ -8,8 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
-use crate::node::{Node, items, run};
+use crate::node::{Node, headcount, items, run};
 use headcount_testkit::private::write_private;
+use headcount_testkit::process::{self, Ran};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_is_restored_with_every_acknowledged_item() {
@@ -88,4 +89,74 @@ async fn a_backup_is_sent_only_to_operators() {
     );
     let file = fs::metadata(open.data_dir().join("BACKUP-SECRET")).expect("a file");
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
+}
+
+/// Runs a command for `node` in the directory `dir`.
+fn run_in(dir: &tempfile::TempDir, node: &Node, args: &str) -> Ran {
+    let mut command = headcount();
+    command.current_dir(dir).env("HEADCOUNT_URL", node.url());
+    process::run(command.args(args.split(' ')), "")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_in_one_file_is_restored_and_any_other_file_is_explained() {
+    let node = Node::start(&[]);
+    // More than is read at once.
+    node.post(&items("a", 0, 30_000)).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let args = ["backup", "--url", node.url(), "--to", "-"];
+    let whole = headcount().args(args).output().expect("run").stdout;
+    run_in(&dir, &node, "backup --to b");
+    let index = fs::read(dir.path().join("b/BACKUP")).expect("an index");
+    let restore = |content: &[u8]| {
+        fs::write(dir.path().join("file"), content).expect("written");
+        run_in(&dir, &node, "restore --from file --data-dir new")
+    };
+    for (content, why) in [
+        (&whole[..whole.len() - 1], "truncated"),
+        (&index, "name the directory"),
+        (b"", "it is empty"),
+        (b"\x1f\x8b\x08", "gzip -d"),
+        (b"id,tenant\n1,a\n", "headcount load"),
+    ] {
+        let Ran { status, stderr, .. } = restore(content);
+        assert_eq!(status.code(), Some(1));
+        assert!(
+            stderr.contains("file: ") && stderr.contains(why),
+            "{stderr}"
+        );
+        assert!(!dir.path().join("new").exists(), "{why}");
+    }
+    let restored = restore(&whole);
+    assert!(restored.status.success(), "{}", restored.stderr);
+    let next = Node::start_in(&dir.path().join("new"), &[]);
+    assert_eq!(next.count("a").await, 30_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_in_the_place_of_a_directory_is_named_with_its_flag() {
+    let node = Node::start(&[]);
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("f"), "kept").expect("written");
+    run_in(&dir, &node, "backup --to b");
+    for (command, flag, code) in [
+        ("serve --listen 127.0.0.1:0", "--data-dir", 2),
+        ("verify", "--data-dir", 1),
+        ("salvage --to new", "--data-dir", 1),
+        ("salvage", "--to", 1),
+        ("repartition --into 2 --to new", "--data-dir", 1),
+        ("backup", "--to", 1),
+        ("restore --from b", "--data-dir", 1),
+        ("key list", "--data-dir", 1),
+        ("key add k --scope read", "--data-dir", 1),
+    ] {
+        for path in ["f", "f/", "f/below"] {
+            let args = format!("{command} {flag} {path}");
+            let Ran { status, stderr, .. } = run_in(&dir, &node, &args);
+            assert_eq!(status.code(), Some(code), "{args}: {stderr}");
+            assert!(stderr.contains(" f: is a file"), "{args}: {stderr}");
+            assert!(stderr.contains(flag), "{args}: {stderr}");
+        }
+    }
+    assert_eq!(fs::read(dir.path().join("f")).expect("a file"), b"kept");
 }

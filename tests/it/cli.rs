@@ -131,7 +131,7 @@ async fn load_names_the_lines_that_are_refused() {
     let good = "{\"id\":\"1\",\"tenant\":\"a\"}\n";
     std::fs::write(
         &path,
-        format!("{good}\n{good}{{\"id\":1,\"tenant\":\"a\"}}\n"),
+        format!("{good}\n{good}{{\"id\":true,\"tenant\":\"a\"}}\n"),
     )
     .expect("written");
     let refused = run(&["load", "--url", node.url(), "--batch-items", "1", &path]);
@@ -139,7 +139,7 @@ async fn load_names_the_lines_that_are_refused() {
     assert!(
         refused
             .stderr
-            .contains("line 4: id must be a string, not a number"),
+            .contains("line 4: id must be a string or an integer, not a boolean"),
         "{}",
         refused.stderr
     );
@@ -285,4 +285,86 @@ async fn readers_that_have_gone_stop_neither_server_nor_commands() {
         wait(&mut server, TEST_TIMEOUT).expect("an end").code(),
         Some(0)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_url_needs_no_scheme() {
+    let node = Node::start(&[]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let bare = node.url().strip_prefix("http://").expect("a URL");
+    for args in CLIENTS.into_iter().chain(["health", "backup --to b"]) {
+        let mut command = headcount();
+        command.args(args.split(' ')).args(["--url", bare]);
+        let ran = process::run(command.current_dir(&dir), &lines(0..1));
+        assert_eq!(ran.status.code(), Some(0), "{args}: {}", ran.stderr);
+    }
+}
+
+/// Commands that send an API key.
+const CLIENTS: [&str; 4] = [
+    "count a",
+    "status",
+    "load -",
+    "bench --requests 1 --connections 1 --warmup-s 0",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_is_refused_says_where_its_key_goes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let weak = crate::keys::add(dir.path(), "weak", &["--scope=read", "--tenant=other"]);
+    let node = Node::start_in(dir.path(), &[]);
+    for args in CLIENTS {
+        for (key, status) in [("", "401"), ("hck_0", "401"), (&weak, "403")] {
+            let mut command = headcount();
+            command.args(args.split(' ')).args(["--url", node.url()]);
+            let ran = process::run(command.env("HEADCOUNT_KEY", key), &lines(0..1));
+            let said = ran.stderr;
+            assert_eq!(ran.status.code(), Some(1), "{args}: {said}");
+            assert!(said.contains(status), "{args}: {said}");
+            assert!(said.contains("HEADCOUNT_KEY"), "{args}: {said}");
+            assert!(!said.contains("hck_"), "{args}: {said}");
+        }
+    }
+}
+
+#[test]
+fn a_key_is_listed_so_that_each_tenant_is_told_from_the_next() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = |args: &str| {
+        let mut command = headcount();
+        process::run(
+            command.current_dir(&dir).arg("key").args(args.split(' ')),
+            "",
+        )
+    };
+    let odd = key("add odd --scope read,write --tenant a,b --tenant c* --prefix d,e").stderr;
+    for warning in [
+        r#""a,b" is one tenant"#,
+        r#""d,e" is one prefix"#,
+        r#""c*" is one tenant"#,
+    ] {
+        assert!(odd.contains(warning), "{odd}");
+    }
+    let plain = key("add plain --scope read --tenant a --tenant all --expires 2099-06-01").stderr;
+    assert!(!plain.contains("is one"), "{plain}");
+    let list = key("list").stdout;
+    for cell in [
+        r#" "a,b","c*","d,e"* "#,
+        r#" a,"all" "#,
+        "01 Jun 2099 00:00:00 GMT",
+    ] {
+        assert!(list.contains(cell), "{list}");
+    }
+    let listed: serde_json::Value = serde_json::from_str(&key("list --json").stdout).expect("JSON");
+    assert_eq!(listed[0]["tenants"], json!(["a,b", "c*"]));
+    assert_eq!(listed[0]["scopes"], json!(["read", "write"]));
+    for (expires, why) in [
+        ("2020-01-01", "in the past"),
+        ("9999-01-01", "100 years"),
+        ("2099-02-30", "a date that exists"),
+    ] {
+        let refused = key(&format!("add k --scope read --expires {expires}"));
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(refused.stderr.contains(why), "{}", refused.stderr);
+    }
 }

@@ -75,6 +75,21 @@ impl ClientError {
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::NoAnswer(_) | Self::Unavailable { .. })
     }
+
+    /// Adds to the `detail` of a refusal what the user of a command can do about it. A node can
+    /// only name the header that it misses.
+    #[must_use]
+    pub fn with_remedy(status: u16, detail: String) -> String {
+        let remedy = match status {
+            401 => "For this command, set HEADCOUNT_KEY to the key.",
+            403 => {
+                "Set HEADCOUNT_KEY to a key that allows this; headcount key list shows what each \
+                 key may do."
+            }
+            _ => return detail,
+        };
+        format!("{}. {remedy}", detail.trim_end_matches('.'))
+    }
 }
 
 /// Problem details (RFC 9457), decoded from a response.
@@ -124,7 +139,7 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
     }
     ClientError::Refused {
         status,
-        detail,
+        detail: ClientError::with_remedy(status, detail),
         item_errors: by_index(problem.errors),
     }
 }

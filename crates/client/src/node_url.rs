@@ -25,8 +25,18 @@ pub struct NodeUrl {
 }
 
 impl NodeUrl {
-    /// Parses `http://…`, `https://…` or `unix:/path`.
+    /// Parses `http://…`, `https://…`, `unix:/path`, or an address without a scheme, such as
+    /// `localhost:3000`: that is HTTP, or HTTPS at port 443.
     pub fn parse(text: &str) -> Result<Self, ClientError> {
+        Self::parse_with_scheme(text).or_else(|wrong| {
+            let whole = implied_scheme(text).map(|scheme| format!("{scheme}://{text}"));
+            let parsed = whole.and_then(|whole| Self::parse_with_scheme(&whole).ok());
+            parsed.ok_or(wrong)
+        })
+    }
+
+    /// Parses only `http://…`, `https://…` or `unix:/path`.
+    pub fn parse_with_scheme(text: &str) -> Result<Self, ClientError> {
         let wrong = || ClientError::Url(text.to_owned());
         let socket = match text.parse() {
             Ok(SocketAddress::Unix(path)) => Some(path),
@@ -55,6 +65,22 @@ impl NodeUrl {
             None if is_this_machine(self.base.host_str().unwrap_or_default()) => builder.no_proxy(),
             None => builder,
         }
+    }
+}
+
+/// The scheme of a text that begins with a host. A path, a number or a single word is more likely a
+/// mistake, and must not be sent an API key.
+fn implied_scheme(text: &str) -> Option<&'static str> {
+    let authority = text.split('/').next()?;
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if !authority.ends_with(']') => (host, Some(port.parse::<u16>().ok()?)),
+        _ => (authority, None),
+    };
+    match port {
+        _ if host == "unix" || host.starts_with('.') => None,
+        Some(443) => Some("https"),
+        Some(_) => Some("http"),
+        None => (host == "localhost" || host.contains(['.', '['])).then_some("http"),
     }
 }
 
@@ -91,6 +117,14 @@ mod tests {
             ("http://a", "http://a/"),
             ("https://a/b//", "https://a/b/"),
             ("unix:/run/a", "http://localhost/"),
+            ("localhost:3000", "http://localhost:3000/"),
+            ("localhost", "http://localhost/"),
+            ("c1:3000/b", "http://c1:3000/b/"),
+            ("127.0.0.1:3000", "http://127.0.0.1:3000/"),
+            ("[::1]:3000", "http://[::1]:3000/"),
+            ("[::1]", "http://[::1]/"),
+            ("a.example", "http://a.example/"),
+            ("a.example:443", "https://a.example/"),
         ] {
             let node_url = NodeUrl::parse(text).expect(text);
             assert_eq!(node_url.base.as_str(), base);
@@ -101,7 +135,14 @@ mod tests {
             "ftp://a",
             "unix:a",
             "unix:",
-            "localhost:3000",
+            "unix:80",
+            "3000",
+            ":3000",
+            "a:70000",
+            "/run/a.sock",
+            "./a.sock",
+            "http//a.example",
+            "htp://a:3000",
         ] {
             assert!(NodeUrl::parse(text).is_err(), "{text}");
         }

@@ -56,6 +56,13 @@ pub enum KeyFileError {
         /// What is wrong.
         why: String,
     },
+    /// A file is where the path needs a directory.
+    #[error(
+        "{}: is a file, where a directory is needed; name the data directory with --data-dir, or \
+         the file of keys with --keys-file",
+        .0.display()
+    )]
+    NoDirectory(PathBuf),
     /// Another key has the name.
     #[error("there is a key called {0} already; revoke it first, or choose another name")]
     Taken(String),
@@ -205,10 +212,7 @@ impl KeyFile {
             Some(parent) if parent != Path::new("") => parent,
             _ => Path::new("."),
         };
-        let in_parent = |source| KeyFileError::Io {
-            path: parent.to_owned(),
-            source,
-        };
+        let in_parent = |source| io_error(parent, source);
         make_dir(parent).map_err(in_parent)?;
         let _lock = lock(parent, &path).map_err(in_parent)?;
         let mut keys = self.read()?.unwrap_or_default();
@@ -231,11 +235,19 @@ impl KeyFile {
     }
 
     fn io(&self, source: io::Error) -> KeyFileError {
-        KeyFileError::Io {
-            path: self.0.clone(),
-            source,
-        }
+        io_error(&self.0, source)
     }
+}
+
+fn io_error(path: &Path, source: io::Error) -> KeyFileError {
+    // The operating system does not say which part of the path it means.
+    if source.kind() == io::ErrorKind::NotADirectory
+        && let Some(file) = path.ancestors().find(|part| part.is_file())
+    {
+        return KeyFileError::NoDirectory(file.to_owned());
+    }
+    let path = path.to_owned();
+    KeyFileError::Io { path, source }
 }
 
 /// Reads the keys of a file, or returns what is wrong with it.

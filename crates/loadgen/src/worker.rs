@@ -215,7 +215,7 @@ impl Shared {
         }
         Err(BenchError::Refused {
             status,
-            detail: detail(answer.body),
+            detail: headcount_client::ClientError::with_remedy(status, detail(answer.body)),
         })
     }
 }

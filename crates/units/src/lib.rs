@@ -3,6 +3,10 @@
 //! Invariant: a number without a unit has the unit that the parser was given, and every error says
 //! what is allowed.
 
+mod moment;
+
+pub use moment::moment;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
