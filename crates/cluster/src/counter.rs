@@ -75,13 +75,8 @@ impl<S: Store> CounterNode<S> {
         let deliveries = AmqpDeliveries::start(amqp.clone(), name.clone(), ask, nodes);
         let learn = learn_service(amqp.origin.clone(), Arc::clone(&store_status));
         let disconnected = disconnected(deliveries.status(), amqp.health.clone());
-        let announce = announce(
-            settings.own,
-            amqp.origin.clone(),
-            reader,
-            store_status,
-            deliveries.status(),
-        );
+        let (origin, consuming) = (amqp.origin.clone(), deliveries.status());
+        let announce = announce(settings.own, origin, reader, store_status, consuming);
         let (node, own) = (format!("{name}-{life:016x}"), announce());
         let presence = Presence::start(amqp.clone(), node.clone(), announce);
         let conflicts = detect_conflicts(&supervisor, presence.everybody(), node, own);

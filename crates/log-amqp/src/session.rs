@@ -268,11 +268,7 @@ impl ConsumerSession {
             let may_create = decision.may_create();
             match decision {
                 Decision::Wait { replaced } => {
-                    if replaced {
-                        elsewhere::check(broker, Silent::MayKnow).await?;
-                        broker.mark(&Marker::Replaced).await?;
-                    }
-                    elsewhere::wait_for_bootstrap(broker).await?;
+                    wait_for_bootstrap(broker, replaced).await?;
                     continue;
                 }
                 Decision::Listen => {
@@ -383,6 +379,15 @@ impl ConsumerSession {
         tokio::time::sleep(CANCELLED_PAUSE).await;
         Ok(())
     }
+}
+
+/// Waits for a coordinator, after declaring that the broker was `replaced` if it was.
+async fn wait_for_bootstrap(broker: &mut Broker, replaced: bool) -> Result<(), BrokerError> {
+    if replaced {
+        elsewhere::check(broker, Silent::MayKnow).await?;
+        broker.mark(&Marker::Replaced).await?;
+    }
+    elsewhere::wait_for_bootstrap(broker).await
 }
 
 /// Refuses to consume if the settings are not those of the cluster.

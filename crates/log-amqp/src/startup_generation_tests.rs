@@ -246,8 +246,7 @@ fn every_case() -> impl Iterator<Item = (Facts, StoreStatus, Option<Peers>)> {
     fn peers(number: u32) -> Peers {
         Peers {
             older_than_broker: bit(number, 0).then(|| "c2".to_owned()),
-            started: bit(number, 1).then(|| "c3".to_owned()),
-            unsure: bit(number, 2).then(|| "c4".to_owned()),
+            unsure: bit(number, 1).then(|| "c4".to_owned()),
         }
     }
     (0..3 << 13).flat_map(move |number: u32| {
@@ -272,7 +271,7 @@ fn every_case() -> impl Iterator<Item = (Facts, StoreStatus, Option<Peers>)> {
             adopted: bit(number, 12),
             generation: generations[number as usize >> 13],
         };
-        let heard = (0..8).map(peers).map(Some).chain([None]);
+        let heard = (0..4).map(peers).map(Some).chain([None]);
         heard.map(move |peers| (facts, store_status, peers))
     })
 }
