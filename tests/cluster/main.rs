@@ -51,6 +51,6 @@ mod waiting;
 
 use headcount_testkit::cluster::{ending, invariant_checker};
 use headcount_testkit::{
-    broker, broker_node, checker, cluster, node, ports, process, readme, reaper, small_disk,
-    tcp_proxy, vhost, wait,
+    broker, broker_node, checker, cluster, node, ports, process, reaper, small_disk, tcp_proxy,
+    vhost, wait,
 };

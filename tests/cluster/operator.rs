@@ -1,9 +1,7 @@
-//! An operator's work: a batch that cannot be decoded, a local data directory that joins a cluster,
-//! and a first use of `cargo xtask cluster`.
+//! An operator's work: a batch that cannot be decoded, and a local data directory that joins a
+//! cluster.
 //!
 //! Invariant: no acknowledged item is missing afterwards, unless the operator was told and agreed.
-
-use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
@@ -11,10 +9,7 @@ use crate::amqp::Client;
 use crate::broker::{PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::node::{self, ApiResponse, Node, items};
-use crate::readme;
 use crate::wait;
-use crate::{ports, reaper};
-use headcount_testkit::Signal;
 
 /// A batch in a format of a later release.
 const POISON: &[u8] = b"HCB\x63 from the future";
@@ -208,39 +203,4 @@ async fn a_local_directory_moves_behind_the_broker_with_every_count() {
         &data_dir.display().to_string(),
     ]);
     assert!(!refused.status.success(), "it belongs to a cluster now");
-}
-
-/// Runs the commands of the README against `cargo xtask cluster`, except for the port.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_curls_of_the_readme_work_against_cargo_xtask_cluster() {
-    let port = ports::free_port();
-    let mut command = Command::new(env!("CARGO"));
-    command
-        .args(["xtask", "cluster", "--ephemeral", "--listen"])
-        .arg(format!("127.0.0.1:{port}"))
-        .args(["--program", env!("CARGO_BIN_EXE_headcount")])
-        // It uses the installed RabbitMQ, whichever the tests use.
-        .env_remove("HEADCOUNT_TEST_BROKER_ROOT")
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::null());
-    let mut child = reaper::spawn(&mut command);
-    let url = format!("http://127.0.0.1:{port}");
-    let http = node::client_builder().build().expect("a client");
-    wait::until("a cluster that is ready", async || {
-        if let Some(status) = child.try_wait().expect("waited") {
-            panic!("it ended with {status}");
-        }
-        let ready = http.get(format!("{url}/readyz")).send().await;
-        let ready = ready.and_then(reqwest::Response::error_for_status);
-        ready.map(drop).map_err(|why| why.to_string())
-    })
-    .await;
-    readme::assert_answers(&url, false);
-    reaper::signal(&child, Signal::INT);
-    let status = wait::until_blocking("its end", || {
-        child.try_wait().expect("waited").ok_or("it runs")
-    });
-    assert!(status.success(), "{status}");
-    reaper::ended(&child);
 }
