@@ -39,7 +39,7 @@ pub(super) fn start_metrics(
     supervisor.spawn(Task::MetricsUpkeep, keep_up(upkeep));
     Ok(Box::new(move || {
         telemetry::report_process();
-        metrics.render()
+        telemetry::with_former_names(metrics.render())
     }))
 }
 

@@ -22,6 +22,7 @@ pub(crate) fn report(view: &CounterInfo) {
         set(telemetry::COUNTER_LAG_BATCHES, batches as f64);
     }
     if let Some(ago_ms) = view.last_seen_ms_ago {
+        set(telemetry::COUNTER_SEEN_AGO, seconds(ago_ms));
         set(
             telemetry::COUNTER_SEEN,
             seconds(now_ms().saturating_sub(ago_ms)),
@@ -49,6 +50,9 @@ pub(crate) fn report(view: &CounterInfo) {
     set(telemetry::COUNTER_ITEMS, status.items as f64);
     set(telemetry::COUNTER_EPOCHS, status.epochs as f64);
     set(telemetry::COUNTER_HOLES, status.holes as f64);
+    set(telemetry::COUNTER_REDELIVERIES, status.redeliveries as f64);
+    set(telemetry::COUNTER_SNAPSHOTS, status.snapshots as f64);
+    set(telemetry::COUNTER_FORKS, status.forks as f64);
 }
 
 /// Sets the gauges of this process from those of `counters` whose store is in it: they have no URL.
@@ -76,9 +80,7 @@ pub(crate) fn report_process(counters: &[CounterInfo]) {
 /// of every reason for ever.
 pub(crate) fn incomplete<'c>(views: impl IntoIterator<Item = &'c CounterInfo>) -> String {
     let name = telemetry::COUNTER_INCOMPLETE;
-    let declared = telemetry::ALL.iter().find(|metric| metric.name == name);
-    let help = declared.map_or("", |metric| metric.help);
-    let mut text = format!("# HELP {name} {help}\n# TYPE {name} gauge\n");
+    let mut text = telemetry::heading(name);
     for view in views {
         let Ok(status) = &view.status else { continue };
         let reason = status.doubt.as_deref().unwrap_or_default();
@@ -222,6 +224,36 @@ mod tests {
             !text.contains("headcount_store"),
             "its store is on another node:\n{text}"
         );
+    }
+
+    #[test]
+    fn deprecated_metrics_have_their_values_once() {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            telemetry::describe();
+            report(&remote("c1", Ok(status())));
+            metrics::counter!(telemetry::POSTS_REJECTED, "reason" => "closed").increment(1);
+            telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 2);
+            telemetry::count(telemetry::CONFIRMS_TIMED_OUT, 3);
+            telemetry::count(telemetry::SNAPSHOTS_INGESTED, 4);
+        });
+        let text = telemetry::with_former_names(recorder.handle().render());
+        for line in [
+            r#"headcount_posts_refused_total{reason="closed"} 1"#,
+            "headcount_http_unauthorized_total 2",
+            "headcount_confirms_lost_total 3",
+            "headcount_snapshots_united_total 4",
+            r#"headcount_queue_messages{counter="c1"} 12"#,
+            r#"headcount_counter_seen_ago_seconds{counter="c1"} 0.25"#,
+            r#"headcount_counter_redeliveries{counter="c1"} 6"#,
+            r#"headcount_counter_snapshots{counter="c1"} 7"#,
+            r#"headcount_counter_forks{counter="c1"} 8"#,
+        ] {
+            assert_lines(&text, &[line]);
+            let name = line.split([' ', '{']).next().expect("a name");
+            let help = format!("# HELP {name} Deprecated");
+            assert_eq!(text.matches(&help).count(), 1, "{help} in\n{text}");
+        }
     }
 
     #[test]
