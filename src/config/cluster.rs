@@ -78,7 +78,8 @@ pub struct BrokerArgs {
     #[arg(long, env, value_name = "PREFIX", default_value = "headcount",
           value_parser = values::word)]
     pub prefix: String,
-    /// Queue type: quorum, or classic on a single-node broker.
+    /// Queue type: quorum, or classic on a single-node broker; classic queues confirm before they
+    /// sync, so a power loss of the broker can lose acknowledged items.
     #[arg(long, env, value_name = "TYPE", default_value = "quorum",
           value_parser = values::queue_type)]
     pub queue_type: QueueType,

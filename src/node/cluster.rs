@@ -18,8 +18,11 @@ use headcount_rpc_client::{Authentication, NodeClient, RemoteCounter};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::Supervisor;
 
-/// The broker options in a node's settings.
+/// The broker options in a node's settings. Warns if they weaken a promise.
 pub(super) fn amqp_options(cluster: &ClusterArgs, supervisor: &Supervisor) -> AmqpOptions {
+    if let Some(caveat) = cluster.broker.queue_type.caveat() {
+        tracing::warn!("{caveat}");
+    }
     AmqpOptions {
         confirm_timeout: cluster.confirm_timeout_ms,
         heartbeat: cluster.heartbeat_s,

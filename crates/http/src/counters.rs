@@ -154,8 +154,13 @@ pub(crate) struct CounterAnswer {
     /// The URL at which other nodes reach it; null for a counter in the same process.
     #[schema(required = true)]
     url: Option<String>,
-    /// What is wrong with the placement of its queue on the broker's nodes, and which command to
-    /// run; absent if no problem is known. This and the next three fields require the
+    /// The promise that the configured type of its queue does not keep; absent if it keeps all.
+    /// This is no fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    caveat: Option<String>,
+    /// What is wrong with the policies of its queue or its placement on the broker's nodes, and the
+    /// remedy; absent if no problem is known. This and the next three fields require the
     /// coordinator's setting `management-url`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -225,8 +230,12 @@ pub(crate) struct PositionAnswer {
 )]
 pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
     let counters = app.coordinator.counters().await;
+    let answer = |counter| CounterAnswer {
+        caveat: app.caveat.map(str::to_owned),
+        ..CounterAnswer::from(counter)
+    };
     json(&CountersAnswer {
-        counters: counters.into_iter().map(CounterAnswer::from).collect(),
+        counters: counters.into_iter().map(answer).collect(),
     })
 }
 

@@ -115,6 +115,8 @@ pub struct App {
     keys: Keys,
     /// What the broker refuses at the moment.
     refusal: BrokerRefusal,
+    /// The promise that the counters' queues do not keep.
+    caveat: Option<&'static str>,
     render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     live: Live,
 }
@@ -139,11 +141,18 @@ impl App {
             unpackers: Unpackers::default(),
             keys: Keys::default(),
             refusal: Box::new(|| None),
+            caveat: None,
             loss: None,
             backups: None,
             render_metrics,
             live: Live::default(),
         }
+    }
+
+    /// Sets the promise that the counters' queues do not keep; `/counters` reports it.
+    #[must_use]
+    pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
+        Self { caveat, ..self }
     }
 
     /// Sets the function that returns what the broker refuses; `/readyz` reports it.

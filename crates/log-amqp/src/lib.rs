@@ -111,6 +111,17 @@ pub enum QueueType {
     Classic,
 }
 
+impl QueueType {
+    /// The promise that queues of this type do not keep, if there is one.
+    #[must_use]
+    pub fn caveat(self) -> Option<&'static str> {
+        (self == Self::Classic).then_some(
+            "classic queues confirm before they sync, so a power loss of the broker can lose \
+             acknowledged items; queue-type quorum prevents that",
+        )
+    }
+}
+
 /// How to reach the broker, and how its objects are named. All nodes of a cluster need the same
 /// `prefix`, `partitioning` and `queue_type`.
 #[derive(Debug, Clone)]
