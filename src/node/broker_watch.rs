@@ -32,6 +32,8 @@ pub(super) struct BrokerWatch {
     warned: BTreeMap<String, String>,
     /// The error of the last poll, if it failed.
     failed: Option<ManagementError>,
+    /// Whether the last poll could not read the policies.
+    lacks_policies: bool,
 }
 
 impl BrokerWatch {
@@ -53,6 +55,7 @@ impl BrokerWatch {
             amqp: amqp.clone(),
             warned: BTreeMap::new(),
             failed: None,
+            lacks_policies: false,
         }))
     }
 
@@ -78,6 +81,7 @@ impl BrokerWatch {
                 if self.failed.take().is_some() {
                     tracing::info!("management API answers again");
                 }
+                self.note_policies(&look);
                 placement(vhost, &queues, look)
             }
             Err(error) => {
@@ -96,6 +100,18 @@ impl BrokerWatch {
             }
             coordinator.note_reported_state(name, |state| state.placement = placement);
         }
+    }
+
+    /// Logs when policies can no longer be checked.
+    fn note_policies(&mut self, look: &Look) {
+        let lacks = look.queues.iter().flatten().any(|it| it.policy.is_null());
+        if lacks && !self.lacks_policies {
+            tracing::warn!(
+                "management API does not report the policies of queues; check that none drops \
+                 messages: rabbitmqctl list_policies, and list_operator_policies"
+            );
+        }
+        self.lacks_policies = lacks;
     }
 
     /// Logs a warning if it changed.
@@ -130,17 +146,16 @@ fn placement(vhost: &str, queues: &[Vec<String>], look: Look) -> Vec<Option<Queu
         let each = names.iter().zip(states.by_ref());
         // Missing queues are reported elsewhere.
         let there = each.filter_map(|(queue, state)| Some((queue, state?)));
-        let badness = |state: &QueueState| {
-            let has_no_policy = state.harmful_settings().is_empty();
-            (has_no_policy, state.online.len(), state.members.len())
-        };
-        let worst = there.min_by_key(|(_, state)| badness(state))?;
-        let (queue, state) = worst;
+        let there: Vec<(&String, QueueState)> = there.collect();
+        let harmful = there.iter().flat_map(|(_, state)| state.harmful_settings());
+        let harmful: BTreeSet<String> = harmful.collect();
+        let health = |(_, state): &(_, QueueState)| (state.online.len(), state.members.len());
+        let (queue, state) = there.into_iter().min_by_key(health)?;
         Some(QueuePlacement {
             queue: queue.clone(),
             vhost: vhost.to_owned(),
             queues: names.clone(),
-            harmful_settings: state.harmful_settings(),
+            harmful_settings: harmful.into_iter().collect(),
             quorum: state.kind == "quorum",
             members: state.members.into_iter().collect(),
             online: state.online.into_iter().collect(),
@@ -179,7 +194,10 @@ mod tests {
         let look = Look {
             nodes: vec![node("r@a", true), node("r@b", false)],
             queues: vec![
-                Some(queue(&["r@a", "r@b"], &["r@a", "r@b"])),
+                Some(QueueState {
+                    policy: serde_json::json!({"expires": 1}),
+                    ..queue(&["r@a", "r@b"], &["r@a", "r@b"])
+                }),
                 Some(queue(&["r@a", "r@b"], &["r@a"])),
                 Some(queue(&["r@a"], &["r@a"])),
                 None,
@@ -188,6 +206,7 @@ mod tests {
         let told = placement("/", &[names("c1"), names("c2")], look);
         let first = told[0].as_ref().expect("both are there");
         assert_eq!(first.queue, "c1.1");
+        assert_eq!(first.harmful_settings, ["expires"], "of its other queue");
         assert_eq!(first.online.len(), 1);
         assert_eq!((first.nodes.len(), first.running.len()), (2, 1));
         let second = told[1].as_ref().expect("one is there");

@@ -81,13 +81,32 @@ async fn queues_that_are_made_again_under_load_lose_nothing() {
 
 /// A policy for all queues of the broker matches those of counters, too.
 async fn warns_of_a_policy(cluster: &mut Cluster) {
-    let policy = ["all", ".*", r#"{"max-length":100000}"#];
-    let set = [&["set_policy", "-p", cluster.vhost.name()][..], &policy].concat();
-    cluster.broker.node(0).run("rabbitmqctl", &set);
+    let (broker, vhost) = (cluster.broker.clone(), cluster.vhost.name().to_owned());
+    let set = |command, args: &[&str]| {
+        let args = [&[command, "-p", &vhost], args].concat();
+        broker.node(0).run("rabbitmqctl", &args);
+    };
+    set("set_policy", &["all", ".*", r#"{"max-length":100000}"#]);
+    warns_of(cluster, "max-length").await;
+
+    // Without statistics, queues come without their policies before RabbitMQ 4.2.5.
+    let off = "application:set_env(rabbitmq_management, disable_management_stats, true)";
+    broker.node(0).eval(off);
+    let (others, expires) = ("^(?!headcount)|ITEMS", r#"{"expires":9000000}"#);
+    set("set_policy", &["--priority=2", "others", others, expires]);
+    let refuses = r#"{"max-length":100000,"overflow":"reject-publish"}"#;
+    set("set_policy", &["--priority=1", "hosted", ".*", refuses]);
+    let ttl = r#"{"message-ttl":9000000}"#;
+    set("set_operator_policy", &["ttl", "items", ttl]);
+    warns_of(cluster, "message-ttl").await;
+}
+
+/// Waits for a warning of this setting, and of no other.
+async fn warns_of(cluster: &mut Cluster, setting: &str) {
     wait::until("a warning of the policy", async || {
         let counters = cluster.counters(0).await?;
         let warning = counters["c1"]["warning"].as_str().unwrap_or_default();
-        match warning.contains("a policy sets max-length") {
+        match warning.contains(&format!("a policy sets {setting} for")) {
             true => Ok(()),
             false => Err(counters["c1"].clone()),
         }

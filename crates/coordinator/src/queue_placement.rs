@@ -19,7 +19,7 @@ pub struct QueuePlacement {
     pub vhost: String,
     /// All queues of the counter. A command applies to all of them.
     pub queues: Vec<String>,
-    /// What a policy sets for it and must not set.
+    /// What a policy sets for any of them and must not set.
     pub harmful_settings: Vec<String>,
     /// Whether it is a quorum queue.
     pub quorum: bool,
@@ -34,13 +34,18 @@ pub struct QueuePlacement {
 }
 
 impl QueuePlacement {
-    /// Describes a problem with the members of the queue of `counter` and what the operator must
-    /// do; `None` if there is no problem.
+    /// Describes the problems with the policies and members of the queue of `counter` and what the
+    /// operator must do; `None` if there is no problem.
     #[must_use]
     pub fn warning(&self, counter: &str) -> Option<String> {
-        if !self.harmful_settings.is_empty() {
-            return Some(self.policy_warning());
-        }
+        let both = [self.policy_warning(counter), self.nodes_warning(counter)];
+        // The warning about nodes is last, because it ends with a command.
+        both.into_iter()
+            .flatten()
+            .reduce(|policy, nodes| format!("{policy}. Also, {nodes}"))
+    }
+
+    fn nodes_warning(&self, counter: &str) -> Option<String> {
         if !self.quorum {
             return self.classic_warning();
         }
@@ -55,14 +60,16 @@ impl QueuePlacement {
     }
 
     /// A policy for all queues matches this one, too.
-    fn policy_warning(&self) -> String {
-        format!(
-            "a policy sets {} for {}: the broker drops messages, refuses them or delivers them too \
-             late, and items can be missing in answers that are called exact. Exclude the queues \
-             of Headcount from that policy",
-            named(&self.harmful_settings),
-            self.queue
-        )
+    fn policy_warning(&self, counter: &str) -> Option<String> {
+        (!self.harmful_settings.is_empty()).then(|| {
+            format!(
+                "a policy sets {} for a queue of {counter}: the broker drops messages or delivers \
+                 them too late, and items can be missing in answers that are called exact. \
+                 Exclude {} from that policy",
+                named(&self.harmful_settings),
+                named(&self.queues)
+            )
+        })
     }
 
     fn classic_warning(&self) -> Option<String> {
@@ -203,14 +210,16 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_that_drops_messages_is_a_warning() {
-        let one = ["r@a"];
+    fn a_policy_that_drops_messages_is_a_warning_that_hides_no_other() {
+        let (one, two) = (["r@a"], ["r@a", "r@b"]);
         let limited = QueuePlacement {
             harmful_settings: vec!["max-length".to_owned()],
-            ..placement(&one, &one, &one, &one)
+            ..placement(&one, &one, &two, &two)
         };
         let warning = limited.warning("c1").expect("a warning");
-        assert!(warning.contains("sets max-length for headcount.items.0.c1"));
+        assert!(warning.contains("sets max-length for a queue of c1"));
+        assert!(warning.contains("Exclude headcount.items.0.c1 and "));
+        assert!(warning.contains("1 of 2 members"), "{warning}");
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! A client of RabbitMQ's management API. It reads which nodes of the broker run, and which of them
-//! have members of a queue; AMQP 0-9-1 reports neither.
+//! A client of RabbitMQ's management API. It reads which nodes of the broker run, which of them
+//! have members of a queue, and its policies; AMQP 0-9-1 reports none of that.
 //!
 //! Invariant: the client only reads; a lookup is bounded in time and memory; a password is sent
 //! only to the address that it was configured with.
+
+mod policies;
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,15 +20,19 @@ use thiserror::Error;
 
 use headcount_client::{build_client, cause};
 use headcount_model::is_unambiguous;
+use policies::Policy;
 
 /// The limit on connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The limit on a lookup at one address.
+/// The limit on a lookup at one address, and on that of the policies after it.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most bytes of one response: enough for a hundred nodes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// The most queues that one request names, so that its URL stays within the limit of the broker.
+const FILTER_QUEUES_MAX: usize = 12;
 
 /// The status codes that report a wrong request.
 const UNAUTHORIZED: u16 = 401;
@@ -135,19 +141,17 @@ pub struct QueueState {
     /// The members that are online.
     #[serde(default)]
     pub online: Vec<String>,
-    /// What the policies that match the queue set: an object, or an empty list.
+    /// What the policies that match the queue set: an object, or an empty list; null if unknown.
     #[serde(default, rename = "effective_policy_definition")]
     pub policy: Value,
 }
 
 impl QueueState {
-    /// The settings by which a policy lets the broker drop messages, refuse them, or deliver them
-    /// later than the next ones.
+    /// The settings by which a policy lets the broker drop messages, or deliver them later than
+    /// the next ones.
     #[must_use]
     pub fn harmful_settings(&self) -> Vec<String> {
-        let settings = self.policy.as_object().into_iter().flatten();
-        let harmful = settings.filter(|(name, _)| HARMFUL.contains(&name.as_str()));
-        harmful.map(|(name, _)| name.clone()).collect()
+        policies::harmful(&self.policy)
     }
 }
 
@@ -160,19 +164,16 @@ pub struct Look {
     pub queues: Vec<Option<QueueState>>,
 }
 
-/// What a policy must not set for the queues of counters (docs/operations.md, "What must not be set
-/// on the broker").
-const HARMFUL: [&str; 9] = [
-    "delayed-retry-max",
-    "delayed-retry-min",
-    "delayed-retry-type",
-    "delivery-limit",
-    "expires",
-    "max-length",
-    "max-length-bytes",
-    "message-ttl",
-    "overflow",
-];
+/// A page of the list of queues.
+#[derive(Deserialize)]
+struct Page {
+    items: Vec<Named>,
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
 
 /// A client of the management API of one broker.
 #[derive(Debug, Clone)]
@@ -219,7 +220,12 @@ impl ManagementClient {
         for url in &self.urls {
             let looked = tokio::time::timeout(LOOK_TIMEOUT, self.look_at(url, vhost, queues));
             let detail = match looked.await {
-                Ok(Ok(look)) => return Ok(look),
+                Ok(Ok(mut look)) => {
+                    // The members are worth reporting even if the policies stay unknown.
+                    let added = self.add_policies(url, vhost, queues, &mut look.queues);
+                    let _ = tokio::time::timeout(LOOK_TIMEOUT, added).await;
+                    return Ok(look);
+                }
                 Ok(Err(detail)) => detail,
                 Err(_) => format!("no response within {} s", LOOK_TIMEOUT.as_secs()),
             };
@@ -240,7 +246,6 @@ impl ManagementClient {
         let nodes = self.get(url, "api/nodes?columns=name,running").await?;
         let nodes = nodes.ok_or("there is no management API at this address")?;
         let mut states = Vec::with_capacity(queues.len());
-        let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         for queue in queues {
             let path = format!(
                 "api/queues/{}/{}?columns=type,members,online,effective_policy_definition",
@@ -253,6 +258,47 @@ impl ManagementClient {
             nodes,
             queues: states,
         })
+    }
+
+    /// Finds the harmful policies of queues that came without any: before 4.2.5, RabbitMQ reports
+    /// them only with statistics. `None` if a request fails.
+    async fn add_policies(
+        &self,
+        url: &ManagementUrl,
+        vhost: &str,
+        queues: &[String],
+        states: &mut [Option<QueueState>],
+    ) -> Option<()> {
+        if !states.iter().flatten().any(|state| state.policy.is_null()) {
+            return Some(());
+        }
+        let vhost = encoded(vhost);
+        let mut layers: Vec<Vec<Policy>> = Vec::new();
+        for layer in ["policies", "operator-policies"] {
+            let path = format!("api/{layer}/{vhost}");
+            layers.push(self.get(url, &path).await.ok()??);
+        }
+        // A match makes the broker list its queues, and most brokers need none.
+        if !layers.iter().flatten().any(Policy::is_suspect) {
+            layers.clear();
+        }
+        for policy in layers.iter_mut().flatten() {
+            for queues in queues.chunks(FILTER_QUEUES_MAX) {
+                let path = format!(
+                    "api/queues/{vhost}?page=1&columns=name&use_regex=true&name={}",
+                    encoded(&policy.filter(queues))
+                );
+                let page: Page = self.get(url, &path).await.ok()??;
+                let names = page.items.into_iter().map(|queue| queue.name);
+                policy.matches.extend(names);
+            }
+        }
+        for (queue, state) in queues.iter().zip(states) {
+            if let Some(state) = state.as_mut().filter(|state| state.policy.is_null()) {
+                state.policy = policies::effective(&layers, queue, &state.kind);
+            }
+        }
+        Some(())
     }
 
     /// Requests `path`; none if it does not exist.
@@ -281,6 +327,10 @@ impl ManagementClient {
         let answer = serde_json::from_slice(&body);
         answer.map_err(|error| format!("the response is not from a management API: {error}"))
     }
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 /// Reads a body up to [`ANSWER_BYTES_MAX`].

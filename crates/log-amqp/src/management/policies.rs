@@ -1,0 +1,116 @@
+//! The policies of the broker: which one is in effect for a queue, and which settings do harm.
+//!
+//! Invariant: this module is pure. Of policies with equal priority, the harmful one counts.
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// What a policy must not set for the queues of counters (docs/operations.md, "What must not be set
+/// on the broker").
+const HARMFUL: [&str; 6] = [
+    "delayed-retry-max",
+    "delayed-retry-min",
+    "delayed-retry-type",
+    "delivery-limit",
+    "expires",
+    "message-ttl",
+];
+
+/// The limits at which a queue drops its oldest messages, unless it refuses new ones.
+const LIMITS: [&str; 2] = ["max-length", "max-length-bytes"];
+
+/// The settings of `definition` by which the broker drops messages, or changes their order.
+pub(super) fn harmful(definition: &Value) -> Vec<String> {
+    // A refused batch is not acknowledged. Quorum queues do not support `reject-publish-dlx`.
+    let drops = definition["overflow"] != "reject-publish";
+    let is_harmful = |name: &str| HARMFUL.contains(&name) || (drops && LIMITS.contains(&name));
+    let names = definition.as_object().into_iter().flat_map(Map::keys);
+    names.filter(|name| is_harmful(name)).cloned().collect()
+}
+
+/// A policy or an operator policy, as the management API lists it.
+#[derive(Debug, Deserialize)]
+pub(super) struct Policy {
+    pattern: String,
+    #[serde(rename = "apply-to")]
+    apply_to: String,
+    priority: i64,
+    definition: Value,
+    /// The queues whose names match the pattern.
+    #[serde(skip)]
+    pub(super) matches: Vec<String>,
+}
+
+impl Policy {
+    /// Whether it can do harm, also in combination with another one.
+    pub(super) fn is_suspect(&self) -> bool {
+        let overflow = self.definition.get("overflow");
+        !harmful(&self.definition).is_empty() || overflow.is_some_and(|it| it != "reject-publish")
+    }
+
+    /// A filter for the API's list of queues that leaves those of `queues` that match the pattern.
+    /// The broker evaluates it, because patterns are in its dialect, often with look-ahead.
+    pub(super) fn filter(&self, queues: &[String]) -> String {
+        // Filters ignore case, and policies do not.
+        let (names, pattern) = (queues.join(r"\E|\Q"), &self.pattern);
+        format!(r"(?-i)^(?=(?:\Q{names}\E)$).*?(?:{pattern})")
+    }
+
+    fn applies_to(&self, queue: &str, kind: &str) -> bool {
+        let is_for_kind = matches!(self.apply_to.as_str(), "all" | "queues")
+            || self.apply_to.strip_suffix("_queues") == Some(kind);
+        is_for_kind && self.matches.iter().any(|name| name == queue)
+    }
+}
+
+/// The settings for a queue of type `kind`: those of one policy, overridden by one operator policy.
+pub(super) fn effective(layers: &[Vec<Policy>], queue: &str, kind: &str) -> Value {
+    let chosen = layers.iter().filter_map(|policies| {
+        let applying = policies.iter().filter(|it| it.applies_to(queue, kind));
+        let first = applying.max_by_key(|it| (it.priority, it.is_suspect()))?;
+        first.definition.as_object().cloned()
+    });
+    Value::Object(chosen.flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_limit_is_harmful_unless_the_queue_refuses_messages() {
+        let limit = |overflow| harmful(&json!({"max-length": 9, "overflow": overflow}));
+        assert_eq!(limit("reject-publish"), [""; 0]);
+        assert_eq!(limit("reject-publish-dlx"), ["max-length"]);
+        assert_eq!(limit("drop-head"), ["max-length"]);
+        let ttl = json!({"message-ttl": 9, "overflow": "reject-publish"});
+        assert_eq!(harmful(&ttl), ["message-ttl"]);
+    }
+
+    #[test]
+    fn one_policy_and_one_operator_policy_are_in_effect() {
+        let policy = |apply_to: &str, priority, setting: &str| Policy {
+            pattern: String::new(),
+            apply_to: apply_to.into(),
+            priority,
+            definition: json!({setting: 1}),
+            matches: vec!["q".into()],
+        };
+        let policies = vec![
+            policy("all", 0, "delivery-limit"),
+            policy("queues", 1, "message-ttl"),
+            policy("queues", 1, "harmless"),
+            policy("classic_queues", 2, "harmless"),
+            policy("exchanges", 3, "harmless"),
+        ];
+        let layers = [policies, vec![policy("queues", 0, "expires")]];
+        let of = |queue, kind| harmful(&effective(&layers, queue, kind));
+        let mut both = of("q", "quorum");
+        both.sort();
+        assert_eq!(both, ["expires", "message-ttl"]);
+        assert_eq!(of("q", "classic"), ["expires"]);
+        assert_eq!(of("other", "quorum"), [""; 0]);
+    }
+}
