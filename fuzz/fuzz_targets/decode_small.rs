@@ -61,11 +61,14 @@ fn token(text: &str) {
     }
 }
 
-/// The index of a backup, and a whole stream.
+/// The index of a backup, its origin, and a whole stream.
 fn backup(bytes: &[u8], summed: &[u8]) {
     for bytes in [bytes, summed] {
         if let Some(again) = backup_index_again(bytes) {
             assert_eq!(again, bytes, "two forms of one index");
+        }
+        if let Some((origin, _)) = headcount_store::origin::split(bytes) {
+            assert!(origin.partition.0 < origin.partitioning.count());
         }
         let mut check = BackupCheck::default();
         let _ = check.push(bytes).and_then(|()| check.finish());

@@ -5,7 +5,6 @@
 use std::fmt::Write;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
@@ -13,8 +12,8 @@ use serde_json::json;
 
 use super::print::{print, print_error, print_json};
 use super::{BackupArgs, RestoreArgs, SalvageArgs};
-use crate::node::{self, BackupSummary, CopyError, NodeError};
-use headcount_model::CounterName;
+pub(super) use crate::node::date;
+use crate::node::{self, BackupSummary, Copied, CopyError, NodeError};
 
 /// Standard input or standard output instead of a directory.
 const STREAM: &str = "-";
@@ -43,6 +42,14 @@ impl<'a> From<&'a BackupSummary> for Told<'a> {
     }
 }
 
+fn print_as_json(copied: &Copied) -> bool {
+    let mut told = json!(Told::from(&copied.total()));
+    told["service"] = json!(copied.service.name());
+    told["stores"] = json!(Vec::from_iter(copied.stores.iter().map(Told::from)));
+    told["warnings"] = json!(copied.warnings);
+    print_json(&told)
+}
+
 /// The lowest priority of a process.
 const NICE: i32 = 19;
 
@@ -66,17 +73,21 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
     }
     let progress = progress_bar();
     let received = |bytes| progress.set_position(bytes);
-    let summary = node::back_up(from, secret, args.rate, Path::new(&args.to), received).await;
+    let copied = node::back_up_all(from, secret, args.rate, Path::new(&args.to), received).await;
     progress.finish_and_clear();
-    let summary = summary?;
+    let copied = copied?;
+    let summary = copied.total();
+    let what = match copied.stores.len() {
+        1 => format!("counter {}", summary.counter),
+        _ => format!("service {}", copied.service),
+    };
     Ok(match args.json {
-        true => print_json(&Told::from(&summary)),
+        true => print_as_json(&copied),
         false => print(&format!(
-            "Backed up counter {} to {}: {}. Received {} of {}. It has everything that was \
+            "Backed up {what} to {}: {}. Received {} of {}. It has everything that was \
              acknowledged before {}.\n",
-            summary.counter,
             args.to,
-            content(&summary),
+            content(&copied),
             size(summary.received_bytes),
             size(summary.bytes),
             date(summary.taken_at_ms)
@@ -89,44 +100,63 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
 /// # Errors
 /// The backup is damaged, or the directory is not empty or can't be written.
 pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
-    let summary = match &*args.from {
-        STREAM => node::restore_from(&mut io::stdin().lock(), &args.store)?,
-        from => node::restore(Path::new(from), &args.store)?,
-    };
+    let from = (args.from != STREAM).then(|| Path::new(&args.from));
+    let counter = args.name.as_ref().map(|name| (name, &args.division));
+    let copied = node::restore_for(from, &args.store, counter)?;
     if args.json {
-        return Ok(print_json(&Told::from(&summary)));
+        return Ok(print_as_json(&copied));
     }
-    let dir = &args.store.dir.data_dir;
-    let counter = CounterName::new(&summary.counter);
-    let is_part = counter.is_some_and(|counter| counter.may_be_of_partition());
-    let next = match node::whole_of(dir) {
-        None if is_part => format!(
-            "{} is the name of a replica of one of several partitions. If it is one, do not start \
-             a service with this directory: it would call counts exact that lack all other \
-             partitions. Restore it into the directory of its partition, such as {}, as \
-             docs/operations.md says.",
-            summary.counter,
-            dir.join("p0of4").display()
-        ),
-        None => format!(
-            "A backup has no API keys: if the service had a file KEYS, put it into {0}. Then start \
-             `headcount serve --data-dir {0}`, or begin a new cluster with it: `headcount counter \
-             --data-dir {0} --adopt`.",
-            dir.display()
-        ),
-        Some((whole, count)) => format!(
-            "This is one of {count} partitions. Once all of them are there, start {}, or the \
-             counters of a cluster as docs/operations.md says.",
-            start_of(&whole, count)
-        ),
-    };
+    for warning in &copied.warnings {
+        print_error(&format!("warning: {warning}"));
+    }
     Ok(print(&format!(
         "Restored {} to {}, as of {}. Items that were acknowledged later are missing: post them \
-         again, no item counts twice.\n{next}\n",
-        content(&summary),
-        dir.display(),
-        date(summary.taken_at_ms)
+         again, no item counts twice.\n{}\n",
+        content(&copied),
+        args.store.dir.data_dir.display(),
+        date(copied.total().taken_at_ms),
+        next_step(args, &copied)
     )))
+}
+
+/// What to do with a restored directory.
+fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
+    let path = &args.store.dir.data_dir;
+    let dir = path.display();
+    if let Some(name) = &args.name {
+        let settings = copied.division.as_ref().map(|it| {
+            format!(
+                " Coordinators need `--partitions {} --replicas {} --placement {} --counters {}`.",
+                it.partitioning.count(),
+                it.replicas,
+                format!("{:?}", it.placement).to_lowercase(),
+                it.counters
+            )
+        });
+        return format!(
+            "Restore the other counters too. Then start `headcount counter --name {name} \
+             --data-dir {dir}` with the settings of your broker.{}",
+            settings.unwrap_or_default()
+        );
+    }
+    if let Some((whole, count)) = node::whole_of(path) {
+        return format!(
+            "This is one of {count} partitions. Once all of them are there, start {}, or the \
+             counters of a cluster as docs/backup.md says.",
+            start_of(&whole, count)
+        );
+    }
+    let start = match copied.stores.len() {
+        1 => format!("`headcount serve --data-dir {dir}`, or a counter with this directory"),
+        count => format!(
+            "{}; for a counter, restore with --name",
+            start_of(path, count as u16)
+        ),
+    };
+    format!(
+        "A backup has no API keys: if the service had a file KEYS, put it into {dir}. Then start \
+         {start}."
+    )
 }
 
 /// The command that starts a service with several partitions.
@@ -177,17 +207,15 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     Ok(print(&text))
 }
 
-fn content(summary: &BackupSummary) -> String {
-    format!("{} items of {} tenants", summary.items, summary.tenants)
+fn content(copied: &Copied) -> String {
+    match &*copied.stores {
+        [only] => format!("{} items of {} tenants", only.items, only.tenants),
+        all => format!("{} items in {} partitions", copied.total().items, all.len()),
+    }
 }
 
 fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
-}
-
-/// A time as in HTTP headers, which people read too.
-pub(super) fn date(at_ms: u64) -> String {
-    httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_millis(at_ms))
 }
 
 /// Shows on a terminal how much was received.

@@ -242,16 +242,15 @@ Spread the partitions of a counter that will not come back over the others:
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Back up a running service, or one counter of a cluster.
+    /// Back up a running service or cluster.
     ///
-    /// The backup has every item that was acknowledged before the command began, as of one moment.
-    /// The command recounts it before it replaces the previous backup in the directory. The node
-    /// sends only files that the previous backup does not have, so give each node a directory of
-    /// its own, and back up the same counter of a cluster each time.
+    /// The backup has every item that was acknowledged before the command began. With the URL of a
+    /// coordinator, each partition comes from a complete replica. The command recounts it before it
+    /// replaces the previous backup in the directory. Only files that the previous backup does not
+    /// have are sent, so give each service a directory of its own.
     ///
-    /// A counter that may lack items refuses, and names those that are complete; so does a
-    /// coordinator, which stores no items. The node's cluster secret is needed. If the node has
-    /// none, run the command on its machine, as its user or as root.
+    /// The cluster's secret is needed. If there is none, run the command on the machine of the
+    /// service, as its user or as root.
     #[command(after_help = "\
 Back up the service on this machine every hour:
   headcount backup --to /backups/headcount
@@ -261,10 +260,11 @@ Keep each backup as one file:
     Backup(BackupArgs),
     /// Make a data directory from a backup.
     ///
-    /// The data directory must be empty or missing. `headcount serve` can use it, and a counter can
-    /// begin a new cluster with it (--adopt). Items that were acknowledged after the backup are
-    /// missing; post them again if you can. Do not restore one counter of a cluster that has other
-    /// complete counters: start it with an empty data directory instead.
+    /// The data directory must be empty or missing. It gets all partitions, or with --name those of
+    /// one counter. The backup of a cluster knows its counters and replicas; set them for another
+    /// cluster. Items that were acknowledged after the backup are missing; post them again if you
+    /// can. Do not restore one counter of a cluster that has other complete counters: start it with
+    /// an empty data directory instead.
     Restore(RestoreArgs),
 }
 

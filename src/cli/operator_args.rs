@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use headcount_units::{MIB, TIB, size};
 
 use super::client_args::UrlArgs;
-use crate::config::{BrokerArgs, NameArgs, SecretArgs, StoreArgs, counter};
+use crate::config::{BrokerArgs, DivisionArgs, NameArgs, SecretArgs, StoreArgs, counter};
 use headcount_model::{CounterName, Partitioning};
 
 /// The arguments of `headcount remove-counter`.
@@ -120,13 +120,13 @@ pub struct SealArgs {
 /// The arguments of `headcount backup`.
 #[derive(Debug, Args)]
 pub struct BackupArgs {
-    /// The service, or the counter.
+    /// The service, a coordinator, or a counter.
     #[command(flatten)]
     pub node: UrlArgs,
     /// The secret that nodes share.
     #[command(flatten)]
     pub secret: SecretArgs,
-    /// The counter to back up, such as c1-p3; needed in a cluster with several partitions.
+    /// Back up only this replica, such as c1-p3.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     pub counter: Option<CounterName>,
     /// Maximum of what is received in a second, so that posts to the node stay fast.
@@ -169,12 +169,19 @@ pub struct RepartitionArgs {
 /// The arguments of `headcount restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Backup directory, or a backup in one file; - reads that from standard input.
+    /// Backup directory, backup in one file (- is standard input), or data directory of a stopped
+    /// serve.
     #[arg(long, value_name = "PATH")]
     pub from: String,
     /// The new data directory.
     #[command(flatten)]
     pub store: StoreArgs,
+    /// The counter that gets the directory, with the partitions that it holds; without it, all.
+    #[arg(long, value_name = "NAME", value_parser = counter)]
+    pub name: Option<CounterName>,
+    /// The cluster of that counter, where it is not as in the backup.
+    #[command(flatten)]
+    pub division: DivisionArgs,
     /// Print the summary as a JSON object.
     #[arg(long)]
     pub json: bool,

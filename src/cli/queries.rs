@@ -94,6 +94,17 @@ with everything that can be read.
 /// # Errors
 /// The store can't be read.
 pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
+    let is_intact = verify_stores(store)?;
+    Ok(match node::check_dir(&store.dir.data_dir) {
+        Ok(note) => note.is_none_or(|note| print(&format!("{note}\n"))) && is_intact,
+        Err(misfit) => {
+            let _ = print(&format!("{misfit}\n"));
+            false
+        }
+    })
+}
+
+fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
     let (data_dir, memory_bytes) = (&store.dir.data_dir, store.memory_mb);
     let (dirs, Some(count)) = node::stores_in(data_dir)? else {
         return Ok(verify_store(data_dir, memory_bytes)?.is_some());

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 
 use super::RepartitionArgs;
 use super::backup::start_of;
-use super::print::print;
+use super::print::{print, print_error};
 use crate::node::{self, RepartitionError};
 
 /// Makes a data directory with another number of partitions. Returns whether the summary was
@@ -26,6 +26,9 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     let found = node::repartition(&args.store, &args.to, args.into, progress);
     bar.finish_and_clear();
     let found = found?;
+    if let Some(note) = node::check_dir(&args.store.dir.data_dir)? {
+        print_error(&format!("warning: {note}"));
+    }
     Ok(print(&format!(
         "{} has all {} items, checksum {:016x}. Start {}, and do not use {} any more.\n",
         args.to.display(),

@@ -238,6 +238,34 @@ impl DivisionArgs {
         next.checked()
     }
 
+    /// The settings of a cluster that is restored from a backup: these, and
+    /// where none is set those that the backup has `kept`.
+    ///
+    /// # Errors
+    /// Which setting is missing, or does not fit.
+    pub fn restoring(&self, of: Partitioning, kept: Option<Division>) -> Result<Self, String> {
+        let mut next = self.clone();
+        if *next.count.partitions.get_or_insert(Some(of)) != Some(of) {
+            return Err(format!(
+                "it has {} partitions: leave out --partitions; headcount repartition changes their \
+                 number",
+                of.count()
+            ));
+        }
+        if let Some(kept) = kept {
+            next.replicas.get_or_insert(kept.replicas);
+            next.placement.get_or_insert(kept.placement);
+            if !self.has_counters() {
+                next.counters = kept.counters;
+            }
+        }
+        if next.are_several() && !next.has_counters() {
+            let why = "it names no counters: set --counters and --replicas as on the coordinators";
+            return Err(why.to_owned());
+        }
+        next.checked()
+    }
+
     /// Checks that these are the settings of the `cluster`. Either may lack the last changes.
     ///
     /// # Errors

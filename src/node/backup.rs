@@ -1,44 +1,63 @@
-//! Backups: of a node's store while it runs, and from a backup to a data directory.
+//! How a node serves backups, and what making and restoring one have in common.
 //!
 //! Invariant: a backup replaces an earlier one, and a data directory gets a store, only once
 //! everything in it was recounted.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::StreamExt;
 use thiserror::Error;
-use tokio::time::Instant;
 
-use super::NodeError;
-use super::owner::Owner;
-use super::stores::{options, refuse_file};
+use super::origins::union;
 use super::system::{new_epoch, system};
-use crate::config::StoreArgs;
+use super::{NodeError, RepartitionError};
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_counter::{BackupChunks, CopyFiles};
 use headcount_http::{BackupSecret, BackupStores, Backups};
-use headcount_model::CounterName;
-use headcount_rpc::messages::{BackupRequest, SECRET_FILE_NAME};
-use headcount_rpc::{QueryError, SnapshotStream};
-use headcount_rpc_client::request_backup;
+use headcount_log_amqp::division_to_keep;
+use headcount_model::{Division, Origin, Service};
+use headcount_rpc::QueryError;
+use headcount_rpc::messages::{BackupPlan, PlannedStore, SECRET_FILE_NAME};
 use headcount_runtime::clock::now_ms;
 use headcount_store::StoreError;
-use headcount_store::disk::{
-    BackupCheck, BackupDir, BackupError, BackupSummary, DiskOptions, DiskReader, RestoredDir,
-};
+use headcount_store::disk::{BackupError, BackupSummary, DiskReader};
 
 /// The file of a backup directory with the name of the counter that was requested. All partitions
 /// of a service that runs alone have the same name in their stores.
-const COUNTER_FILE_NAME: &str = ".counter";
+pub(super) const COUNTER_FILE_NAME: &str = ".counter";
 
-/// Bytes of a backup in one file that are read at once.
-const INPUT_BYTES: usize = 256 * 1024;
+/// What was backed up or restored.
+#[derive(Debug, Default)]
+pub struct Copied {
+    /// Each store, in the order of their partitions.
+    pub stores: Vec<BackupSummary>,
+    /// Their service, as far as it is known.
+    pub service: Service,
+    /// How the cluster is divided for one of whose counters they were restored.
+    pub division: Option<Division>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+impl Copied {
+    /// All stores together. A tenant may be in each, so `tenants` are those of the store with most.
+    #[must_use]
+    pub fn total(&self) -> BackupSummary {
+        let each = |field: fn(&BackupSummary) -> u64| self.stores.iter().map(field);
+        BackupSummary {
+            taken_at_ms: each(|it| it.taken_at_ms).min().unwrap_or_default(),
+            counter: Vec::from_iter(self.stores.iter().map(|it| &*it.counter)).join(","),
+            tenants: each(|it| it.tenants).max().unwrap_or_default(),
+            items: each(|it| it.items).sum(),
+            bytes: each(|it| it.bytes).sum(),
+            received_bytes: each(|it| it.received_bytes).sum(),
+        }
+    }
+}
 
 /// The reason why a backup was not made or restored.
 #[derive(Debug, Error)]
@@ -63,10 +82,10 @@ pub enum CopyError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// What should be a backup in one file can't be restored.
+    /// A file, a directory or a node is not what the command needs.
     #[error("{name}: {why}")]
     Input {
-        /// The file, or standard input.
+        /// What it is called.
         name: String,
         /// What is wrong, and what to do.
         why: String,
@@ -74,6 +93,28 @@ pub enum CopyError {
     /// Standard input or standard output failed.
     #[error("{0}: {1}")]
     Stream(&'static str, io::Error),
+    /// Other partitions are backed up, but these are not.
+    #[error("these partitions keep their last backup:\n{}", .0.join("\n"))]
+    Partly(Vec<String>),
+    /// A data directory is not that of a whole, stopped service.
+    #[error(transparent)]
+    Source(#[from] RepartitionError),
+    /// A directory can't be used.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+impl From<StoreError> for CopyError {
+    fn from(error: StoreError) -> Self {
+        Self::Backup(error.into())
+    }
+}
+
+pub(super) fn unusable(name: impl ToString, why: impl ToString) -> CopyError {
+    CopyError::Input {
+        name: name.to_string(),
+        why: why.to_string(),
+    }
 }
 
 /// The secret for backups of the store in `data_dir`: that of the cluster, or else one for
@@ -123,201 +164,18 @@ pub(super) fn copy_files(reader: DiskReader) -> CopyFiles {
     })
 }
 
-/// Requests a backup, and receives at most `bytes_per_s`: the node reads its files no faster than
-/// that.
-async fn receive(
-    url: &str,
-    secret: Option<&ClusterSecret>,
-    request: &BackupRequest,
-    bytes_per_s: usize,
-) -> Result<SnapshotStream, ClientError> {
-    let parts = request_backup(url, secret, request).await?;
-    let (begun, mut bytes) = (Instant::now(), 0);
-    let paced = parts.then(move |part| {
-        bytes += part.as_ref().map_or(0, |part| part.len());
-        let due = begun + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
-        async move {
-            tokio::time::sleep_until(due).await;
-            part
-        }
-    });
-    Ok(paced.boxed())
-}
-
-/// Makes a backup of the store of the node at `url` in the directory `to`, at `bytes_per_s`. A node
-/// with several stores needs the name of the `counter`.
-/// `progress` gets the number of received bytes.
-///
-/// # Errors
-/// [`CopyError`]. An earlier backup in the directory is unchanged.
-pub async fn back_up(
-    (url, counter): (&str, Option<&CounterName>),
-    secret: Option<&ClusterSecret>,
-    bytes_per_s: usize,
-    to: &Path,
-    mut progress: impl FnMut(u64),
-) -> Result<BackupSummary, CopyError> {
-    refuse_file(to, "--to, or write one file with --to - > FILE").map_err(BackupError::from)?;
-    let mut dir = BackupDir::open(to)?;
-    let request = BackupRequest {
-        has: dir.has()?,
-        counter: counter.cloned(),
+/// What a node with the stores of these counters has to back up.
+pub(super) fn plan_of(stores: &[(String, Origin)], division: Option<&Division>) -> BackupPlan {
+    let planned = |(counter, origin): &(String, Origin)| PlannedStore {
+        counter: counter.clone(),
+        partition: origin.partition,
+        url: None,
     };
-    let mut parts = receive(url, secret, &request, bytes_per_s).await?;
-    let mut received = 0;
-    while let Some(part) = parts.next().await {
-        let part = part?;
-        dir.push(&part)?;
-        received += part.len() as u64;
-        progress(received);
+    BackupPlan {
+        now_ms: now_ms(),
+        partitions: stores.first().map_or(1, |(_, it)| it.partitioning.count()),
+        service: union(stores.iter().map(|(_, it)| &it.service)),
+        division: division.and_then(|it| String::from_utf8(division_to_keep(it)).ok()),
+        stores: stores.iter().map(planned).collect(),
     }
-    let mut summary = dir.finish(DiskOptions::default())?;
-    if let Some(counter) = counter {
-        summary.counter = counter.to_string();
-        let written = std::fs::write(to.join(COUNTER_FILE_NAME), &summary.counter);
-        written.map_err(|error| CopyError::Stream("the file .counter of the backup", error))?;
-    }
-    Ok(summary)
-}
-
-/// Writes a whole backup of such a store to `output`. Returns its length in bytes.
-///
-/// # Errors
-/// [`CopyError`]. What was written can't be restored.
-pub async fn back_up_to(
-    (url, counter): (&str, Option<&CounterName>),
-    secret: Option<&ClusterSecret>,
-    bytes_per_s: usize,
-    output: &mut impl Write,
-) -> Result<u64, CopyError> {
-    let failed = |error| CopyError::Stream("standard output", error);
-    let request = BackupRequest {
-        counter: counter.cloned(),
-        ..BackupRequest::default()
-    };
-    let mut parts = receive(url, secret, &request, bytes_per_s).await?;
-    let (mut check, mut received) = (BackupCheck::default(), 0);
-    while let Some(part) = parts.next().await {
-        let part = part?;
-        check.push(&part)?;
-        output.write_all(&part).map_err(failed)?;
-        received += part.len() as u64;
-    }
-    output.flush().map_err(failed)?;
-    check.finish()?;
-    Ok(received)
-}
-
-/// Makes a data directory from the backup in the directory or file `from`.
-///
-/// # Errors
-/// [`CopyError`].
-pub fn restore(from: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    if !from.is_dir() {
-        return restore_file(from, to);
-    }
-    let parts = BackupDir::read(from)?;
-    let parts = parts.map(|part| Ok(part.map_err(BackupError::from)?));
-    let mut summary = restore_parts(parts, to)?;
-    if let Ok(counter) = std::fs::read_to_string(from.join(COUNTER_FILE_NAME)) {
-        summary.counter = counter;
-    }
-    Ok(summary)
-}
-
-/// Makes a data directory from the backup that `input` has.
-///
-/// # Errors
-/// [`CopyError`].
-pub fn restore_from(input: &mut impl Read, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    restore_parts(parts_of(input, "standard input")?, to)
-}
-
-fn restore_file(path: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    let name = &path.display().to_string();
-    let mut file = File::open(path).map_err(|error| unusable(name, error))?;
-    // Checked first, so that a bad copy leaves no unfinished data directory, which would hinder the
-    // next attempt. A pipe can be read only once.
-    if path.is_file() {
-        let damaged = |error| unusable(name, format!("{error}; restore another copy"));
-        let mut check = BackupCheck::default();
-        for part in parts_of(&mut file, name)? {
-            check.push(&part?).map_err(damaged)?;
-        }
-        check.finish().map_err(damaged)?;
-        file.rewind().map_err(|error| unusable(name, error))?;
-    }
-    restore_parts(parts_of(&mut file, name)?, to)
-}
-
-/// The parts of `input`, if it begins like a backup.
-fn parts_of(
-    input: &mut impl Read,
-    name: &str,
-) -> Result<impl Iterator<Item = Result<Vec<u8>, CopyError>>, CopyError> {
-    let mut read = move || {
-        let mut part = Vec::with_capacity(INPUT_BYTES);
-        let filled = input
-            .by_ref()
-            .take(INPUT_BYTES as u64)
-            .read_to_end(&mut part);
-        filled.map(|_| part).map_err(|error| unusable(name, error))
-    };
-    let first = read()?;
-    if let Some(why) = why_no_backup(&first) {
-        return Err(unusable(
-            name,
-            format!("{}: {why}", BackupError::NotABackup),
-        ));
-    }
-    let parts = std::iter::once(Ok(first)).chain(std::iter::repeat_with(read));
-    Ok(parts.take_while(|part| !part.as_ref().is_ok_and(Vec::is_empty)))
-}
-
-/// What a file that begins with `head` is instead of a backup, and what to do.
-fn why_no_backup(head: &[u8]) -> Option<&'static str> {
-    Some(match head {
-        [b'H', b'C', b'B', b'K', ..] => return None,
-        [b'H', b'C', b'B', b'I', ..] => "it is one file of a backup directory; name the directory",
-        [] => "it is empty; check the command that wrote it",
-        [0x1f, 0x8b, ..] => "it is compressed; unpack it with gzip -d first",
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed; unpack it with zstd -d first",
-        _ if head.get(257..262) == Some(b"ustar") => "it is an archive; unpack it with tar first",
-        _ => {
-            "name a directory or a file that headcount backup wrote; a file of items is for \
-             headcount load"
-        }
-    })
-}
-
-fn unusable(name: &str, why: impl ToString) -> CopyError {
-    CopyError::Input {
-        name: name.to_owned(),
-        why: why.to_string(),
-    }
-}
-
-fn restore_parts(
-    parts: impl Iterator<Item = Result<Vec<u8>, CopyError>>,
-    to: &StoreArgs,
-) -> Result<BackupSummary, CopyError> {
-    let path = &to.dir.data_dir;
-    refuse_file(path, "--data-dir").map_err(BackupError::from)?;
-    let owner = Owner::of(path);
-    let mut dir = RestoredDir::create(path, now_ms())?;
-    for part in parts {
-        dir.push(&part?)?;
-    }
-    let summary = match dir.finish(options(to.memory_mb)) {
-        Err(BackupError::Store(error @ StoreError::Damaged { .. })) => {
-            return Err(CopyError::Damaged(error));
-        }
-        finished => finished?,
-    };
-    let taken = owner.take(path);
-    taken.map_err(|source| CopyError::Owner {
-        dir: path.clone(),
-        source,
-    })?;
-    Ok(summary)
 }

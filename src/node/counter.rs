@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
 use super::following::Changes;
-use super::partition_dirs::partitioning_of;
+use super::origins::is_restored;
+use super::partition_dirs::{part_dirs, partitioning_of};
 use super::partitions::{own_replicas, partitions};
 use super::replica::Surroundings;
 use super::replicas::{Replicas, stores_of};
@@ -103,21 +104,28 @@ async fn run(
 }
 
 /// How the cluster is divided, by the settings and the data directory. `None` if the counter has no
-/// data, and learns it from the cluster.
+/// data, or only restored partitions, and learns it from the cluster.
 fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
     let (own, data_dir) = (&config.division, &config.store.dir.data_dir);
     if own.is_sufficient() {
         return Ok(Some(own.clone()));
     }
+    let is_restored = part_dirs(data_dir).iter().any(|dir| is_restored(dir));
     // A counter that adopts begins another cluster, and starts before its other nodes.
     let kept = match (config.adopt, partitioning_of(data_dir)) {
         (false, None) => return Ok(None),
+        _ if is_restored && !(config.adopt && own.has_counters()) => {
+            match kept_division::read(data_dir)? {
+                None if !own.has_counters() => return Ok(None),
+                kept => kept,
+            }
+        }
         (true, of) if !own.are_several() && of != Some(Partitioning::SINGLE) => {
             return Err(NodeError::Setting {
                 key: "adopt",
                 detail: "the data directory has no store with all items. If the cluster has \
                          several partitions, keep --adopt, and set partitions, replicas and \
-                         counters; with one, omit --adopt"
+                         counters; with one, or for a restore, omit --adopt"
                     .to_owned(),
             });
         }

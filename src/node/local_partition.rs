@@ -8,7 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::backup::copy_files;
-use super::partition_dirs::{local_dirs, partitioning_for, partitioning_of, refuse_unfinished};
+use super::fit::check_dir;
+use super::origins::{is_unclaimed, settle_local};
+use super::partition_dirs::{
+    local_dirs, partitioning_for, partitioning_of, refuse_missing, refuse_unfinished,
+};
 use super::partitions::{check_items, options_of_each};
 use super::stores::{Opened, RunningCounter, is_data_dir, open_store, run_counter};
 use super::system::{barrier_epochs, new_epoch, new_life};
@@ -17,7 +21,7 @@ use crate::config::{DataDirArgs, ServeArgs, StoreArgs};
 use headcount_coordinator::Coordinator;
 use headcount_counter::{Backups, CounterTask};
 use headcount_http::BackupStore;
-use headcount_model::{Epoch, Partition, Partitioning};
+use headcount_model::{Epoch, Origin, Partition, Partitioning};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::Store;
@@ -46,15 +50,28 @@ pub(super) fn start_all(
     config: &ServeArgs,
     partitioning: Partitioning,
     supervisor: &Supervisor,
-) -> Result<Vec<LocalPartition>, NodeError> {
+) -> Result<Vec<(LocalPartition, Origin)>, NodeError> {
     refuse_unfinished(&config.store.dir.data_dir)?;
     let dirs = local_dirs(&config.store.dir.data_dir, partitioning)?;
+    if let Some(detail) = check_dir(&config.store.dir.data_dir)? {
+        tracing::warn!(detail, "stores are restored from different backups");
+    }
     let stores = open_all(config, &dirs)?;
+    if partitioning.only().is_none() {
+        // Before a store without an origin takes its place for its own.
+        for (partition, store) in partitioning.all().zip(&stores) {
+            check_items(store, partition, partitioning)?;
+        }
+    }
+    let origins = settle_local(&dirs, &stores)?;
     let epoch = new_epoch()?;
     let parts = partitioning.all().zip(stores);
     let parts =
         parts.map(|part| LocalPartition::start(config, partitioning, part, epoch, supervisor));
-    parts.collect()
+    parts
+        .zip(origins)
+        .map(|(part, origin)| Ok((part?, origin)))
+        .collect()
 }
 
 /// Opens the stores of all partitions, in their order.
@@ -63,18 +80,11 @@ fn open_all(config: &ServeArgs, dirs: &[PathBuf]) -> Result<Vec<DiskStore>, Node
     let (mut stores, mut has_items) = (BTreeMap::<usize, _>::new(), false);
     for (number, dir) in there.into_iter().chain(missing) {
         // All are created before the first post.
-        if has_items && !is_data_dir(dir) {
-            return Err(NodeError::Setting {
-                key: "data-dir",
-                detail: format!(
-                    "{} is missing, but other partitions have items: put it back, or restore its \
-                     backup",
-                    dir.display()
-                ),
-            });
+        if has_items {
+            refuse_missing(dir)?;
         }
         let (store, opened) = open_complete(dir, config.store.memory_mb / dirs.len())?;
-        has_items |= opened.holds_position;
+        has_items |= opened.holds_position || is_unclaimed(dir);
         stores.insert(number, store);
     }
     Ok(stores.into_values().collect())
@@ -91,7 +101,6 @@ impl LocalPartition {
         let name = match partitioning.only() {
             Some(_) => LOCAL_COUNTER.to_owned(),
             None => {
-                check_items(&store, partition, partitioning)?;
                 format!("{LOCAL_COUNTER}-p{partition}")
             }
         };
@@ -99,7 +108,7 @@ impl LocalPartition {
         let (log, deliveries) = headcount_log::local();
         let (task, counter) = CounterTask::new(name.clone(), new_life()?, store, deliveries);
         let backups = Backups::new(counter.clone(), task.control(), copy_files(reader));
-        let running = run_counter(supervisor, task);
+        let running = run_counter(supervisor, task, std::future::pending());
         let coordinator = Coordinator::new(
             epoch.in_partition(partition),
             barrier_epochs()?,

@@ -3,32 +3,39 @@
 //! Invariant: only this module names concrete stores and logs.
 
 mod backup;
+mod backup_client;
+mod backup_set;
 mod broker_watch;
 mod certificate;
 mod cluster;
 mod coordinator;
 mod counter;
 mod counters_file;
+mod fit;
 mod following;
 mod former_replica;
 mod kept_division;
 mod keys;
 mod local_partition;
 mod operator;
+mod origins;
 mod owner;
 mod partition_dirs;
 mod partitions;
 mod repartition;
 mod replica;
 mod replicas;
+mod restore;
 mod serve;
 mod skeleton;
 mod stores;
 mod system;
 
-pub use backup::{CopyError, back_up, back_up_to, restore, restore_from};
+pub use backup::{Copied, CopyError};
+pub use backup_client::{back_up, back_up_all, back_up_to};
 pub use coordinator::coordinator;
 pub use counter::counter;
+pub use fit::{check_dir, date};
 pub use former_replica::remove_gone;
 pub use headcount_log_amqp::SealOptions;
 pub use headcount_store::disk::BackupSummary;
@@ -37,6 +44,7 @@ pub use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
 pub use partition_dirs::{is_used, stores_in, whole_of};
 pub use partitions::replica_names;
 pub use repartition::{RepartitionError, repartition};
+pub use restore::{restore, restore_for, restore_from};
 pub use serve::serve;
 pub use stores::{salvage, verify};
 

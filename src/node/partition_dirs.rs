@@ -103,7 +103,7 @@ pub(super) fn another_dir(data_dir: &Path, known: impl Fn(&Path) -> bool) -> Opt
 }
 
 /// The data directories of the partitions in `data_dir`, in order.
-fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
+pub(super) fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
     let mut dirs: Vec<_> = named_dirs(data_dir)
         .filter(|path| is_data_dir(path))
         .collect();
@@ -112,7 +112,7 @@ fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 /// The entries of `data_dir` that are called after a partition.
-fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+pub(super) fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
     // It does not exist yet, or opening it fails with the reason.
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     // Others may have other directories there, such as `lost+found`, which only root can read.
@@ -182,14 +182,27 @@ pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeErr
         return Ok((vec![data_dir.to_owned()], None));
     };
     let dirs = part_dirs(data_dir);
-    let is_local = |dir: &PathBuf| {
-        ReadOnlyDir::open(dir).is_ok_and(|dir| dir.identity().counter == LOCAL_COUNTER)
-    };
-    let dirs = match dirs.iter().any(is_local) {
+    let opened = dirs.iter().filter_map(|dir| ReadOnlyDir::open(dir).ok());
+    let are_local = opened.map(|dir| dir.identity().counter == LOCAL_COUNTER);
+    let dirs = match are_local.min() == Some(true) {
         true => local_dirs(data_dir, partitioning)?,
         false => dirs,
     };
     Ok((dirs, Some(partitioning.count())))
+}
+
+/// Refuses the place of a partition that has no store, although others have.
+pub(super) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
+    match part_of(dir).is_none() || is_data_dir(dir) {
+        true => Ok(()),
+        false => Err(NodeError::Setting {
+            key: "data-dir",
+            detail: format!(
+                "{} is missing, or not restored: put it back, or restore its backup",
+                dir.display()
+            ),
+        }),
+    }
 }
 
 /// How an existing data directory is divided.

@@ -332,7 +332,8 @@ pub(super) fn own_replicas<'p>(
             key: "partitions",
             detail: format!(
                 "by these settings, this counter never held {}: set partitions, replicas and \
-                 counters as before, or move the directory away if its cluster was given up",
+                 counters as before, or move the directory away if its cluster was given up; \
+                 headcount restore --name {counter} makes a directory with only its partitions",
                 other.display()
             ),
         }),

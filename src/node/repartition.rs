@@ -10,18 +10,22 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use super::fit::{check_dir, is_identified};
 use super::local_partition::open_local;
+use super::origins::{new_history, origin_at, service_of};
 use super::owner::Owner;
-use super::partition_dirs::{UNFINISHED, local_dirs, part_of, refuse_part, stores_in};
-use super::stores::{open_reader, options, refuse_file, verify};
+use super::partition_dirs::{
+    UNFINISHED, local_dirs, part_of, refuse_missing, refuse_part, stores_in,
+};
+use super::stores::{open_reader, options, refuse_file, refuse_finer, verify};
 use super::system::{new_epoch, raise_files_limit};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::StoreArgs;
-use headcount_model::{BatchId, KEYS_FILE, Partition, Partitioning};
-use headcount_store::data_dir::ReadOnlyDir;
+use headcount_model::{BatchId, KEYS_FILE, Origin, Partition, Partitioning};
+use headcount_store::data_dir::{Identity, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};
 use headcount_store::verify::Recount;
-use headcount_store::{Store, StoreError, StoreReader};
+use headcount_store::{Store, StoreError, StoreReader, origin};
 
 /// Why a data directory was not divided. It is unchanged.
 #[derive(Debug, Error)]
@@ -51,8 +55,7 @@ pub enum RepartitionError {
 }
 
 const OF_A_COUNTER: &str = "belongs to a counter, whose queue may have more items: stop the \
-                            coordinators, back the counter up, restore that backup, and divide \
-                            the restored directory";
+                            clients, back the cluster up, and go on from that backup";
 const INCOMPLETE: &str = "may lack items: restore a backup, and divide that";
 const MISPLACED: &str = "has items of another partition: restore the right backup there";
 const NOT_NEW: &str = "exists: name a directory that does not";
@@ -75,11 +78,11 @@ fn making(path: &Path) -> impl FnOnce(io::Error) -> RepartitionError {
 }
 
 /// One store of the old directory. No service can start on it while this lives.
-struct Source {
-    path: PathBuf,
+pub(super) struct Source {
+    pub path: PathBuf,
     part: (Partition, Partitioning),
-    reader: DiskReader,
-    _dir: ReadOnlyDir,
+    pub reader: DiskReader,
+    pub dir: ReadOnlyDir,
 }
 
 /// Makes the data directory `to` with the items and API keys of a stopped service, in
@@ -131,10 +134,13 @@ pub fn repartition(
     made.inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
 }
 
-fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
+/// Opens all stores of a stopped service, unless they may lack items.
+pub(super) fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
     refuse_part(data_dir)?;
+    check_dir(data_dir)?;
     let mut sources = Vec::new();
     for path in stores_in(data_dir)?.0 {
+        refuse_missing(&path)?;
         let dir = ReadOnlyDir::open(&path)?;
         refuse_if(dir.identity().counter != LOCAL_COUNTER, &path, OF_A_COUNTER)?;
         // Nothing is looked up, so filters need no memory.
@@ -142,11 +148,12 @@ fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
         let committed = reader.committed().clone();
         let is_whole = committed.complete() && committed.position().live().holes() == 0;
         refuse_if(!is_whole, &path, INCOMPLETE)?;
+        refuse_finer(&path, &reader)?;
         sources.push(Source {
             part: part_of(&path).unwrap_or((Partition(0), Partitioning::SINGLE)),
             path,
             reader,
-            _dir: dir,
+            dir,
         });
     }
     Ok(sources)
@@ -161,9 +168,12 @@ fn divide(
     progress: impl Fn(u64, u64),
 ) -> Result<Recount, RepartitionError> {
     let dirs = local_dirs(to, partitioning)?;
+    let old = sources.iter().map(|it| origin::of_dir(&it.path));
+    let old: Vec<_> = old.collect::<Result<_, _>>()?;
     let mut stores = Vec::new();
     for dir in &dirs {
         let (mut store, _) = open_local(dir, memory_bytes / dirs.len())?;
+        store.reader().keep_origin(&origin_after(&old, dir)?)?;
         // A store without a position would pass for a new one.
         let (partition, epoch, sequence) = (Partition(0), new_epoch()?, 1);
         store.record(
@@ -198,6 +208,20 @@ fn divide(
         DIFFERS,
     )?;
     Ok(read)
+}
+
+/// The origin of the new store in `dir`: it is of the same service, and restored if all were.
+fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin, NodeError> {
+    let origins = old.iter().map(|(_, origin)| origin.as_ref());
+    let is_identified = origins.clone().flatten().any(is_identified);
+    let oldest = origins
+        .map(|it| Some(it?.restored?.taken_at_ms))
+        .min()
+        .flatten();
+    let restored = oldest
+        .map(|at| new_history(at, is_identified))
+        .transpose()?;
+    Ok(origin_at(dir, service_of(old), restored))
 }
 
 /// Adds each item to the open ingest of its new partition.

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::NodeError;
 use super::backup::copy_files;
 use super::cluster::announcement;
+use super::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
 use super::partitions::{OwnReplica, Tenure};
 use super::stores::{RunningCounter, is_data_dir, open_store, run_counter};
 use super::system::{barrier_epochs, new_life};
@@ -18,7 +19,7 @@ use headcount_cluster::{Connect, CounterNode, CounterSettings};
 use headcount_counter::{CounterControl, CounterError, Handover};
 use headcount_http::BackupStore;
 use headcount_log_amqp::{AmqpOptions, Announcement, Nodes, Presence, Role};
-use headcount_model::Partitioning;
+use headcount_model::{Origin, Partitioning};
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
 use headcount_store::Store;
@@ -44,6 +45,8 @@ pub(super) struct Replica {
     pub handover: Handover<DiskReader>,
     /// Its store.
     pub reader: DiskReader,
+    /// What its store is part of.
+    pub origin: watch::Receiver<Origin>,
     control: CounterControl,
     task: RunningCounter,
     presence: Presence,
@@ -55,7 +58,7 @@ impl Replica {
         config: &CounterArgs,
         own: &OwnReplica<'_>,
         store: DiskStore,
-        amqp: AmqpOptions,
+        mut amqp: AmqpOptions,
         surroundings: &Surroundings,
     ) -> Result<Self, NodeError> {
         let (reader, url) = (store.reader(), surroundings.url.clone());
@@ -64,6 +67,9 @@ impl Replica {
             shares_requests: own.part.is_one_of_several(),
             ..announcement(&config.cluster, url, life, Role::Counter, name)
         };
+        let (learned, origin) = watch::channel(settle_replica(&own.dir, &reader)?);
+        let keeping = keep_changes(reader.clone(), origin.clone());
+        amqp.origin = Some(learned);
         let node = CounterNode::start(CounterSettings {
             amqp,
             name: own.name.clone(),
@@ -81,10 +87,11 @@ impl Replica {
         Ok(Self {
             backups,
             reader,
+            origin,
             handover: node.handover(),
             counter: Arc::new(node.counter),
             control: node.control,
-            task: run_counter(&surroundings.amqp.supervisor, node.task),
+            task: run_counter(&surroundings.amqp.supervisor, node.task, keeping),
             conflicts: Some(node.conflicts),
             presence: node.presence,
         })
@@ -110,8 +117,9 @@ impl Replica {
 }
 
 /// Whether `adopt` applies to a replica. Not to one that came with a change after the start.
-fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
-    config.adopt && own.since <= config.division.counters().changes().len()
+pub(super) fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
+    let is_first = || own.since <= config.division.counters().changes().len();
+    config.adopt && (is_first() || is_restored(&own.dir))
 }
 
 /// Opens the store of a replica. `stores` have the memory together.
@@ -120,7 +128,7 @@ pub(super) fn open_own_store(
     own: &OwnReplica<'_>,
     stores: usize,
 ) -> Result<DiskStore, NodeError> {
-    let adopt = adopts(config, own);
+    let adopt = adopts(config, own) || is_unclaimed(&own.dir);
     if own.tenure == Tenure::Former && adopt {
         return Err(NodeError::Setting {
             key: "data-dir",
@@ -131,11 +139,11 @@ pub(super) fn open_own_store(
         });
     }
     // Of several partitions, this counter may have the history of some.
-    let is_restored = !own.part.is_one_of_several() || is_data_dir(&own.dir);
+    let has_history = !own.part.is_one_of_several() || is_data_dir(&own.dir);
     let owner = ExpectedOwner {
         cluster: None,
         counter: own.name.to_string(),
-        adopt: adopt && is_restored,
+        adopt: adopt && has_history,
         partitioning: Partitioning::SINGLE,
         now_ms: now_ms(),
     };

@@ -12,12 +12,13 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::backup::plan_of;
 use super::following::Changes;
 use super::former_replica::{Ended, FormerReplica, Retirements};
 use super::partition_dirs::is_used;
 use super::partitions::{OwnReplica, Parts, Tenure, own_replicas, partitions};
-use super::replica::{Replica, Surroundings, open_own_store};
-use super::{NodeError, kept_division};
+use super::replica::{Replica, Surroundings, adopts, open_own_store};
+use super::{NodeError, fit, kept_division, origins};
 use crate::config::{CounterArgs, DivisionArgs};
 use headcount_counter::CounterError;
 use headcount_http::{BackupStores, ServedCounters};
@@ -68,6 +69,10 @@ impl<'c> Replicas<'c> {
         let config = self.config;
         let parts = partitions(division, &config.cluster.broker.prefix);
         let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
+        let pieces = fit::pieces(&config.store.dir.data_dir);
+        fit::check(&pieces, config.adopt).map_err(fit::as_setting)?;
+        let adopted = own.iter().filter(|own| adopts(config, own));
+        origins::adopt(&Vec::from_iter(adopted.map(|own| own.dir.clone())))?;
         let (stores, has_any) = (stores_of(&own), !own.is_empty());
         // On a full disk it starts anyway, so that others can take over its partitions.
         match self.keep_division(&parts) {
@@ -144,6 +149,17 @@ impl<'c> Replicas<'c> {
         let present = self.present.iter();
         let counters = present.clone().map(|it| Arc::clone(&it.counter));
         self.served.set(counters.collect(), &self.former.counters());
+        let origins = present
+            .clone()
+            .map(|it| (it.backups.counter.clone(), it.origin.clone()));
+        let (origins, parts) = (Vec::from_iter(origins), Arc::clone(&self.parts.borrow()));
+        self.backups.describe(move || {
+            let now = origins
+                .iter()
+                .map(|(name, it)| (name.clone(), it.borrow().clone()));
+            let divided = parts.first().filter(|it| it.is_one_of_several());
+            plan_of(&Vec::from_iter(now), divided.map(|it| it.division()))
+        });
         self.backups
             .set(present.map(|it| it.backups.clone()).collect());
     }

@@ -9,15 +9,17 @@ use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
-use super::backup::serve_backups;
+use super::backup::{plan_of, serve_backups};
 use super::coordinator::partitioned;
 use super::keys::open_keys;
-use super::local_partition::{partitioning, start_all};
+use super::local_partition::{LocalPartition, partitioning, start_all};
 use super::skeleton::{Skeleton, end};
 use super::stores::{RunningCounter, refuse_file};
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
 use crate::config::{Reload, ServeArgs};
-use headcount_http::{self as http, App};
+use headcount_coordinator::Coordinator;
+use headcount_http::{self as http, App, BackupStores};
+use headcount_model::Origin;
 use headcount_runtime::supervisor::Task;
 
 /// Timeout of the startup read.
@@ -46,13 +48,7 @@ pub async fn serve(
     } = Skeleton::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
-    let parts = start_all(&config, partitioning, &supervisor)?;
-    let (mut coordinators, mut counters, mut stores) = (Vec::new(), Vec::new(), Vec::new());
-    for part in parts {
-        coordinators.push(part.coordinator);
-        counters.push(part.counter);
-        stores.push(part.backups);
-    }
+    let (coordinators, counters, stores) = apart(start_all(&config, partitioning, &supervisor)?);
     let started = Instant::now();
     let starts = coordinators.iter().map(|part| part.start(START_TIMEOUT));
     tokio::select! {
@@ -89,4 +85,21 @@ pub async fn serve(
     let ended = ended.map_err(|_| NodeError::CloseTimedOut)?;
     ended.into_iter().collect::<Result<(), _>>()?;
     end(&supervisor, failure)
+}
+
+/// The coordinators, the counters and the stores of the partitions.
+fn apart(
+    parts: Vec<(LocalPartition, Origin)>,
+) -> (Vec<Coordinator>, Vec<RunningCounter>, BackupStores) {
+    let (mut coordinators, mut counters) = (Vec::new(), Vec::new());
+    let (mut stores, mut origins) = (Vec::new(), Vec::new());
+    for (part, origin) in parts {
+        origins.push((part.backups.counter.clone(), origin));
+        coordinators.push(part.coordinator);
+        counters.push(part.counter);
+        stores.push(part.backups);
+    }
+    let stores = BackupStores::from(stores);
+    stores.describe(move || plan_of(&origins, None));
+    (coordinators, counters, stores)
 }

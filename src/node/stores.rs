@@ -2,6 +2,7 @@
 //!
 //! Invariant: the end of a counter is always reported, whatever caused it.
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,20 +12,20 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::NodeError;
+use super::fit::{check_place, is_identified, place_of};
 use super::owner::Owner;
-use super::partition_dirs::{part_of, partitioning_of};
-use super::system::system;
+use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
+use super::system::{new_epoch, system};
 use crate::config::StoreArgs;
 use headcount_counter::{CounterError, CounterTask, host};
 use headcount_log::Deliveries;
-use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
     DiskOptions, DiskReader, DiskStore, Examination, Salvaged, examine, salvage as salvage_store,
 };
-use headcount_store::verify::{Recount, recount, recount_part};
-use headcount_store::{Store, StoreError, StoreReader, StoreShape};
+use headcount_store::verify::{Recount, finer_part, recount, recount_part};
+use headcount_store::{Store, StoreError, StoreReader, StoreShape, origin};
 
 /// A running counter.
 pub(super) struct RunningCounter {
@@ -34,16 +35,21 @@ pub(super) struct RunningCounter {
     result: oneshot::Receiver<Result<(), CounterError>>,
 }
 
-/// Starts a counter.
+/// Starts a counter, and runs `beside` until it ends.
 pub(super) fn run_counter<S: Store, D: Deliveries>(
     supervisor: &Supervisor,
     task: CounterTask<S, D>,
+    beside: impl Future<Output = Infallible> + Send + 'static,
 ) -> RunningCounter {
     let (ended, result) = oneshot::channel();
     let is_asked = Arc::<AtomicBool>::default();
     let asked = Arc::clone(&is_asked);
     let task = supervisor.spawn(Task::Counter, async move {
-        let outcome = host(task).await;
+        let outcome = tokio::select! {
+            biased;
+            outcome = host(task) => outcome,
+            never = beside => match never {},
+        };
         let how = match &outcome {
             Ok(()) if asked.load(Ordering::Relaxed) => Ended::Done,
             Ok(()) => Ended::GaveUp("its log ended".to_owned()),
@@ -163,14 +169,28 @@ pub(super) fn open_existing(config: &StoreArgs, name: &str) -> Result<DiskStore,
 /// # Errors
 /// The directory is not a Headcount data directory, is in use, or can't be read.
 pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examination>, NodeError> {
+    refuse_missing(path)?;
     let dir = ReadOnlyDir::open(path)?;
     let options = options(memory_bytes);
     let examined = examine(&dir, &options)?;
     if examined.damaged > 0 {
         return Ok(Err(examined));
     }
-    let part = part_of(path).unwrap_or((Partition(0), Partitioning::SINGLE));
-    Ok(Ok(recount_part(&open_reader(&dir, options)?, part)?))
+    let reader = open_reader(&dir, options)?;
+    let found = recount_part(&reader, place_of(path))?;
+    if found.is_right() {
+        refuse_finer(path, &reader)?;
+    }
+    Ok(Ok(found))
+}
+
+/// Refuses a store that does not know its origin, if its items are of a smaller partition than its
+/// place.
+pub(super) fn refuse_finer(path: &Path, reader: &DiskReader) -> Result<(), StoreError> {
+    if origin::of_dir(path)?.1.as_ref().is_some_and(is_identified) {
+        return Ok(());
+    }
+    finer_part(reader, place_of(path).1)?.map_or(Ok(()), |part| check_place(path, part))
 }
 
 /// Opens the store of a directory that is only read.
@@ -220,6 +240,13 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     let options = options(config.memory_mb);
     let new_owner = Owner::of(to);
     let salvaged = salvage_store(&dir, to, &options)?;
+    // Without a readable one, the store gets that of its service when it is opened.
+    if let Ok((_, Some(mut origin))) = origin::of_dir(from) {
+        if let Some(restored) = &mut origin.restored {
+            restored.epoch = new_epoch()?;
+        }
+        DataDir::open_existing(to)?.keep_origin(&origin)?;
+    }
     let recount = recount(&open_reader(&ReadOnlyDir::open(to)?, options)?)?;
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;

@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use serde_json::json;
 
@@ -43,7 +44,7 @@ async fn a_backup_under_load_is_restored_with_every_acknowledged_item() {
         again.stderr
     );
 
-    let next = Node::start_in(std::path::Path::new(&restored), &[]);
+    let next = Node::start_in(Path::new(&restored), &[]);
     assert_eq!(next.count("asd").await, 3_000);
     assert_eq!(
         next.post(&items("asd", 2_500, 1_500)).await.json["new"],
@@ -159,4 +160,210 @@ async fn a_file_in_the_place_of_a_directory_is_named_with_its_flag() {
         }
     }
     assert_eq!(fs::read(dir.path().join("f")).expect("a file"), b"kept");
+}
+
+const SERVE: &str = "serve --listen 127.0.0.1:0 --partitions auto --data-dir";
+
+/// Runs a command in `dir`, which must end with `code` and print `text`.
+#[track_caller]
+fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
+    let ran = process::run(headcount().current_dir(dir).args(args.split(' ')), "");
+    let told = ran.stdout + &ran.stderr;
+    assert!(
+        ran.status.code() == Some(code) && told.contains(text),
+        "{args}: {told}"
+    );
+    told
+}
+
+fn shell(dir: &Path, script: &str) {
+    let ran = process::run(
+        process::command("sh")
+            .current_dir(dir)
+            .args(["-ec", script]),
+        "",
+    );
+    assert!(ran.status.success(), "{script}: {}", ran.stderr);
+}
+
+/// Starts a service with four partitions and 400 items, and backs it up to `name` in `dir`.
+async fn backed_up(dir: &Path, name: &str) -> Node {
+    let node = Node::start(&["--partitions", "4"]);
+    node.post(&items("asd", 0, 400)).await;
+    tells(
+        dir,
+        &format!("backup --url {} --to {name}", node.url()),
+        0,
+        "400 items in 4 partitions",
+    );
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parts_that_do_not_fit_are_refused_by_name() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (_ours, other) = (backed_up(dir, "a").await, backed_up(dir, "b").await);
+    tells(
+        dir,
+        &format!("backup --url {} --to a", other.url()),
+        1,
+        "another service",
+    );
+    for (from, to) in [("a", "ra"), ("b", "rb")] {
+        let told = tells(
+            dir,
+            &format!("restore --from {from} --data-dir {to}"),
+            0,
+            "--partitions 4",
+        );
+        assert!(!told.contains("warning"), "{told}");
+    }
+    for (mix, why) in [
+        (
+            "cp -r $A m; rm -r m/p1of4; cp -r $B/p1of4 m",
+            "another service",
+        ),
+        (
+            "cp -r $A m; rm -r m/p1of4; cp -r $A/p0of4 m/p1of4",
+            "another partition",
+        ),
+        (
+            "mkdir m; cp -r $A/p0of4 m/p0of2; cp -r $A/p1of4 m/p1of2",
+            "with 4 partitions",
+        ),
+        ("cp -r $A/p0of4 m", "not a whole service"),
+        ("mkdir m; cp -r $A/p0of4 m", "not restored"),
+    ] {
+        shell(dir, &format!("rm -rf m; A=a B=b; {mix}"));
+        tells(dir, "restore --from m --data-dir new", 1, why);
+        shell(dir, &format!("rm -r m; A=ra B=rb; {mix}"));
+        tells(dir, "verify --data-dir m", 1, why);
+        tells(dir, "repartition --data-dir m --into 3 --to new", 1, why);
+        tells(dir, &format!("{SERVE} m"), 2, why);
+        assert!(!dir.join("new").exists(), "{mix}");
+    }
+    tells(
+        dir,
+        "restore --from b/p1of4 --data-dir m/p1of4",
+        1,
+        "another service",
+    );
+    shell(dir, "cp -r rb/p1of4 m");
+    let counter = "counter --listen 127.0.0.1:0 --amqp-url amqp://127.0.0.1:0 --name c1 \
+                   --counters c1 --partitions 4 --replicas 1 --data-dir m";
+    tells(dir, counter, 2, "another service");
+    tells(
+        dir,
+        "restore --from a --data-dir new --name c1",
+        1,
+        "set --counters",
+    );
+    tells(
+        dir,
+        "restore --from a --data-dir new --name c3 --counters c1,c2",
+        1,
+        "none of the",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_fails_or_is_interrupted_can_be_restored_and_continued() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let node = backed_up(dir, "b").await;
+    let back_up = |node: &Node| format!("backup --url {} --to b", node.url());
+    tells(dir, "restore --from b --data-dir older", 0, "400 items");
+    // One partition can't be written, and another was about to be replaced.
+    shell(dir, "touch b/p2of4.next");
+    tells(dir, &back_up(&node), 1, "p2of4: ");
+    shell(
+        dir,
+        "rm b/p2of4.next; mv b/p1of4 b/p1of4.next; mkdir b/p1of4.replaced",
+    );
+    tells(
+        dir,
+        "restore --from b --data-dir mixed",
+        0,
+        "different backups: mixed/p2of4",
+    );
+    tells(dir, "verify --data-dir mixed", 0, "different backups");
+    node.post(&items("asd", 400, 100)).await;
+    let told = tells(dir, &(back_up(&node) + " --json"), 0, r#""items":500"#);
+    let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
+    assert!(told["received_bytes"].as_u64() < told["bytes"].as_u64());
+
+    let older = Node::start_in(&dir.join("older"), &["--partitions", "4"]);
+    tells(dir, &back_up(&older), 1, "keep this backup");
+    tells(dir, "restore --from b --data-dir kept", 0, "500 items");
+    older.post(&items("asd", 400, 200)).await;
+    tells(dir, &back_up(&older), 0, "600 items");
+    tells(dir, "restore --from b --data-dir last", 0, "600 items");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_backups_and_keys_of_66e5c767_are_used() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (dir, root) = (dir.path(), env!("CARGO_MANIFEST_DIR"));
+    shell(
+        dir,
+        &format!("cp -r '{root}'/tests/fixtures/66e5c767/* .; chmod -R go= ."),
+    );
+    for to in ["r", "r/p1of2"] {
+        tells(
+            dir,
+            &format!("restore --from backup-p0 --data-dir {to}"),
+            1,
+            "of partition 0",
+        );
+    }
+    tells(
+        dir,
+        "restore --from p1.backup --data-dir r/p0of2",
+        1,
+        "another partition",
+    );
+    for args in [
+        "backup-p0 --data-dir r/p0of2",
+        "p1.backup --data-dir r/p1of2",
+    ] {
+        tells(
+            dir,
+            &format!("restore --from {args}"),
+            0,
+            "does not name its service",
+        );
+    }
+    let flags = ["--partitions", "2"];
+    assert_eq!(
+        Node::start_in(&dir.join("r"), &flags).count("asd").await,
+        100
+    );
+    tells(dir, "verify --data-dir r", 0, "2 of 2");
+    // Only its items tell what this is.
+    shell(dir, "cp -r folder/p0of2 half");
+    tells(dir, "verify --data-dir half", 1, "not a whole service");
+
+    let node = Node::start_in(&dir.join("folder"), &flags);
+    assert_eq!(node.get("/items/asd/count").await.status, 401);
+    let (url, key) = (node.url(), fs::read_to_string(dir.join("key.txt")));
+    let mut count = headcount();
+    count.env("HEADCOUNT_KEY", key.expect("a key").trim());
+    assert_eq!(
+        process::run(count.args(["count", "--url", url, "asd"]), "").stdout,
+        "asd\t120\n"
+    );
+    tells(
+        dir,
+        &format!("backup --url {url} --counter local-p1 --to backup-p1"),
+        0,
+        "52 items",
+    );
+    shell(dir, "rm -r r/p1of2");
+    tells(
+        dir,
+        "restore --from backup-p1 --data-dir r/p1of2",
+        1,
+        "another service",
+    );
 }

@@ -190,10 +190,11 @@ async fn each_partition_is_backed_up_and_restored() {
         elsewhere[1],
     ]);
     assert!(
-        made.stdout.contains("local-p0 is the name of a replica"),
+        made.stderr.contains("one of 3 partitions, not a whole"),
         "{}",
-        made.stdout
+        made.stderr
     );
+    assert!(!made.status.success() && !dir.path().join("elsewhere").exists());
     node.terminate();
     let again = Node::start_in(&dir.path().join("restored"), &FLAGS);
     assert_eq!(again.count("asd").await, 1_000);

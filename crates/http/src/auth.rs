@@ -20,11 +20,11 @@ use super::error::Problem;
 use headcount_auth::{
     ANSWER_HEADER, BODY_HEADER, ClusterSecret, Denied, Exchange, RequestHead, Verifier,
 };
-use headcount_rpc::messages::{BACKUP_PATH, COUNTER_HEADER, LOSS_PATH};
+use headcount_rpc::messages::{BACKUP_PATH, BACKUP_PLAN_PATH, COUNTER_HEADER, LOSS_PATH};
 use headcount_telemetry as telemetry;
 
 /// The paths that only operators use. The others are for nodes.
-const OPERATORS_PATHS: [&str; 2] = [BACKUP_PATH, LOSS_PATH];
+const OPERATORS_PATHS: [&str; 3] = [BACKUP_PATH, BACKUP_PLAN_PATH, LOSS_PATH];
 
 /// Allows requests that are signed with the cluster's secret. While nodes that sign nothing may
 /// take part, those that show the secret are allowed too.

@@ -1,4 +1,5 @@
-//! `/internal/v1/backup`: streams a backup of the store of this node.
+//! `/internal/v1/backup`: streams a backup of the store of this node, and tells which stores
+//! make up the service.
 //!
 //! Invariant: only operators get a backup. They show the cluster's secret. If the node has none,
 //! they show a secret from a file that only the node's user can read: a connection from this
@@ -17,6 +18,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 
 use super::auth::{self, Guard};
 use super::body::{Bodies, BodyLimits};
@@ -25,9 +27,12 @@ use super::error::Problem;
 use super::internal::{message, receive};
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
-use headcount_model::CounterName;
-use headcount_rpc::messages::{BACKUP_PATH, BackupRequest, SecretFile};
+use headcount_model::{CounterName, Partition};
+use headcount_rpc::messages::{
+    BACKUP_PATH, BACKUP_PLAN_PATH, BackupPlan, BackupRequest, PlannedStore, SecretFile,
+};
 use headcount_rpc::{BackupRefused, BackupSource};
+use headcount_runtime::clock::now_ms;
 
 /// Limits on requests, which name at most as many runs as a store has.
 const BODIES: BodyLimits = BodyLimits {
@@ -61,18 +66,32 @@ pub struct BackupStore {
 
 /// The stores of a node, which change while partitions move. Clones share them.
 #[derive(Clone, Default)]
-pub struct BackupStores(Arc<parking_lot::RwLock<Vec<BackupStore>>>);
+pub struct BackupStores {
+    stores: Arc<parking_lot::RwLock<Vec<BackupStore>>>,
+    plan: Arc<parking_lot::RwLock<Option<Describe>>>,
+}
+
+/// Tells what the stores of a node are part of now.
+type Describe = Box<dyn Fn() -> BackupPlan + Send + Sync>;
 
 impl From<Vec<BackupStore>> for BackupStores {
     fn from(stores: Vec<BackupStore>) -> Self {
-        Self(Arc::new(stores.into()))
+        Self {
+            stores: Arc::new(stores.into()),
+            plan: Arc::default(),
+        }
     }
 }
 
 impl BackupStores {
     /// Replaces the stores.
     pub fn set(&self, stores: Vec<BackupStore>) {
-        *self.0.write() = stores;
+        *self.stores.write() = stores;
+    }
+
+    /// Sets what tells what they are part of.
+    pub fn describe(&self, plan: impl Fn() -> BackupPlan + Send + Sync + 'static) {
+        *self.plan.write() = Some(Box::new(plan));
     }
 }
 
@@ -133,11 +152,15 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(backups: Option<Arc<Backu
         None => Router::new(),
         Some(backups) => {
             let signed = from_fn_with_state(backups.guard.clone(), auth::check);
+            let plan = get(plan).layer(signed.clone());
             let at = match &backups.source {
                 Source::Cluster(_) => get(refer).post(refer).layer(signed),
                 Source::Stores { .. } => get(get_secret_file).merge(post(back_up).layer(signed)),
             };
-            Router::new().route(BACKUP_PATH, at).with_state(backups)
+            Router::new()
+                .route(BACKUP_PATH, at)
+                .route(BACKUP_PLAN_PATH, plan)
+                .with_state(backups)
         }
     }
 }
@@ -161,6 +184,35 @@ async fn get_secret_file(State(backups): State<Arc<Backups>>) -> Result<Response
     Ok(message(&SecretFile { secret_file }))
 }
 
+async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> {
+    let parts = match &backups.source {
+        Source::Cluster(coordinator) => coordinator.parts(),
+        Source::Stores { stores, .. } => {
+            let plan = stores.plan.read().as_ref().map(|plan| message(&plan()));
+            return plan
+                .ok_or_else(|| Problem::not_ready("This node has no store yet.".to_owned()));
+        }
+    };
+    let mut stores = Vec::new();
+    for (number, counters) in (0..).zip(join_all(parts.iter().map(|it| it.counters())).await) {
+        for counter in counters {
+            if counter.url.is_some() && counter.status.is_ok_and(|it| it.is_whole()) {
+                stores.push(PlannedStore {
+                    counter: counter.name,
+                    partition: Partition(number),
+                    url: counter.url,
+                });
+            }
+        }
+    }
+    Ok(message(&BackupPlan {
+        now_ms: now_ms(),
+        partitions: parts.len() as u16,
+        stores,
+        ..BackupPlan::default()
+    }))
+}
+
 async fn back_up(
     State(backups): State<Arc<Backups>>,
     caller: Caller,
@@ -171,7 +223,7 @@ async fn back_up(
         return Err(Problem::not_found());
     };
     let request: BackupRequest = receive(&backups.bodies, &headers, body).await?;
-    let source = meant(&stores.0.read(), request.counter.as_ref())?;
+    let source = meant(&stores.stores.read(), request.counter.as_ref())?;
     let parts = caller.unless_gone(source.backup(request.has)).await??;
     let parts = parts
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));

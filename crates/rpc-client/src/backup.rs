@@ -13,15 +13,45 @@ use crate::ClientError;
 use crate::counter::parts;
 use crate::node::{Address, RequestFailure, Sent, refused};
 use headcount_auth::ClusterSecret;
-use headcount_rpc::SnapshotStream;
-use headcount_rpc::messages::{BACKUP_PATH, BackupRequest, Message, SECRET_FILE_NAME, SecretFile};
+use headcount_rpc::messages::{
+    BACKUP_PATH, BACKUP_PLAN_PATH, BackupPlan, BackupRequest, Message, SECRET_FILE_NAME, SecretFile,
+};
+use headcount_rpc::{QueryError, SnapshotStream};
 
 /// Timeout for a backup to begin: a barrier passes through the counter's queue, and the store
 /// writes a checkpoint.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A store sends one backup at a time, and takes a moment to notice that one was given up.
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+const BUSY_PAUSES_MAX: u32 = 25;
+
 /// Timeout for the path of a secret.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for a plan, for which a coordinator asks all counters.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Asks the node at `url` what there is to back up. `None` if its release can't tell.
+///
+/// # Errors
+/// As of [`request_backup`].
+pub async fn request_backup_plan(
+    url: &str,
+    secret: Option<&ClusterSecret>,
+) -> Result<Option<BackupPlan>, ClientError> {
+    let secret = match secret {
+        Some(secret) => Ok(secret.clone()),
+        // A coordinator has no such secret, and needs none.
+        None => local_secret(url).await,
+    };
+    let address = Address::of_operator(url, secret.as_ref().ok())?;
+    match address.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await {
+        Ok(plan) => Ok(Some(plan)),
+        Err(failure) if failure.is_not_found() => Ok(None),
+        Err(failure) => Err(secret.err().unwrap_or_else(|| refused(failure))),
+    }
+}
 
 /// Requests a backup from the node at `url`, without the runs that `request` names. Without
 /// `secret` it uses the one that the node has for operators on its machine.
@@ -39,7 +69,15 @@ pub async fn request_backup(
     };
     let address = Address::of_operator(url, Some(&secret))?;
     let sent = Sent::Post(Bytes::from(request.encode()));
-    let begun = timeout(BEGIN_TIMEOUT, address.open(BACKUP_PATH, sent)).await;
+    let mut waits = 0..BUSY_PAUSES_MAX;
+    let begun = loop {
+        match timeout(BEGIN_TIMEOUT, address.open(BACKUP_PATH, sent.clone())).await {
+            Ok(Err(RequestFailure::Answer(QueryError::Busy))) if waits.next().is_some() => {
+                tokio::time::sleep(BUSY_PAUSE).await;
+            }
+            begun => break begun,
+        }
+    };
     let response = begun
         .unwrap_or(Err(RequestFailure::TimedOut))
         .map_err(refused)?;

@@ -104,6 +104,12 @@ impl RequestFailure {
         Self::Answer(QueryError::Unreachable(detail.into()))
     }
 
+    /// Whether the node does not have the path.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Answer(QueryError::Unreachable(why))
+            if why.starts_with("HTTP status 404"))
+    }
+
     /// The failure of a response that does not answer the request.
     pub(crate) fn mismatch() -> Self {
         Self::unreachable("the response does not match the request")

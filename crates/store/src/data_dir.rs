@@ -248,7 +248,7 @@ fn has_identity(path: &Path) -> Result<bool, StoreError> {
     }
 }
 
-fn open_ours(path: &Path, access: Access) -> Result<OpenDir, StoreError> {
+pub(super) fn open_ours(path: &Path, access: Access) -> Result<OpenDir, StoreError> {
     if !has_identity(path)? {
         return Err(foreign(path, "not a Headcount data directory"));
     }

@@ -27,6 +27,7 @@ mod key;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 mod open_dir;
+pub mod origin;
 mod recent_epochs;
 mod stored_position;
 mod tenants;

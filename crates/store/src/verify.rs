@@ -132,3 +132,42 @@ fn count(items: &TenantItems, partitioning: Partitioning, counts: &mut [u64]) {
         }
     }
 }
+
+/// Items that are looked at of each group.
+const SAMPLED_MAX: usize = 256;
+
+/// A store is taken for a smaller partition by a chance of less than 2 to the minus this.
+const CERTAINTY_BITS: f64 = 64.0;
+
+/// The partition of a finer division than `partitioning` that has all items of a store, if they are
+/// too many for that to be chance. The store lacks the rest of what it passes for then.
+///
+/// # Errors
+/// When the disk cannot be read.
+pub fn finer_part(
+    reader: &impl StoreReader,
+    partitioning: Partitioning,
+) -> Result<Option<(Partition, Partitioning)>, StoreError> {
+    let finer = (partitioning.count() + 1..).map_while(Partitioning::new);
+    let (mut candidates, mut sampled) = (Vec::from_iter(finer.map(|it| (None, it))), 0);
+    for group in reader.snapshot()?.items {
+        let group = group?;
+        let sample = group
+            .hashes
+            .iter()
+            .step_by(group.hashes.len() / SAMPLED_MAX + 1);
+        sampled += sample.len();
+        candidates.retain_mut(|(partition, finer)| {
+            let of_tenant = finer.of_tenant(group.tenant.as_str());
+            let mut found = sample.clone().map(|hash| of_tenant.of(hash));
+            found.all(|it| it == *partition.get_or_insert(it))
+        });
+        if candidates.is_empty() {
+            break;
+        }
+    }
+    Ok(candidates.pop().and_then(|(partition, finer)| {
+        let bits = (f64::from(finer.count()) / f64::from(partitioning.count())).log2();
+        (sampled as f64 * bits > CERTAINTY_BITS).then_some((partition?, finer))
+    }))
+}

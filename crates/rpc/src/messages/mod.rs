@@ -13,6 +13,7 @@
 //! | `GET /internal/v1/growth` | | [`Growth`](headcount_model::Growth) |
 //! | `GET /internal/v1/snapshot` | | the bytes of a snapshot (`headcount-counter`) |
 //! | `GET /internal/v1/backup` (without a cluster secret) | | [`SecretFile`] |
+//! | `GET /internal/v1/backup/plan` | | [`BackupPlan`] |
 //! | `POST /internal/v1/backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) |
 //! | `GET /internal/v1/loss` (a coordinator) | | [`LossPlan`] |
 //! | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
@@ -40,7 +41,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ReadRequirement;
-use headcount_model::CounterName;
+use headcount_model::{CounterName, Partition, Service};
 
 /// The path of queries for counts.
 pub const COUNTS_PATH: &str = "/internal/v1/counts";
@@ -58,6 +59,8 @@ pub const GROWTH_PATH: &str = "/internal/v1/growth";
 pub const SNAPSHOT_PATH: &str = "/internal/v1/snapshot";
 /// The path of a backup.
 pub const BACKUP_PATH: &str = "/internal/v1/backup";
+/// The path of what a node has to back up.
+pub const BACKUP_PLAN_PATH: &str = "/internal/v1/backup/plan";
 /// The path where operators accept losses.
 pub const LOSS_PATH: &str = "/internal/v1/loss";
 
@@ -118,6 +121,32 @@ pub struct SecretFile {
 
 /// The name of that file. A client reads no other file that a node may name.
 pub const SECRET_FILE_NAME: &str = headcount_model::SECRET_FILE;
+
+/// The stores that a node has, or the complete ones that a coordinator knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPlan {
+    /// The node's time, in milliseconds since the Unix epoch.
+    pub now_ms: u64,
+    /// The number of the service's partitions.
+    pub partitions: u16,
+    /// The ids of the service that the node's own stores have.
+    pub service: Service,
+    /// How the cluster is divided, as a counter with several partitions keeps it.
+    pub division: Option<String>,
+    /// The stores.
+    pub stores: Vec<PlannedStore>,
+}
+
+/// A store that can be backed up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedStore {
+    /// The name of its counter.
+    pub counter: String,
+    /// Its partition.
+    pub partition: Partition,
+    /// Its node, if that is another one.
+    pub url: Option<String>,
+}
 
 /// The request for a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

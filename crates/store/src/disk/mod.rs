@@ -225,7 +225,9 @@ mod staging;
 mod tests;
 mod writer;
 
-pub use backup::{BackupCheck, BackupDir, BackupEncoder, BackupError, BackupSummary, RestoredDir};
+pub use backup::{
+    BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
+};
 pub use epoch_file::COLD_EPOCH_BYTES;
 pub(crate) use epoch_file::{EpochFile, LoadedFrame};
 pub use examine::{Examination, examine};

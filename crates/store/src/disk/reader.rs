@@ -36,6 +36,14 @@ pub struct DiskReader {
 }
 
 impl DiskReader {
+    /// Records durably what the open store is part of.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn keep_origin(&self, origin: &headcount_model::Origin) -> Result<(), StoreError> {
+        crate::origin::write(&*self.shared.files, origin)
+    }
+
     /// Opens the data directory of a stopped store without changing it.
     ///
     /// # Errors

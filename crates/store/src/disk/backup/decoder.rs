@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use super::index::{self, Index};
 use super::{
-    BackupError, BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, RUN,
-    VERSION,
+    BackupError, BackupFile, BackupLabel, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC,
+    PREAMBLE_BYTES, RUN, VERSION,
 };
 use crate::bytes::Cursor;
 
@@ -236,6 +236,12 @@ impl BackupCheck {
     /// They are not what was sent.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         self.decoder.push(bytes, &mut Nowhere)
+    }
+
+    /// What the stream says about itself, once its index has arrived.
+    #[must_use]
+    pub fn label(&self) -> Option<BackupLabel> {
+        self.decoder.index.as_ref().map(Index::label)
     }
 
     /// Checks that the stream is whole.

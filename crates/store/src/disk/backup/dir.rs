@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
 use super::index::{self, Index};
-use super::{BackupError, BackupFile, BackupSummary};
+use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
 use crate::disk::recovery::recover_backup;
 use crate::disk::run::Run;
 use crate::disk::shared::{Background, Shared};
@@ -18,7 +18,8 @@ use crate::hold::{Hold, LOCK};
 use crate::open_dir::{Access, OpenDir};
 use crate::verify::recount;
 use crate::vfs::{DiskFile, Files, TEMPORARY};
-use crate::{StoreError, StoreReader};
+use crate::{StoreError, StoreReader, origin};
+use headcount_model::Origin;
 
 /// Bytes that are written between two syncs.
 const SYNC_BYTES: u64 = 8 << 20;
@@ -31,6 +32,7 @@ pub struct BackupDir {
     _hold: Hold,
     decoder: BackupDecoder,
     sink: FileSink,
+    origin: Option<Origin>,
 }
 
 impl BackupDir {
@@ -54,7 +56,38 @@ impl BackupDir {
             _hold: hold,
             decoder: BackupDecoder::default(),
             sink: FileSink::new(Arc::new(dir), known, false),
+            origin: None,
         })
+    }
+
+    /// Sets the origin of the backup that is received.
+    #[must_use]
+    pub fn with_origin(self, origin: Option<Origin>) -> Self {
+        Self { origin, ..self }
+    }
+
+    /// What the backup in the directory `path` says about itself; `None` if there is none.
+    ///
+    /// # Errors
+    /// A file can't be read.
+    pub fn label(path: &Path) -> Result<Option<BackupLabel>, BackupError> {
+        let dir = match OpenDir::open(path, Access::ReadOnly) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            dir => dir.map_err(StoreError::io("open directory", path))?,
+        };
+        let Some(index) = Index::read(&dir)? else {
+            return Ok(None);
+        };
+        let mut origin = origin::read(&dir)?;
+        // A crash or an earlier release may have replaced the index alone, and other items need
+        // another epoch.
+        if let Some(restored) = origin.as_mut().and_then(|it| it.restored.as_mut()) {
+            restored.epoch.0 ^= u128::from(index.taken_at_ms) << 64;
+        }
+        Ok(Some(BackupLabel {
+            origin,
+            ..index.label()
+        }))
     }
 
     /// Identifies the runs that the directory has: they need not be sent again. Those of the former
@@ -122,6 +155,9 @@ impl BackupDir {
         };
         files.sync_names()?;
         files.replace(index::NAME, &index.encode()?)?;
+        if let Some(origin) = &self.origin {
+            origin::write(&**files, origin)?;
+        }
         remove_unused(&**files, Some(&index))?;
         Ok(summary)
     }

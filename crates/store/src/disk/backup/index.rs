@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use super::{BackupError, BackupFile};
+use super::{BackupError, BackupFile, BackupLabel};
 use crate::StoreError;
 use crate::bytes::{Format, append_checksum};
 use crate::data_dir::Identity;
@@ -87,6 +87,16 @@ impl Index {
         }
         let file = files.open_file(NAME)?;
         file.read_small(&FORMAT, BYTES_MAX, Self::decode).map(Some)
+    }
+
+    pub(super) fn label(&self) -> BackupLabel {
+        let keys = self.manifest.runs.iter().map(|run| run.keys);
+        BackupLabel {
+            taken_at_ms: self.taken_at_ms,
+            counter: self.identity.counter.clone(),
+            items: keys.fold(0, u64::saturating_add),
+            origin: None,
+        }
     }
 
     /// The files of the backup.

@@ -34,6 +34,9 @@
 //! | length of the store's `IDENTITY`, and its content | 4, … |
 //! | length of the store's `MANIFEST`, and its content | 4, … |
 //! | CRC-32 (IEEE) of all of the above | 4 |
+//!
+//! What a backup is part of is an [origin](crate::origin): the file `ORIGIN` of a backup directory,
+//! and the bytes before the stream in a backup that is one file.
 
 mod decoder;
 mod dir;
@@ -90,6 +93,19 @@ impl BackupFile {
             Self::Epochs(number) => super::epoch_file::name(number),
         }
     }
+}
+
+/// What a backup says about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupLabel {
+    /// When the backup of this store began, in milliseconds since the Unix epoch.
+    pub taken_at_ms: u64,
+    /// The counter that it is of.
+    pub counter: String,
+    /// Its items, which were not recounted for this.
+    pub items: u64,
+    /// The origin of a store that is restored from it. Backups of earlier releases have none.
+    pub origin: Option<headcount_model::Origin>,
 }
 
 /// What a whole backup contains.

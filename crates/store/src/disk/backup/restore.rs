@@ -15,7 +15,7 @@ use crate::disk::DiskOptions;
 use crate::disk::former;
 use crate::disk::journal::Journal;
 use crate::disk::manifest::{self, Manifest};
-use headcount_model::Partitioning;
+use headcount_model::{Origin, Partitioning};
 
 /// A new data directory that receives a backup. It belongs to `headcount serve`, until a counter
 /// adopts it.
@@ -46,6 +46,14 @@ impl RestoredDir {
             dir,
             decoder: BackupDecoder::default(),
         })
+    }
+
+    /// Records what the store will be part of.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn keep_origin(&self, origin: &Origin) -> Result<(), BackupError> {
+        Ok(self.dir.keep_origin(origin)?)
     }
 
     /// Takes the next bytes of the stream.

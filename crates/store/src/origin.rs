@@ -1,0 +1,146 @@
+//! What a store or a backup is part of, in a file of its own, which earlier releases ignore.
+//!
+//! Invariant: the file is replaced atomically, so it can be read without the directory's lock.
+//!
+//! Layout of the file `ORIGIN`, little-endian:
+//!
+//! | field | bytes |
+//! |---|---|
+//! | magic `HCOR`, format version (1) | 4, 4 |
+//! | partition, number of partitions | 2, 2 |
+//! | number of the service's ids, and these, ascending | 1, 16 each |
+//! | whether it is restored (0 or 1) | 1 |
+//! | if so: epoch, time of the backup (Unix ms), whether that named its service | 16, 8, 1 |
+//! | CRC-32 (IEEE) of all of the above | 4 |
+
+use std::path::Path;
+
+use crate::StoreError;
+use crate::bytes::{Cursor, Format, append_checksum};
+use crate::data_dir::{DataDir, Identity, open_ours};
+use crate::open_dir::Access;
+use crate::vfs::Files;
+use headcount_model::{Epoch, Origin, Partition, Partitioning, Restored, ServiceId};
+
+pub(crate) const NAME: &str = "ORIGIN";
+const FORMAT: Format = Format {
+    magic: b"HCOR",
+    version: 1,
+    what: "an origin",
+};
+/// Size in bytes above which the file is damaged.
+const BYTES_MAX: u64 = 1024;
+
+/// The content of the file.
+#[must_use]
+pub fn encode(origin: &Origin) -> Vec<u8> {
+    let mut out = FORMAT.start();
+    out.extend(origin.partition.0.to_le_bytes());
+    out.extend(origin.partitioning.count().to_le_bytes());
+    let ids = origin.service.ids();
+    out.push(ids.len() as u8);
+    out.extend(ids.iter().flat_map(|id| id.0.to_le_bytes()));
+    out.push(u8::from(origin.restored.is_some()));
+    if let Some(restored) = origin.restored {
+        out.extend(restored.epoch.0.to_le_bytes());
+        out.extend(restored.taken_at_ms.to_le_bytes());
+        out.push(u8::from(restored.is_identified));
+    }
+    append_checksum(&mut out);
+    out
+}
+
+/// The origin with which `bytes` begin, and what follows it.
+#[must_use]
+pub fn split(bytes: &[u8]) -> Option<(Origin, &[u8])> {
+    let mut cursor = Cursor::new(bytes.strip_prefix(&*FORMAT.start())?);
+    let (partition, partitioning) = (Partition(cursor.u16()?), Partitioning::new(cursor.u16()?)?);
+    let ids = (0..cursor.u8()?).map(|_| cursor.u128().map(ServiceId));
+    let service = ids.collect::<Option<Vec<_>>>()?.into();
+    let restored = match cursor.bool()? {
+        false => None,
+        true => Some(Restored {
+            epoch: Epoch(cursor.u128()?),
+            taken_at_ms: cursor.u64()?,
+            is_identified: cursor.bool()?,
+        }),
+    };
+    let origin = Origin {
+        service,
+        partition,
+        partitioning,
+        restored,
+    };
+    // This checks the checksum, and the order of the ids.
+    let rest = bytes.strip_prefix(&*encode(&origin))?;
+    (partition.0 < partitioning.count()).then_some((origin, rest))
+}
+
+pub(crate) fn read(files: &dyn Files) -> Result<Option<Origin>, StoreError> {
+    if !files.has(NAME)? {
+        return Ok(None);
+    }
+    let whole = |bytes: &[u8]| Some(split(bytes).filter(|(_, rest)| rest.is_empty())?.0);
+    files
+        .open_file(NAME)?
+        .read_small(&FORMAT, BYTES_MAX, whole)
+        .map(Some)
+}
+
+pub(crate) fn write(files: &dyn Files, origin: &Origin) -> Result<(), StoreError> {
+    files.replace(NAME, &encode(origin))
+}
+
+/// Whose the data directory at `path` is, and what it is part of. It may be in use.
+///
+/// # Errors
+/// [`StoreError::Foreign`] if it is no data directory; others if one of the files can't be read.
+pub fn of_dir(path: &Path) -> Result<(Identity, Option<Origin>), StoreError> {
+    let dir = open_ours(path, Access::ReadOnly)?;
+    Ok((Identity::read_from(&dir)?, read(&dir)?))
+}
+
+impl DataDir {
+    /// Records durably what the store is part of.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn keep_origin(&self, origin: &Origin) -> Result<(), StoreError> {
+        write(&*self.files(), origin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn origins_survive_the_round_trip_and_damage_is_noticed(
+            ids: Vec<u128>,
+            restored: Option<(u128, u64, bool)>,
+            count in 1_u16..=256,
+            at: prop::sample::Index,
+            flip in 1_u8..=255,
+            rest: Vec<u8>,
+        ) {
+            let origin = Origin {
+                service: Vec::from_iter(ids.into_iter().map(ServiceId)).into(),
+                partition: Partition(at.index(count.into()) as u16),
+                partitioning: Partitioning::new(count).expect("valid"),
+                restored: restored.map(|(epoch, taken_at_ms, is_identified)| {
+                    Restored { epoch: Epoch(epoch), taken_at_ms, is_identified }
+                }),
+            };
+            let mut bytes = encode(&origin);
+            let at = at.index(bytes.len());
+            bytes.extend(&rest);
+            prop_assert_eq!(split(&bytes), Some((origin, &*rest)));
+            bytes[at] ^= flip;
+            prop_assert_eq!(split(&bytes), None);
+            prop_assert!(split(&[FORMAT.start(), rest].concat()).is_none());
+        }
+    }
+}

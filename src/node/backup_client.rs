@@ -1,0 +1,383 @@
+//! Takes a backup: of one store, or of each partition from one of its complete replicas.
+//!
+//! Invariant: a backup is replaced only by one of the same partition of the same service, with at
+//! least as many items.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
+use super::fit::{Place, is_identified};
+use super::origins::{new_history, union};
+use super::partition_dirs::place;
+use super::stores::refuse_file;
+use super::{backup_set, kept_division};
+use headcount_auth::ClusterSecret;
+use headcount_client::ClientError;
+use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
+use headcount_rpc::SnapshotStream;
+use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
+use headcount_rpc_client::{request_backup, request_backup_plan};
+use headcount_store::disk::{
+    BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
+};
+use headcount_store::{StoreError, origin};
+
+/// Requests a backup, and receives at most `bytes_per_s`: the node reads its files no faster than
+/// that.
+async fn receive(
+    url: &str,
+    secret: Option<&ClusterSecret>,
+    request: &BackupRequest,
+    bytes_per_s: usize,
+) -> Result<SnapshotStream, ClientError> {
+    let parts = request_backup(url, secret, request).await?;
+    let (begun, mut bytes) = (Instant::now(), 0);
+    let paced = parts.then(move |part| {
+        bytes += part.as_ref().map_or(0, |part| part.len());
+        let due = begun + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
+        async move {
+            tokio::time::sleep_until(due).await;
+            part
+        }
+    });
+    Ok(paced.boxed())
+}
+
+/// One run of the command.
+struct Run<'a> {
+    url: &'a str,
+    secret: Option<&'a ClusterSecret>,
+    bytes_per_s: usize,
+    /// Without partitions if the node is of an earlier release.
+    plan: BackupPlan,
+    division: Option<Division>,
+}
+
+/// Where the backup of a store is requested, and what it is part of.
+struct Source<'a> {
+    url: &'a str,
+    counter: Option<CounterName>,
+    origin: Option<Origin>,
+}
+
+/// Gets the number of bytes of each part that is received.
+type Progress<'a> = &'a mut dyn FnMut(usize);
+
+impl<'a> Run<'a> {
+    /// Asks the node, and the counters that it names, what they have.
+    async fn plan(
+        url: &'a str,
+        secret: Option<&'a ClusterSecret>,
+        bytes_per_s: usize,
+    ) -> Result<Self, CopyError> {
+        let mut plan = request_backup_plan(url, secret).await?.unwrap_or_default();
+        let urls = BTreeSet::from_iter(plan.stores.iter().filter_map(|it| it.url.as_deref()));
+        let asked = join_all(urls.into_iter().map(|url| request_backup_plan(url, secret))).await;
+        if asked.iter().all(Result::is_err)
+            && let Some(Err(error)) = asked.first()
+        {
+            return Err(unusable(
+                url,
+                format!("this command must reach its counters too: {error}"),
+            ));
+        }
+        let all = asked.iter().flatten().flatten().chain([&plan]);
+        let divisions = all.clone().filter_map(|it| it.division.as_ref());
+        let divisions = divisions.filter_map(|it| headcount_log_amqp::kept_division(it.as_bytes()));
+        let division = divisions.max_by_key(|it| it.counters.changes().len());
+        // The counters of a new cluster may not have heard each other yet.
+        plan.service = union(all.map(|it| &it.service));
+        Ok(Self {
+            url,
+            secret,
+            bytes_per_s,
+            plan,
+            division,
+        })
+    }
+
+    fn source(&'a self, store: &'a PlannedStore) -> Result<Source<'a>, CopyError> {
+        let history = new_history(self.plan.now_ms, self.plan.service.name().is_some())?;
+        Ok(Source {
+            url: store.url.as_deref().unwrap_or(self.url),
+            counter: CounterName::new(&store.counter),
+            origin: Partitioning::new(self.plan.partitions).map(|partitioning| Origin {
+                service: self.plan.service.clone(),
+                partition: store.partition,
+                partitioning,
+                restored: Some(history),
+            }),
+        })
+    }
+
+    /// The store of `counter`, or one with all items. If the plan has none, the node says why.
+    fn only(&'a self, counter: Option<&CounterName>) -> Result<Source<'a>, CopyError> {
+        if counter.is_none() && self.plan.partitions > 1 {
+            let why = "it has several partitions, and one file takes one: name a directory by \
+                       --to, or a replica by --counter";
+            return Err(unusable(self.url, why));
+        }
+        let mut stores = self.plan.stores.iter();
+        match stores.find(|it| counter.is_none_or(|name| name.as_str() == it.counter)) {
+            Some(store) => self.source(store),
+            None => Ok(Source {
+                url: self.url,
+                counter: counter.cloned(),
+                origin: None,
+            }),
+        }
+    }
+
+    async fn request(
+        &self,
+        source: &Source<'_>,
+        has: Vec<String>,
+    ) -> Result<SnapshotStream, ClientError> {
+        let request = BackupRequest {
+            has,
+            counter: source.counter.clone(),
+        };
+        receive(source.url, self.secret, &request, self.bytes_per_s).await
+    }
+
+    /// Continues the backup of one store in `to`.
+    async fn store(
+        &self,
+        source: &Source<'_>,
+        to: &Path,
+        progress: Progress<'_>,
+    ) -> Result<BackupSummary, CopyError> {
+        let mut dir = BackupDir::open(to)?.with_origin(source.origin.clone());
+        let mut parts = self.request(source, dir.has()?).await?;
+        while let Some(part) = parts.next().await {
+            let part = part?;
+            dir.push(&part)?;
+            progress(part.len());
+        }
+        let mut summary = dir.finish(DiskOptions::default())?;
+        if let Some(counter) = &source.counter {
+            summary.counter = counter.to_string();
+            let written = std::fs::write(to.join(COUNTER_FILE_NAME), &summary.counter);
+            written.map_err(|error| CopyError::Stream("the file .counter of the backup", error))?;
+        }
+        Ok(summary)
+    }
+
+    /// Backs up each partition that can be.
+    async fn all(
+        &self,
+        set: &Path,
+        of: Partitioning,
+        progress: Progress<'_>,
+    ) -> Result<Vec<BackupSummary>, CopyError> {
+        let is_counter = self.plan.division.is_some();
+        if is_counter && of.all().any(|it| self.replicas(it).is_empty()) {
+            let names = Vec::from_iter(self.plan.stores.iter().map(|it| &*it.counter)).join(", ");
+            let why = format!(
+                "this counter has only {names}: name a coordinator by --url, or one of them by \
+                 --counter"
+            );
+            return Err(unusable(self.url, why));
+        }
+        let _lock = backup_set::open(set, of)?;
+        let mut labels = Vec::new();
+        for partition in of.all() {
+            let dir = backup_set::dir_to_read(set, (partition, of));
+            let label = BackupDir::label(&dir)?;
+            self.refuse_other_service(&dir, label.as_ref())?;
+            labels.push(label);
+        }
+        if let Some(division) = &self.division {
+            kept_division::write(set, division)?;
+        }
+        let (mut made, mut failed) = (Vec::new(), Vec::new());
+        for (partition, before) in of.all().zip(labels) {
+            match self.partition(set, (partition, of), before, progress).await {
+                Ok(summary) => made.push(summary),
+                Err(why) => failed.push(format!("{}: {why}", place(partition, of))),
+            }
+        }
+        match failed.is_empty() {
+            true => Ok(made),
+            false => Err(CopyError::Partly(failed)),
+        }
+    }
+
+    fn refuse_other_service(
+        &self,
+        dir: &Path,
+        label: Option<&BackupLabel>,
+    ) -> Result<(), BackupError> {
+        let known = label
+            .and_then(|it| it.origin.as_ref())
+            .filter(|it| is_identified(it));
+        match known.filter(|it| !it.service.is_same(&self.plan.service)) {
+            Some(other) if !self.plan.stores.is_empty() => Err(StoreError::Foreign {
+                path: dir.to_owned(),
+                detail: format!(
+                    "has a backup of another service, {}; the service {} needs a backup directory \
+                     of its own, so use an empty one",
+                    other.service, self.plan.service
+                ),
+            }
+            .into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn replicas(&self, partition: Partition) -> Vec<&PlannedStore> {
+        self.plan
+            .stores
+            .iter()
+            .filter(|it| it.partition == partition)
+            .collect()
+    }
+
+    /// Tries the replicas of a partition, first the one whose files are there.
+    async fn partition(
+        &self,
+        set: &Path,
+        part: Place,
+        before: Option<BackupLabel>,
+        progress: Progress<'_>,
+    ) -> Result<BackupSummary, String> {
+        let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
+        if replicas.is_empty() {
+            return Err("no replica is complete; headcount status tells why".to_owned());
+        }
+        replicas.sort_by_key(|it| {
+            before
+                .as_ref()
+                .is_none_or(|label| label.counter != it.counter)
+        });
+        let items_min = before.map_or(0, |label| label.items);
+        for replica in replicas {
+            match self
+                .replica(replica, (set, part), items_min, progress)
+                .await
+            {
+                Ok(summary) => return Ok(summary),
+                Err(error) => errors.push(format!("{}: {error}", replica.counter)),
+            }
+        }
+        Err(errors.join("; "))
+    }
+
+    async fn replica(
+        &self,
+        replica: &PlannedStore,
+        (set, part): (&Path, Place),
+        items_min: u64,
+        progress: Progress<'_>,
+    ) -> Result<BackupSummary, CopyError> {
+        let failed = |error| unusable(set.display(), error);
+        let dir = backup_set::dir_to_write(set, part).map_err(failed)?;
+        let source = self.source(replica)?;
+        match self.store(&source, &dir, progress).await {
+            Err(CopyError::Backup(BackupError::OtherStore { .. })) => {}
+            continued => return continued,
+        }
+        // The files of two stores have the same names, and nothing else in common.
+        let summary = self
+            .store(&source, &backup_set::next_dir(&dir), progress)
+            .await?;
+        if summary.items < items_min {
+            let why = format!(
+                "it has {items_min} items, but the service only {}; keep this backup, and use an \
+                 empty directory",
+                summary.items
+            );
+            backup_set::dir_to_write(set, part).map_err(failed)?;
+            return Err(unusable(dir.display(), why));
+        }
+        backup_set::replace(set, &dir).map_err(failed)?;
+        Ok(summary)
+    }
+}
+
+/// Backs up the service of the node at `url` in the directory `to`, at `bytes_per_s`; or only the
+/// store of `counter`. `progress` gets the number of received bytes.
+///
+/// # Errors
+/// [`CopyError`]. Each partition has its new backup, or the one before.
+pub async fn back_up_all(
+    (url, counter): (&str, Option<&CounterName>),
+    secret: Option<&ClusterSecret>,
+    bytes_per_s: usize,
+    to: &Path,
+    mut progress: impl FnMut(u64),
+) -> Result<Copied, CopyError> {
+    refuse_file(to, "--to, or write one file with --to - > FILE")?;
+    let (run, mut received) = (Run::plan(url, secret, bytes_per_s).await?, 0);
+    let progress = &mut |bytes| {
+        received += bytes as u64;
+        progress(received);
+    };
+    let is_elsewhere = run.plan.stores.iter().any(|it| it.url.is_some());
+    let stores = match Partitioning::new(run.plan.partitions) {
+        Some(of) if counter.is_none() && (is_elsewhere || of.only().is_none()) => {
+            run.all(to, of, progress).await?
+        }
+        _ => vec![run.store(&run.only(counter)?, to, progress).await?],
+    };
+    Ok(Copied {
+        stores,
+        service: run.plan.service,
+        ..Copied::default()
+    })
+}
+
+/// Does the same as [`back_up_all`], and returns the total.
+///
+/// # Errors
+/// The same.
+pub async fn back_up(
+    from: (&str, Option<&CounterName>),
+    secret: Option<&ClusterSecret>,
+    bytes_per_s: usize,
+    to: &Path,
+    progress: impl FnMut(u64),
+) -> Result<BackupSummary, CopyError> {
+    Ok(back_up_all(from, secret, bytes_per_s, to, progress)
+        .await?
+        .total())
+}
+
+/// Writes a whole backup of one store to `output`. Returns its length in bytes.
+///
+/// # Errors
+/// [`CopyError`]. What was written can't be restored.
+pub async fn back_up_to(
+    (url, counter): (&str, Option<&CounterName>),
+    secret: Option<&ClusterSecret>,
+    bytes_per_s: usize,
+    output: &mut impl Write,
+) -> Result<u64, CopyError> {
+    let failed = |error| CopyError::Stream("standard output", error);
+    let run = Run::plan(url, secret, bytes_per_s).await?;
+    let source = run.only(counter)?;
+    let mut parts = run.request(&source, Vec::new()).await?;
+    let head = source
+        .origin
+        .as_ref()
+        .map(origin::encode)
+        .unwrap_or_default();
+    output.write_all(&head).map_err(failed)?;
+    let (mut check, mut received) = (BackupCheck::default(), head.len() as u64);
+    while let Some(part) = parts.next().await {
+        let part = part?;
+        check.push(&part)?;
+        output.write_all(&part).map_err(failed)?;
+        received += part.len() as u64;
+    }
+    output.flush().map_err(failed)?;
+    check.finish()?;
+    Ok(received)
+}

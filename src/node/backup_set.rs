@@ -1,0 +1,103 @@
+//! The directory with a backup of a whole service: a backup directory for each partition, called
+//! `p3of8`, and the cluster's `.division`.
+//!
+//! Invariant: a partition that had a whole backup always has one. That of another replica is
+//! received in `p3of8.next`, which counts only while `p3of8` is missing.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::backup::{CopyError, unusable};
+use super::fit::Place;
+use super::partition_dirs::{named_dirs, part_of, place};
+use headcount_model::{KEYS_FILE, Partitioning};
+use headcount_store::{StoreError, make_dir};
+
+/// Where the backup of another replica is received.
+pub(super) fn next_dir(dir: &Path) -> PathBuf {
+    dir.with_extension("next")
+}
+
+/// The directory with the backup of a partition.
+pub(super) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
+    let dir = set.join(place(partition, of));
+    match !dir.exists() && next_dir(&dir).exists() {
+        true => next_dir(&dir),
+        false => dir,
+    }
+}
+
+/// The same, after what an interrupted [`replace`] left is put in order.
+pub(super) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
+    let (dir, found) = (set.join(place(part.0, part.1)), dir_to_read(set, part));
+    if found != dir {
+        fs::rename(found, &dir)?;
+        File::open(set)?.sync_all()?;
+    }
+    remove(&next_dir(&dir))?;
+    remove(&dir.with_extension("replaced"))?;
+    Ok(dir)
+}
+
+/// Puts the whole backup in the [`next_dir`] in the place of `dir`.
+pub(super) fn replace(set: &Path, dir: &Path) -> io::Result<()> {
+    let replaced = dir.with_extension("replaced");
+    fs::rename(dir, &replaced)?;
+    fs::rename(next_dir(dir), dir)?;
+    File::open(set)?.sync_all()?;
+    remove(&replaced)
+}
+
+fn remove(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// The number of partitions that the directories in `set` are called after.
+pub(super) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError> {
+    let counts = named_dirs(set).filter_map(|dir| Some(part_of(&dir)?.1.count()));
+    match *Vec::from_iter(BTreeSet::from_iter(counts)) {
+        [] => Ok(None),
+        [count] => Ok(Partitioning::new(count)),
+        [one, other, ..] => Err(unusable(
+            set.display(),
+            format!("it has parts of {one} and of {other} partitions; keep each service apart"),
+        )),
+    }
+}
+
+/// Makes or opens the directory for a backup. No other one runs there while the result lives.
+pub(super) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
+    let failed = |error| unusable(set.display(), error);
+    make_dir(set).map_err(failed)?;
+    let names = fs::read_dir(set).map_err(failed)?.flatten();
+    let mut names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let harmless = ["lost+found", "LOCK", KEYS_FILE];
+    let has = match partitioning(set)? {
+        Some(its) if its == of => None,
+        Some(its) => Some(format!(
+            "a backup of {} partitions, not of {}",
+            its.count(),
+            of.count()
+        )),
+        None => names
+            .find(|name| !name.starts_with('.') && !harmless.contains(&&**name))
+            .map(|name| format!("{name:?}, and no backup of all partitions")),
+    };
+    if let Some(has) = has {
+        return Err(unusable(
+            set.display(),
+            format!("it has {has}; use an empty directory"),
+        ));
+    }
+    let lock = File::create(set.join(".lock")).map_err(failed)?;
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: set.into() }.into()),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+    }
+}

@@ -1,0 +1,460 @@
+//! Makes the data directory of a node from a backup, or from that of a stopped `serve`.
+//!
+//! Invariant: what is known not to fit is refused before anything is written, and a failure removes
+//! the stores that were made.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
+use super::fit::{self, Piece, Place, WHOLE, is_identified, place_of};
+use super::origins::{as_history, last_written_ms, new_history, origin_at, union};
+use super::owner::Owner;
+use super::partition_dirs::{is_used, local_dirs, partitioning_of, place, whole_of};
+use super::partitions::{Tenure, own_replicas, partitions};
+use super::repartition::{Source, open_sources};
+use super::stores::{options, refuse_file, verify};
+use super::system::raise_files_limit;
+use super::{LOCAL_COUNTER, Recount, backup_set, kept_division};
+use crate::config::{DivisionArgs, StoreArgs};
+use headcount_model::{CounterName, Origin, Partitioning, Service};
+use headcount_runtime::clock::now_ms;
+use headcount_store::data_dir::{DataDir, ExpectedOwner};
+use headcount_store::disk::{
+    BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, RestoredDir, salvage,
+};
+use headcount_store::{StoreError, StoreReader, origin};
+
+/// Bytes of a backup in one file that are read at once.
+const INPUT_BYTES: usize = 256 * 1024;
+
+const UNIDENTIFIED: &str = "this is of an earlier release, and does not name its service: check \
+                            yourself that it is of the right one";
+const IS_USED: &str = "is a data directory already; name an empty one. Keep this one: it may have \
+                       acknowledged items that the backup lacks";
+
+/// The counter for which a directory is made, and the settings of its cluster that are set.
+type ForCounter<'a> = Option<(&'a CounterName, &'a DivisionArgs)>;
+
+type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<u8>, CopyError>> + 'a>;
+
+/// Where the items of a store are.
+enum Content<'a> {
+    Dir(PathBuf),
+    Stream(Chunks<'a>),
+    Stopped(Source),
+}
+
+/// What one store is made from.
+struct Input<'a> {
+    label: BackupLabel,
+    content: Content<'a>,
+}
+
+/// Makes a data directory from the backup in the directory or file `from`.
+///
+/// # Errors
+/// [`CopyError`].
+pub fn restore(from: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
+    Ok(restore_for(Some(from), to, None)?.total())
+}
+
+/// Makes a data directory from the backup that `input` has.
+///
+/// # Errors
+/// [`CopyError`].
+pub fn restore_from(input: &mut impl Read, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
+    Ok(restore_one(of_stream(input, "standard input".to_owned())?, to, None)?.total())
+}
+
+/// Makes the data directory of a `counter`, or one with all partitions. Without `from`, the backup
+/// is read from standard input.
+///
+/// # Errors
+/// [`CopyError`].
+pub fn restore_for(
+    from: Option<&Path>,
+    to: &StoreArgs,
+    counter: ForCounter<'_>,
+) -> Result<Copied, CopyError> {
+    let Some(from) = from else {
+        let input = of_stream(io::stdin().lock(), "standard input".to_owned())?;
+        return restore_one(input, to, counter);
+    };
+    let inputs = if !from.is_dir() {
+        let file = File::open(from).map_err(|error| unusable(from.display(), error))?;
+        vec![Ok(of_stream(file, from.display().to_string())?)]
+    } else if is_used(from) {
+        raise_files_limit();
+        of_stopped(open_sources(from)?)
+    } else if let Some(of) = backup_set::partitioning(from)? {
+        of.all().map(|it| of_set(from, (it, of))).collect()
+    } else {
+        let why = "not a backup directory: it has no file BACKUP, and no partitions";
+        vec![Ok(
+            of_dir(from)?.ok_or_else(|| unusable(from.display(), why))?
+        )]
+    };
+    restore_all(from, inputs, to, counter)
+}
+
+fn restore_one(
+    input: Input<'_>,
+    to: &StoreArgs,
+    counter: ForCounter<'_>,
+) -> Result<Copied, CopyError> {
+    restore_all(Path::new("the backup"), vec![Ok(input)], to, counter)
+}
+
+/// `inputs` has each partition. Those that the node does not hold need not be usable.
+fn restore_all(
+    from: &Path,
+    inputs: Vec<Result<Input<'_>, CopyError>>,
+    to: &StoreArgs,
+    counter: ForCounter<'_>,
+) -> Result<Copied, CopyError> {
+    let data_dir = &to.dir.data_dir;
+    refuse_file(data_dir, "--data-dir")?;
+    if is_used(data_dir) {
+        return Err(unusable(data_dir.display(), IS_USED));
+    }
+    let of = Partitioning::new(inputs.len() as u16).unwrap_or(Partitioning::SINGLE);
+    let (mut copied, mut stores) = (Copied::default(), Vec::new());
+    let targets = targets((from, of), data_dir, counter, &mut copied)?;
+    let mut pieces = beside(data_dir)?;
+    for (input, target) in inputs.into_iter().zip(targets) {
+        let Some((path, owner)) = target else {
+            continue;
+        };
+        let input = input?;
+        let origin = origin_of(&input.label, &path, &mut copied.warnings)?;
+        stores.push((input, owner, pieces.len()));
+        pieces.push(Piece {
+            path,
+            origin,
+            is_of_counter: false,
+        });
+    }
+    fit::check(&pieces, false)?;
+    copied.warnings.dedup();
+    copied.warnings.extend(fit::different_backups(&pieces));
+    copied.service = union(stores.iter().map(|(.., at)| &pieces[*at].origin.service));
+    let (owner, mut made) = (Owner::of(data_dir), Made::default());
+    made.watch(data_dir);
+    if let Some(division) = &copied.division {
+        kept_division::write(data_dir, division)?;
+    }
+    for (input, counter, at) in stores {
+        made.watch(&pieces[at].path);
+        copied.stores.push(make(input, &pieces[at], to.memory_mb)?);
+        // From now on, no other node takes it.
+        let owner = ExpectedOwner {
+            cluster: None,
+            counter,
+            adopt: true,
+            partitioning: Partitioning::SINGLE,
+            now_ms: now_ms(),
+        };
+        DataDir::open(&pieces[at].path, &owner)?;
+    }
+    made.0.clear();
+    let dir = data_dir.clone();
+    owner
+        .take(data_dir)
+        .map_err(|source| CopyError::Owner { dir, source })?;
+    Ok(copied)
+}
+
+/// Directories that were missing or empty, and are so again when this is dropped: what a failure
+/// left would hinder the next attempt.
+#[derive(Default)]
+struct Made(Vec<(PathBuf, bool)>);
+
+impl Made {
+    fn watch(&mut self, dir: &Path) {
+        let is_empty = |mut entries: fs::ReadDir| {
+            entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))
+        };
+        match fs::read_dir(dir).map(is_empty) {
+            Ok(true) => self.0.push((dir.to_owned(), true)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.0.push((dir.to_owned(), false))
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Made {
+    fn drop(&mut self) {
+        for (dir, existed) in self.0.iter().rev() {
+            // A node may have started there meanwhile.
+            let held = DataDir::open_existing(dir);
+            if matches!(held, Err(StoreError::InUse { .. })) {
+                return;
+            }
+            for file in fs::read_dir(dir).into_iter().flatten().flatten() {
+                let _ = fs::remove_file(file.path());
+            }
+            if !existed {
+                let _ = fs::remove_dir(dir);
+            }
+        }
+    }
+}
+
+/// The other partitions, if `dir` is that of one.
+fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
+    let Some((whole, count)) = whole_of(dir) else {
+        return Ok(Vec::new());
+    };
+    match partitioning_of(&whole).map(Partitioning::count) {
+        Some(its) if its != count => Err(unusable(
+            whole.display(),
+            format!("it is of a service with {its} partitions, not {count}; name an empty one"),
+        )),
+        _ => Ok(fit::pieces(&whole)),
+    }
+}
+
+/// For each partition, its directory and the name of its counter, if the node holds it.
+fn targets(
+    (from, of): (&Path, Partitioning),
+    data_dir: &Path,
+    counter: ForCounter<'_>,
+    copied: &mut Copied,
+) -> Result<Vec<Option<(PathBuf, String)>>, CopyError> {
+    if place_of(data_dir) != WHOLE && (counter.is_some() || of.only().is_none()) {
+        let why = "it is called like one partition; name the directory of all";
+        return Err(unusable(data_dir.display(), why));
+    }
+    let Some((name, settings)) = counter else {
+        let dirs = local_dirs(data_dir, of)?.into_iter();
+        return Ok(dirs
+            .map(|dir| Some((dir, LOCAL_COUNTER.to_owned())))
+            .collect());
+    };
+    let kept = match of.only().is_some() || settings.is_sufficient() {
+        true => kept_division::read(from).unwrap_or_default(),
+        false => kept_division::read(from)?,
+    };
+    let division = settings
+        .restoring(of, kept)
+        .map_err(|why| unusable(from.display(), why))?;
+    let (parts, mut targets) = (partitions(&division, ""), vec![None; of.count().into()]);
+    for own in own_replicas(&parts, name, data_dir)? {
+        if own.tenure == Tenure::Present {
+            targets[own.part.number()] = Some((own.dir, own.name.to_string()));
+        }
+    }
+    if targets.iter().all(Option::is_none) {
+        let counters = division.counters();
+        let why = format!("it is none of the counters {counters}; correct --name or --counters");
+        return Err(unusable(name, why));
+    }
+    copied.division = division.are_several().then(|| division.whole());
+    Ok(targets)
+}
+
+/// The origin of the store in `dir`. Of an old backup, only the name of its counter tells.
+fn origin_of(
+    label: &BackupLabel,
+    dir: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Origin, CopyError> {
+    if !label.origin.as_ref().is_some_and(is_identified) {
+        warnings.push(UNIDENTIFIED.to_owned());
+    }
+    if let Some(origin) = label.origin.as_ref().filter(|it| it.restored.is_some()) {
+        return Ok(origin.clone());
+    }
+    let name = &label.counter;
+    let is_replica = CounterName::new(name).is_some_and(|it| it.may_be_of_partition());
+    if let Some((node, rest)) = name.rsplit_once("-p").filter(|_| is_replica) {
+        let (number, part) = (rest.split('-').next().unwrap_or(rest), place_of(dir));
+        let advice = format!("its backup belongs in a directory p{number}ofN, beside the others");
+        if part == WHOLE && node != LOCAL_COUNTER {
+            // A counter with all items may be called so, too.
+            warnings.push(format!(
+                "{name} is the name of a replica of one of several partitions. If it is one, do \
+                 not start a service with this directory: {advice}"
+            ));
+        } else if part == WHOLE || part.0.to_string() != number {
+            let why = format!("{name} is the name of a replica of partition {number}; {advice}");
+            return Err(unusable(dir.display(), why));
+        }
+    }
+    Ok(origin_at(
+        dir,
+        Service::default(),
+        Some(new_history(label.taken_at_ms, false)?),
+    ))
+}
+
+/// Makes one store.
+fn make(input: Input<'_>, to: &Piece, memory_bytes: usize) -> Result<BackupSummary, CopyError> {
+    let chunks: Chunks<'_> = match input.content {
+        Content::Stopped(source) => return copy(&source, input.label, to, memory_bytes),
+        Content::Dir(dir) => Box::new(BackupDir::read(&dir)?.map(|chunk| Ok(chunk?))),
+        Content::Stream(chunks) => chunks,
+    };
+    let mut dir = RestoredDir::create(&to.path, now_ms())?;
+    dir.keep_origin(&to.origin)?;
+    for chunk in chunks {
+        dir.push(&chunk?)?;
+    }
+    let summary = match dir.finish(options(memory_bytes)) {
+        Err(BackupError::Store(error @ StoreError::Damaged { .. })) => {
+            return Err(CopyError::Damaged(error));
+        }
+        finished => finished?,
+    };
+    if !is_identified(&to.origin) {
+        recount(&to.path, memory_bytes)?;
+    }
+    Ok(BackupSummary {
+        counter: input.label.counter,
+        ..summary
+    })
+}
+
+/// Makes a store from that of a stopped service.
+fn copy(
+    from: &Source,
+    label: BackupLabel,
+    to: &Piece,
+    memory_bytes: usize,
+) -> Result<BackupSummary, CopyError> {
+    let before = recount(&from.path, memory_bytes)?;
+    salvage(&from.dir, &to.path, &options(memory_bytes))?;
+    if recount(&to.path, memory_bytes)? != before {
+        return Err(unusable(
+            to.path.display(),
+            "it differs from its source; check the disks",
+        ));
+    }
+    DataDir::open_existing(&to.path)?.keep_origin(&to.origin)?;
+    let files = fs::read_dir(&to.path).into_iter().flatten().flatten();
+    let bytes = files
+        .filter_map(|file| Some(file.metadata().ok()?.len()))
+        .sum();
+    Ok(BackupSummary {
+        taken_at_ms: label.taken_at_ms,
+        counter: label.counter,
+        tenants: before.tenants,
+        items: before.items,
+        bytes,
+        received_bytes: bytes,
+    })
+}
+
+/// Recounts a store, and checks that its items are those of its place.
+fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
+    let why = match verify(dir, memory_bytes)? {
+        Ok(found) if found.is_right() => return Ok(found),
+        Ok(found) if found.misplaced > 0 => {
+            "has items of another partition; check the name of the directory"
+        }
+        _ => "it is damaged; headcount verify tells more",
+    };
+    Err(unusable(dir.display(), why))
+}
+
+fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
+    let stopped_at_ms = last_written_ms(&Vec::from_iter(sources.iter().map(|it| it.path.clone())));
+    let input = |source: Source| {
+        let origin = as_history(&source.path, stopped_at_ms)?;
+        let label = BackupLabel {
+            taken_at_ms: origin.restored.map_or(stopped_at_ms, |it| it.taken_at_ms),
+            counter: LOCAL_COUNTER.to_owned(),
+            items: source.reader.committed().items(),
+            origin: Some(origin),
+        };
+        Ok(Input {
+            label,
+            content: Content::Stopped(source),
+        })
+    };
+    sources.into_iter().map(input).collect()
+}
+
+fn of_set(set: &Path, part: Place) -> Result<Input<'static>, CopyError> {
+    of_dir(&backup_set::dir_to_read(set, part))?.ok_or_else(|| {
+        let name = place(part.0, part.1);
+        let why = format!("not restored: it has no backup of {name}; put one there");
+        unusable(set.display(), why)
+    })
+}
+
+fn of_dir(dir: &Path) -> Result<Option<Input<'static>>, CopyError> {
+    Ok(BackupDir::label(dir)?.map(|mut label| {
+        label.counter = fs::read_to_string(dir.join(COUNTER_FILE_NAME)).unwrap_or(label.counter);
+        Input {
+            label,
+            content: Content::Dir(dir.to_owned()),
+        }
+    }))
+}
+
+/// The backup that `input` has. It is checked while it is read, so that errors have its `name`.
+fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, CopyError> {
+    let mut read = move |name: &str| {
+        let mut chunk = Vec::with_capacity(INPUT_BYTES);
+        let filled = input
+            .by_ref()
+            .take(INPUT_BYTES as u64)
+            .read_to_end(&mut chunk);
+        filled.map(|_| chunk).map_err(|error| unusable(name, error))
+    };
+    let damaged = |name: &str, error| unusable(name, format!("{error}; restore another copy"));
+    let head = read(&name)?;
+    let (origin, first) = origin::split(&head)
+        .filter(|(_, rest)| !rest.is_empty())
+        .unzip();
+    let first = first.unwrap_or(&head).to_vec();
+    if let Some(why) = why_no_backup(&first) {
+        return Err(unusable(
+            name,
+            format!("{}: {why}", BackupError::NotABackup),
+        ));
+    }
+    let mut check = BackupCheck::default();
+    let label = check
+        .push(&first)
+        .and_then(|()| check.label().ok_or(BackupError::Truncated));
+    let label = BackupLabel {
+        origin,
+        ..label.map_err(|error| damaged(&name, error))?
+    };
+    let mut next = move || {
+        let chunk = read(&name)?;
+        let checked = match chunk.is_empty() {
+            true => std::mem::take(&mut check).finish().map(|()| None),
+            false => check.push(&chunk).map(|()| Some(chunk)),
+        };
+        checked.map_err(|error| damaged(&name, error))
+    };
+    let chunks = std::iter::once(Ok(first)).chain(std::iter::from_fn(move || next().transpose()));
+    Ok(Input {
+        label,
+        content: Content::Stream(Box::new(chunks)),
+    })
+}
+
+/// What a file that begins with `head` is instead of a backup, and what to do.
+fn why_no_backup(head: &[u8]) -> Option<&'static str> {
+    Some(match head {
+        [b'H', b'C', b'B', b'K', ..] => return None,
+        [b'H', b'C', b'B', b'I', ..] => "it is one file of a backup directory; name the directory",
+        [b'H', b'C', b'O', b'R', ..] => "it is damaged, or of a later release; use another copy",
+        [] => "it is empty; check the command that wrote it",
+        [0x1f, 0x8b, ..] => "it is compressed; unpack it with gzip -d first",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed; unpack it with zstd -d first",
+        _ if head.get(257..262) == Some(b"ustar") => "it is an archive; unpack it with tar first",
+        _ => {
+            "name a directory or a file that headcount backup wrote; a file of items is for \
+             headcount load"
+        }
+    })
+}
