@@ -1,4 +1,4 @@
-//! Runs the commands of docs/operations.md as they are written there.
+//! Runs the commands of docs/operations.md and docs/backup.md as they are written there.
 //!
 //! Invariant: only names of machines and paths may differ.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::node::headcount;
 use crate::process::{self, Ran};
 
-/// The shell commands below a heading of docs/operations.md, up to the next heading.
+/// The shell commands below a heading of these pages, up to the next heading.
 #[track_caller]
 pub fn commands(heading: &str) -> Vec<String> {
     let blocks = blocks(heading, "sh").into_iter();
@@ -15,16 +15,18 @@ pub fn commands(heading: &str) -> Vec<String> {
     lines.collect()
 }
 
-/// The blocks of a language below a heading of docs/operations.md, up to the next heading. At least
+/// The blocks of a language below a heading of these pages, up to the next heading. At least
 /// one.
 #[track_caller]
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
-    let text = include_str!("../../../docs/operations.md").replace("\\\n", "");
+    let text = [
+        include_str!("../../../docs/operations.md"),
+        include_str!("../../../docs/backup.md"),
+    ]
+    .concat()
+    .replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);
-    assert!(
-        lines.next().is_some(),
-        "docs/operations.md has no {heading}"
-    );
+    assert!(lines.next().is_some(), "the pages have no {heading}");
     let (mut blocks, mut open) = (Vec::new(), None);
     for line in lines.take_while(|line| !line.starts_with('#')) {
         let unindented = line.trim_start();
