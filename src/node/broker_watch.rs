@@ -74,7 +74,7 @@ impl BrokerWatch {
         let counters = names.iter().filter_map(|name| CounterName::new(name));
         let counters: Vec<CounterName> = counters.take(COUNTERS_MAX).collect();
         let queues: Vec<Vec<String>> = counters.iter().map(|it| self.amqp.queues(it)).collect();
-        let vhost = self.amqp.vhost();
+        let vhost = &self.amqp.vhost().to_owned();
         let looked = self.client.look(vhost, &queues.concat()).await;
         let placement = match looked {
             Ok(look) => {
