@@ -245,8 +245,10 @@ async fn a_cluster_with_more_counters_begins_with_backups_of_each_partition() {
 
     let mut wrong = Cluster::prepare(setup());
     let (_, counter) = replica_of(1, &listed);
-    let data_dir = wrong.data_dir(&counter).join("p1of4").display().to_string();
+    let dir = wrong.data_dir(&counter);
+    let data_dir = dir.join("p0of4").display().to_string();
     wrong.operate(&["restore", "--from", &backups[0], "--data-dir", &data_dir]);
+    std::fs::rename(data_dir, dir.join("p1of4")).expect("renamed");
     let member = wrong.start_counter(&counter, &["--adopt"]);
     assert_eq!(member.process.wait().code(), Some(2));
     let log = member.process.log_tail();
@@ -289,7 +291,7 @@ async fn a_change_with_a_wrong_name_can_be_corrected() {
     coordinator.terminate();
     coordinator.restart();
     wait::until("the reason in the log", async || {
-        let log = coordinator.log_tail();
+        let log = coordinator.log();
         match log.contains("no counter has started with the last change") {
             true => Ok(()),
             false => Err(log),

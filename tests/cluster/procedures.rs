@@ -1,4 +1,5 @@
-//! The procedures of docs/operations.md, done by its own commands while clients post.
+//! The procedures of docs/operations.md and docs/backup.md, done by their own commands while
+//! clients post.
 //!
 //! Invariant: nothing is lost or doubled, and clients see no other failures than the text tells.
 
@@ -15,7 +16,7 @@ use tokio::task::JoinHandle;
 use crate::broker::Broker;
 use crate::cluster::{Cluster, Member, Setup};
 use crate::invariant_checker::Load;
-use crate::node::items;
+use crate::node::{Node, items};
 use crate::wait;
 
 /// Clients that post one id after the other, in bodies of 100, to a tenant of their own.
@@ -60,6 +61,124 @@ fn go_on_once_asked(counter: &Member, backups: u64) {
     counter.links.flow(Forwarding::Pass, Forwarding::Pass);
 }
 
+/// Backs up a cluster by its coordinator. Returns the summary in text.
+fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
+    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let replaced = [
+        ("http://coordinator:3000", &*url),
+        ("/etc/headcount/secret", &secret),
+        ("/backups/headcount", to),
+    ];
+    docs::run(&docs::commands("## Back up")[0], &replaced).stdout
+}
+
+fn restore(cluster: &Cluster, from: &str, name: &str) {
+    restore_by(
+        "## Restore a cluster",
+        cluster,
+        ("/backups/headcount", from),
+        name,
+    );
+}
+
+/// Makes the directory of a counter by the first command below a heading.
+fn restore_by(heading: &str, cluster: &Cluster, from: (&str, &str), name: &str) {
+    let own = format!("{} --name {name}", cluster.data_dir(name).display());
+    let replaced = [from, ("/var/lib/headcount/c1 --name c1", &own)];
+    let ran = docs::run(&docs::commands(heading)[0], &replaced);
+    assert_eq!(ran.stderr, "");
+}
+
+/// The replicas that moved at a change of the counters have other names and directories.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_with_partitions_is_backed_up_under_load_and_loses_everything() {
+    let names = ["c1", "c2", "c3"];
+    let mut cluster = Cluster::prepare(
+        Setup::new()
+            .coordinators(1)
+            .partitions(4, 2)
+            .counters_file()
+            .followers(&names),
+    );
+    fs::write(cluster.counters_file(), "c1,c2,+c3").expect("written");
+    cluster.start_coordinators();
+    cluster.start_counters();
+    cluster.wait_until_complete().await;
+    let posting = Posting::start(&mut cluster);
+    let to = cluster.data_dir("backup").display().to_string();
+    back_up_all(&mut cluster, &to);
+    // Other replicas take its place in the backup.
+    cluster.counter("c1").process.kill();
+    cluster.post_surely(0, &items("asd", 0, 400)).await;
+    let acknowledged = posting.acknowledged();
+    back_up_all(&mut cluster, &to);
+    posting.task.abort();
+    let attempted = posting.acknowledged() + 100;
+
+    cluster.coordinator(0).process.kill();
+    for name in names {
+        cluster.destroy_disk(name);
+        restore(&cluster, &to, name);
+    }
+    cluster.vhost.delete(cluster.broker.node(0));
+    cluster.vhost.create(cluster.broker.node(0));
+    cluster.members().for_each(|(_, it)| it.process.restart());
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 400);
+    let restored = cluster.exact_count(0, Posting::TENANT, "").await;
+    assert!(
+        (acknowledged..=attempted).contains(&restored),
+        "{restored} of {acknowledged}"
+    );
+    cluster.wait_until_complete().await;
+    back_up_all(&mut cluster, &to);
+
+    // Once more, but the broker keeps what only it has.
+    for name in names {
+        cluster.destroy_disk(name);
+        restore(&cluster, &to, name);
+    }
+    cluster.post_surely(0, &items("asd", 300, 200)).await;
+    for name in names {
+        cluster.counter(name).process.restart();
+    }
+    wait::until("queues that are taken", async || {
+        let replicas = cluster.counters(0).await?;
+        let held: u64 = replicas
+            .values()
+            .filter_map(|it| it["items"].as_u64())
+            .sum();
+        (held == 2 * (500 + restored))
+            .then_some(())
+            .ok_or(format!("{replicas:?}"))
+    })
+    .await;
+    cluster.accept_loss();
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_partitions_becomes_a_cluster() {
+    let mut node = Node::start(&["--partitions", "3"]);
+    let posted = node.post(&items("asd", 0, 400)).await;
+    node.kill();
+    let from = node.data_dir().display().to_string();
+    let mut cluster = Cluster::prepare(Setup::new().coordinators(1).partitions(3, 2));
+    for name in ["c1", "c2", "c3"] {
+        restore_by(
+            "## From `serve` to a cluster",
+            &cluster,
+            ("./headcount-data", &from),
+            name,
+        );
+    }
+    cluster.start_coordinators();
+    cluster.start_counters();
+    let after = format!("after={}", posted.json["token"].as_str().expect("a token"));
+    assert_eq!(cluster.exact_count(0, "asd", &after).await, 400);
+    cluster.post_surely(0, &items("asd", 300, 200)).await;
+    cluster.replicas_hold(500).await;
+}
+
 /// The counter has not taken everything from its queue when the backup is requested.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_backed_up_and_restored_from_nothing() {
@@ -69,13 +188,13 @@ async fn a_cluster_is_backed_up_and_restored_from_nothing() {
     let (to, secret) = (backups.path().join("c1"), cluster.secret());
     let to = to.display().to_string();
     let url = cluster.counter("c1").process.url();
-    let [back_up] = &docs::commands("## Backup and restore")[..] else {
+    let [back_up] = &docs::commands("## Back up")[..] else {
         panic!("another procedure");
     };
     let replaced = [
-        ("http://c1:3000", url),
+        ("http://coordinator:3000", url),
         ("/etc/headcount/secret", secret),
-        ("/backups/c1", to.clone()),
+        ("/backups/headcount", to.clone()),
     ];
     let mut acknowledged = 0;
     // The second one continues the first.
@@ -101,15 +220,8 @@ async fn a_cluster_is_backed_up_and_restored_from_nothing() {
     drop(cluster);
 
     let mut next = Cluster::prepare(Setup::new());
-    let data_dir = next.data_dir("c1").display().to_string();
-    let [restore] = &docs::commands("### Restore a whole cluster")[..] else {
-        panic!("another procedure");
-    };
-    docs::run(
-        restore,
-        &[("/backups/c1", &to), ("/var/lib/headcount/c1", &data_dir)],
-    );
-    next.start_counter("c1", &["--adopt"]);
+    restore(&next, &to, "c1");
+    next.start_counter("c1", &[]);
     next.start_coordinators();
     next.wait_for_state("c1", "complete").await;
     for name in ["c2", "c3"] {
@@ -152,9 +264,7 @@ async fn a_restored_counter_continues_with_a_broker_that_kept_its_data() {
     for name in ["c1", "c2", "c3"] {
         cluster.destroy_disk(name);
     }
-    let data_dir = cluster.data_dir("c1").display().to_string();
-    cluster.operate(&["restore", "--from", &to, "--data-dir", &data_dir]);
-    cluster.counter("c1").process.command.arg("--adopt");
+    restore(&cluster, &to, "c1");
     for name in ["c1", "c2", "c3"] {
         cluster.counter(name).process.restart();
     }
@@ -166,7 +276,7 @@ async fn a_restored_counter_continues_with_a_broker_that_kept_its_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_complete_counter_makes_a_backup_and_others_name_it() {
+async fn only_a_complete_counter_makes_a_backup() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.shows(0, "asd", 10, "").await;
@@ -183,15 +293,10 @@ async fn only_a_complete_counter_makes_a_backup_and_others_name_it() {
             &to,
         ])
     };
-    let refers = back_up(&cluster.coordinator(0).process.url(), &secret);
-    assert!(!refers.status.success());
-    assert!(
-        refers
-            .stderr
-            .contains("Back up a complete counter: c1 at http"),
-        "{}",
-        refers.stderr
-    );
+    let whole = cluster.data_dir("whole").display().to_string();
+    let told = back_up_all(&mut cluster, &whole);
+    assert!(told.contains("10 items"), "{told}");
+    restore(&cluster, &whole, "c4");
 
     // The queue loses what c1 has not taken, so c1 is not complete until c2 or c3 help.
     for name in ["c2", "c3"] {

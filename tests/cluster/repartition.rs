@@ -2,10 +2,6 @@
 //!
 //! Invariant: the new cluster has every acknowledged item, also one that was only in queues.
 
-use std::fs;
-
-use serde_json::Value;
-
 use crate::cluster::{Cluster, Setup};
 use crate::node::{items, run};
 
@@ -46,23 +42,19 @@ async fn a_cluster_is_divided_by_way_of_a_backup() {
 
     let names = ["c1", "c2", "c3", "c4"];
     let mut new = Cluster::prepare(Setup::new().counters(&names).partitions(4, 2));
-    let plan = "placement show --partitions 4 --replicas 2 --counters c1,c2,c3,c4 --json";
-    let plan = run(&plan.split(' ').collect::<Vec<_>>()).stdout;
-    let plan: Value = serde_json::from_str(&plan).expect("JSON");
-    for replica in plan["replicas"]
-        .as_array()
-        .expect("replicas")
-        .iter()
-        .step_by(2)
-    {
-        let [counter, directory] =
-            ["counter", "directory"].map(|key| replica[key].as_str().expect("a name"));
-        let (from, to) = (old.data_dir("divided"), new.data_dir(counter));
-        fs::create_dir_all(&to).expect("made");
-        Cluster::copy_dir(&from.join(directory), &to.join(directory));
-    }
     for name in names {
-        new.start_counter(name, &["--adopt"]);
+        let dir = new.data_dir(name).display().to_string();
+        let own = [
+            "restore",
+            "--from",
+            &divided,
+            "--data-dir",
+            &dir,
+            "--name",
+            name,
+        ];
+        new.operate(&[&own[..], &["--counters", "c1,c2,c3,c4", "--replicas", "2"]].concat());
+        new.start_counter(name, &[]);
     }
     new.start_coordinators();
     new.wait_until_complete().await;
