@@ -28,6 +28,7 @@ mod founded_alone;
 mod full_disk;
 mod healing;
 mod lagging;
+mod late_history;
 mod limits;
 mod locked;
 mod loss_acceptance;
