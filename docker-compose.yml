@@ -53,6 +53,8 @@ services:
     environment:
       <<: *node-settings
       HEADCOUNT_ADVERTISE_URL: http://coordinator:3000
+      # For Prometheus, which needs no API key there. This port is not published.
+      HEADCOUNT_PROBE_LISTEN: 0.0.0.0:3001
       # The port is published on this machine only. Before you change that, make API keys: docs/operations.md,
       # "Introduce API keys".
       HEADCOUNT_INSECURE: "true"
@@ -137,7 +139,8 @@ services:
       - broker-settings:/run/broker:ro
       - rabbitmq:/var/lib/rabbitmq
     healthcheck:
-      test: [CMD, rabbitmq-diagnostics, --quiet, check_port_connectivity]
+      # As root it could create Erlang's cookie before the broker does, which then can't read it.
+      test: [CMD, gosu, rabbitmq, rabbitmq-diagnostics, --quiet, check_port_connectivity]
       interval: 10s
       timeout: 10s
       start_period: 60s

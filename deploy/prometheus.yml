@@ -10,7 +10,7 @@ rule_files:
 scrape_configs:
   - job_name: headcount
     static_configs:
-      - targets: [coordinator:3000, c1:3000, c2:3000, c3:3000]
+      - targets: [coordinator:3001, c1:3000, c2:3000, c3:3000]
     # These run only if a profile starts them.
     dns_sd_configs:
       - names: [c4, c5]

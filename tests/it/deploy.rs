@@ -4,7 +4,7 @@
 //! Invariant: each of these settings exists. The program would ignore a misspelt variable.
 
 use crate::node::{Node, headcount, run};
-use headcount_testkit::ports;
+use headcount_testkit::{ports, process};
 
 const DOCKERFILE: &str = include_str!("../../Dockerfile");
 const COMPOSE: &str = include_str!("../../docker-compose.yml");
@@ -119,4 +119,28 @@ fn the_compose_file_has_the_counters_that_share_the_items() {
 fn the_compose_file_asks_for_no_limit_that_a_host_may_not_have() {
     assert!(!COMPOSE.contains("ulimits:"));
     assert!(COMPOSE.contains("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: +Q 65536\n"));
+}
+
+#[test]
+fn a_checkout_with_the_line_ends_of_windows_has_a_script_that_runs() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let script = r#"cp .gitattributes deploy/make-secrets.sh "$0"; cd "$0"
+        git init --quiet; git add .; rm make-secrets.sh
+        git -c core.autocrlf=true checkout-index make-secrets.sh
+        sh make-secrets.sh . . broker:5672"#;
+    let ran = process::run(
+        process::command("sh").args(["-ec", script]).arg(dir.path()),
+        "",
+    );
+    assert_eq!(ran.stdout, "made the secrets\n", "{}", ran.stderr);
+}
+
+#[test]
+fn probes_of_the_compose_file_need_neither_root_nor_a_key() {
+    assert!(COMPOSE.contains("test: [CMD, gosu, rabbitmq, rabbitmq-diagnostics,"));
+    let (_, rest) = COMPOSE
+        .split_once("HEADCOUNT_PROBE_LISTEN: 0.0.0.0:")
+        .expect("set");
+    let target = format!("[coordinator:{},", rest.lines().next().expect("a port"));
+    assert!(include_str!("../../deploy/prometheus.yml").contains(&target));
 }

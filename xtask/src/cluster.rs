@@ -328,8 +328,8 @@ mod tests {
         let theirs = names
             .map(|(name, _)| name)
             .filter(|name| name.starts_with("HEADCOUNT_"))
-            // A container listens on all addresses, these nodes on this machine only.
-            .filter(|name| *name != "HEADCOUNT_INSECURE");
+            // A container listens on all addresses, these nodes on this machine only, without keys.
+            .filter(|name| !["HEADCOUNT_INSECURE", "HEADCOUNT_PROBE_LISTEN"].contains(name));
         assert_eq!(ours, theirs.collect());
     }
 
