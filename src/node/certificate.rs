@@ -4,7 +4,6 @@
 
 use std::convert::Infallible;
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,13 +28,9 @@ pub(super) fn open_certificate(
         return Ok(None);
     };
     let files = [chain, key].map(Path::to_owned);
-    let fault = |detail: String| NodeError::Setting {
-        key: "tls-cert-file",
-        detail,
-    };
-    let present = read(&files).map_err(fault)?;
+    let present = read(&files)?;
     let certificate = Certificate::new(&present[0], &present[1]);
-    let certificate = certificate.map_err(|error| fault(error.to_string()))?;
+    let certificate = certificate.map_err(|error| fault(error.setting(), error.to_string()))?;
     // A machine may start with a wrong clock.
     if let Err(error) = Certificate::check_period(&present[0]) {
         tracing::warn!(%error, "certificate is not valid at this time; clients will refuse it");
@@ -47,13 +42,20 @@ pub(super) fn open_certificate(
     Ok(Some(certificate))
 }
 
-fn read(files: &[PathBuf; 2]) -> Result<Pair, String> {
-    let content = |path: &PathBuf| {
-        let why = |error: io::Error| format!("{}: {error}", path.display());
-        fs::read(path).map_err(why)
+fn fault(key: &'static str, detail: String) -> NodeError {
+    NodeError::Setting { key, detail }
+}
+
+fn read([chain, key]: &[PathBuf; 2]) -> Result<Pair, NodeError> {
+    let content = |setting, path: &PathBuf| {
+        fs::read(path).map_err(|error| fault(setting, format!("{}: {error}", path.display())))
     };
-    check_private(&files[1])?;
-    Ok([content(&files[0])?, content(&files[1])?])
+    let pair = [
+        content("tls-cert-file", chain)?,
+        content("tls-key-file", key)?,
+    ];
+    check_private(key).map_err(|why| fault("tls-key-file", why))?;
+    Ok(pair)
 }
 
 /// Applies each change of the files after `applied`. What can't be used is tried again, and
@@ -63,7 +65,8 @@ async fn follow(files: [PathBuf; 2], mut applied: Pair, certificate: Certificate
     let mut failed = None;
     loop {
         ticks.tick().await;
-        let replaced = read(&files).and_then(|now| {
+        let now = read(&files).map_err(|error| error.to_string());
+        let replaced = now.and_then(|now| {
             if now == applied {
                 return Ok(false);
             }

@@ -10,7 +10,7 @@ use reqwest::Client;
 
 use crate::node::{Node, items, run};
 use headcount_testkit::certificate::Certificate;
-use headcount_testkit::wait;
+use headcount_testkit::{docs, wait};
 
 fn start(certificate: &Certificate) -> Node {
     let flags = certificate.flags();
@@ -132,4 +132,58 @@ async fn the_key_of_a_certificate_is_not_logged_even_if_it_is_damaged() {
     for form in [secret, bytes.trim_matches(['[', ']'])] {
         assert!(!shown.contains(form), "{shown}");
     }
+}
+
+#[test]
+fn what_openssl_makes_is_used_or_refused_with_its_cause() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let sh = |script: &str| docs::try_run(&format!("cd {}; {script}", dir.path().display()));
+    let documented = &docs::commands("### TLS")[0];
+    let serve = "timeout 60 headcount serve --listen 127.0.0.1:0 --log-format text \
+                 --tls-cert-file cert.pem --tls-key-file";
+    let encrypted = "tls-key-file: the key is encrypted";
+    sh(documented).expect("made");
+    for (make, told) in [
+        ("true", "tls-key-file: other: No such file"),
+        (
+            "openssl pkey -in key.pem -aes128 -passout pass:word -out other",
+            encrypted,
+        ),
+        (
+            "openssl ec -in key.pem -aes128 -passout pass:word -out other",
+            encrypted,
+        ),
+        (
+            "openssl ecparam -genkey -name secp521r1 -out other",
+            "tls-key-file: the key is damaged or of an unsupported kind",
+        ),
+        // Since 3.2, OpenSSL makes version 1 only on request.
+        (
+            "cp key.pem other; new='openssl req -new -key other -subj /CN=a'
+             $new -x509v1 -config /dev/null >cert.pem ||
+                 $new | openssl x509 -req -signkey other >cert.pem",
+            "tls-cert-file: the certificate is of X.509 version 1",
+        ),
+    ] {
+        let refused = sh(&format!("{make}; {serve} other"))
+            .map(drop)
+            .expect_err(make);
+        assert!(refused.contains(told), "{refused}");
+    }
+    let [file, key] = ["cert.pem", "key.pem"].map(|it| dir.path().join(it).display().to_string());
+    let health = |make: &str| {
+        sh(make).expect("made");
+        let node = Node::start(&["--tls-cert-file", &file, "--tls-key-file", &key]);
+        sh(&format!(
+            "SSL_CERT_FILE=cert.pem headcount health --url {}",
+            node.url()
+        ))
+        .map(drop)
+    };
+    assert_eq!(health(documented), Ok(()));
+    let told = health(&documented.replace("CA:FALSE", "CA:TRUE")).expect_err("an authority");
+    assert!(
+        told.contains("basicConstraints=critical,CA:FALSE"),
+        "{told}"
+    );
 }

@@ -23,5 +23,31 @@ pub fn cause(error: &reqwest::Error) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }
-    cause.to_string()
+    with_tls_remedy(cause.to_string())
+}
+
+/// Adds what to do, if an error's text is that of a refused certificate. rustls has no types for
+/// some of these.
+#[must_use]
+pub fn with_tls_remedy(error: String) -> String {
+    const REMEDIES: [(&str, &str); 3] = [
+        (
+            "CaUsedAsEndEntity",
+            "the server's certificate is marked as an authority, as openssl req -x509 does by \
+             default; make it with -addext basicConstraints=critical,CA:FALSE and a subjectAltName",
+        ),
+        (
+            "UnsupportedCertVersion",
+            "the server needs a certificate of X.509 version 3, with a subjectAltName",
+        ),
+        (
+            "UnknownIssuer",
+            "name its authority: in SSL_CERT_FILE for a command, in tls-ca-file for other nodes, \
+             in amqp-ca-file for the broker",
+        ),
+    ];
+    match REMEDIES.iter().find(|(name, _)| error.contains(name)) {
+        Some((_, remedy)) => format!("{error}: {remedy}"),
+        None => error,
+    }
 }

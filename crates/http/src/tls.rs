@@ -37,6 +37,33 @@ pub enum CertificateError {
     /// Its period of validity has not begun.
     #[error("the certificate is not valid yet")]
     NotYetValid,
+    /// The key needs a password.
+    #[error("the key is encrypted; decrypt it with openssl pkey -in KEY -out PLAIN")]
+    EncryptedKey,
+    /// The key is of a kind that can't sign here.
+    #[error(
+        "the key is damaged or of an unsupported kind, such as P-521; use ECDSA with P-256 or \
+         P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits"
+    )]
+    UnsupportedKey,
+    /// The certificate has no extensions.
+    #[error(
+        "the certificate is of X.509 version 1, and version 3 is needed; issue it with a \
+         subjectAltName, as with openssl x509 -req -extfile FILE"
+    )]
+    OldVersion,
+}
+
+impl CertificateError {
+    /// The setting that names the faulty file.
+    #[must_use]
+    pub fn setting(&self) -> &'static str {
+        match self {
+            Self::Pem(setting, _) => setting,
+            Self::EncryptedKey | Self::UnsupportedKey => "tls-key-file",
+            _ => "tls-cert-file",
+        }
+    }
 }
 
 impl Certificate {
@@ -100,10 +127,24 @@ fn config(chain: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, CertificateErro
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain = chain.ok_or(CertificateError::Pem("tls-cert-file", "certificate"))?;
+    // As PKCS #8 and as the older format of OpenSSL say it.
+    let marks = ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
+    if marks
+        .iter()
+        .any(|mark| String::from_utf8_lossy(key).contains(mark))
+    {
+        return Err(CertificateError::EncryptedKey);
+    }
     let key = PrivateKeyDer::from_pem_slice(key);
     let key = key.map_err(|_| CertificateError::Pem("tls-key-file", "private key"))?;
-    let unusable = |error: rustls::Error| CertificateError::Unusable(error.to_string());
+    let unusable = |error: rustls::Error| match error.to_string() {
+        // rustls passes this error of its verifier on without a type.
+        text if text.contains("UnsupportedCertVersion") => CertificateError::OldVersion,
+        text => CertificateError::Unusable(text),
+    };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let signer = provider.key_provider.load_private_key(key.clone_key());
+    signer.map_err(|_| CertificateError::UnsupportedKey)?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?

@@ -62,7 +62,13 @@ async fn open_over(
             Some(config) => {
                 let name = ServerName::try_from(host).map_err(io::Error::other)?;
                 let connector = TlsConnector::from(Arc::clone(config));
-                Box::new(connector.connect(name.to_owned(), stream).await?)
+                let connected = connector.connect(name.to_owned(), stream).await;
+                Box::new(connected.map_err(|error| {
+                    io::Error::new(
+                        error.kind(),
+                        headcount_client::with_tls_remedy(error.to_string()),
+                    )
+                })?)
             }
         };
         Ok(AsyncTcpStream::Plain(socket.compat()))
