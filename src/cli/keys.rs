@@ -61,8 +61,12 @@ pub struct AddKeyArgs {
     pub prefixes: Vec<String>,
     /// When the key expires: after a time such as 90d, when a day such as 2027-06-01 begins in UTC,
     /// or at 2027-06-01T18:00+02:00. By default it never does.
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| expiry(text, SystemTime::now()))]
-    pub expires: Option<Expiry>,
+    #[arg(long = "expires", value_name = "TIME",
+          value_parser = |text: &str| expiry(text, SystemTime::now()))]
+    pub expiry: Option<Expiry>,
+    /// The same as [`Expiry::After`], for programs that set it.
+    #[arg(skip)]
+    pub expires: Option<Duration>,
     /// Requests in a second; more get 429. By default they are not limited.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub requests_per_s: Option<u64>,
@@ -207,7 +211,8 @@ pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyFileError> {
 }
 
 fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
-    let expires = args.expires.map(|expiry| match expiry {
+    let expiry = args.expires.map(Expiry::After).or(args.expiry);
+    let expires = expiry.map(|expiry| match expiry {
         Expiry::After(time) => now_ms + time.as_millis() as u64,
         Expiry::At(time) => time.as_millis() as u64,
     });
