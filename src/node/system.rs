@@ -55,7 +55,8 @@ async fn keep_up(metrics: PrometheusHandle) -> Infallible {
 pub(super) fn raise_files_limit() -> usize {
     let mut files = getrlimit(Resource::Nofile);
     if files.current != files.maximum {
-        files.current = files.maximum;
+        // macOS reports no maximum, and refuses more than OPEN_MAX (setrlimit(2)).
+        files.current = files.maximum.or(files.current.max(Some(10_240)));
         // If this fails, the old limit stays and is read below.
         let _ = setrlimit(Resource::Nofile, files);
     }

@@ -13,6 +13,7 @@
 mod bench;
 mod cluster;
 mod instructions;
+mod macos;
 mod mutants;
 mod procedures;
 mod releases;
@@ -58,6 +59,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
+    /// Check that the program compiles for macOS
+    Macos {
+        /// Options of cargo
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
     /// Compute how partitions spread over up to 200 counters, and what failures do to them
     Scale,
     /// Seed known faults, and check that a test or the simulator finds each
@@ -83,6 +90,7 @@ fn main() -> ExitCode {
             }
         }
         Task::Sim { options } => simulate(&workspace, &options),
+        Task::Macos { options } => macos::run(&workspace, &options),
         Task::Scale => scale(&workspace),
         Task::Mutants(options) => mutants::run(&workspace, &options),
         Task::Torture(options) => torture::run(&workspace, &options),

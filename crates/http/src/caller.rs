@@ -223,11 +223,7 @@ impl Caller {
     /// Resolves once the client has closed its side or reset the connection.
     async fn closed(&self) -> Closed {
         if let Some(connection) = &self.0 {
-            let socket = &connection.write;
-            // Each of the two read interests reports that the client has closed its side. This one
-            // does not report received bytes: a client may send any number of them for later
-            // requests.
-            match socket.ready(Interest::PRIORITY | Interest::ERROR).await {
+            match closing(&connection.write).await {
                 Ok(ready) if !ready.is_error() && ready.is_read_closed() => return Closed::ItsSide,
                 Ok(ready) if !ready.is_error() => {}
                 Ok(_) | Err(_) => return Closed::Both,
@@ -329,6 +325,27 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         Ok(parts.extensions.get().cloned().unwrap_or_default())
+    }
+}
+
+/// Resolves once the client has closed its side, or the connection has an error.
+#[cfg(target_os = "linux")]
+async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io::Ready> {
+    // Each of the two read interests reports that the client has closed its side. This one does not
+    // report received bytes: a client may send any number of them for later requests.
+    socket.ready(Interest::PRIORITY | Interest::ERROR).await
+}
+
+/// The same where the only interest that tells also reports the bytes of later requests.
+#[cfg(not(target_os = "linux"))]
+async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io::Ready> {
+    const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+    loop {
+        let ready = socket.ready(Interest::READABLE | Interest::ERROR).await?;
+        if ready.is_read_closed() || ready.is_error() {
+            return Ok(ready);
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 

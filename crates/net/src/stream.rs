@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustix::net::Shutdown;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
@@ -61,11 +60,16 @@ impl Stream {
 
     /// Sets the time without acknowledgement of sent data after which the system closes the
     /// connection (`TCP_USER_TIMEOUT` on Linux, tcp(7)). It has no effect on Unix sockets, where no
-    /// data is in flight.
+    /// data is in flight, or on other systems.
     ///
     /// # Errors
     /// The system's error.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(unused_variables, reason = "only Linux has it")
+    )]
     pub fn set_untaken_timeout(&self, timeout: Duration) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
         if let Self::Tcp(stream) = self {
             let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
             rustix::net::sockopt::set_tcp_user_timeout(stream, timeout_ms)?;
@@ -75,21 +79,27 @@ impl Stream {
 
     /// Limits the data that the system keeps unsent for a peer that does not read
     /// (`TCP_NOTSENT_LOWAT`, tcp(7)). What is on its way is not limited, so long distances are as
-    /// fast as before. It has no effect on Unix sockets, whose buffers are small.
+    /// fast as before. It has no effect on Unix sockets, whose buffers are small, or on other
+    /// systems than Linux.
     ///
     /// # Errors
     /// The system's error.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(unused_variables, reason = "only Linux has it")
+    )]
     pub fn set_unsent_max(&self, bytes: u32) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => SockRef::from(stream).set_tcp_notsent_lowat(bytes),
-            Self::Unix(_) => Ok(()),
+        #[cfg(target_os = "linux")]
+        if let Self::Tcp(stream) = self {
+            socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes)?;
         }
+        Ok(())
     }
 
     /// Whether the system itself closes a connection to a peer that does not accept data.
     #[must_use]
     pub fn is_given_up_by_the_system(&self) -> bool {
-        matches!(self, Self::Tcp(_))
+        cfg!(target_os = "linux") && matches!(self, Self::Tcp(_))
     }
 
     /// Splits the connection into its two directions.

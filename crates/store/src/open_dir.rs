@@ -174,7 +174,8 @@ impl FileId {
         }
         let found = statat(dir, name, flags)?;
         Ok(Self {
-            device: found.st_dev,
+            // Signed on macOS, and converted as `MetadataExt::dev` does it.
+            device: found.st_dev as _,
             number: found.st_ino,
         })
     }
@@ -224,8 +225,10 @@ impl RawFile for File {
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         match retry_on_intr(|| fallocate(self, FallocateFlags::empty(), 0, bytes)) {
-            // The file system does not support `fallocate`.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(self, bytes),
+            // The file system does not support `fallocate`. On macOS the first two differ.
+            Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&error) => {
+                write_zeros(self, bytes)
+            }
             done => Ok(done?),
         }
     }
