@@ -3,6 +3,7 @@
 //! Invariant: no item is lost or doubled, and every exact answer is within its bounds.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -148,6 +149,12 @@ async fn operators_see_which_replica_joins_and_which_leaves() {
     assert_eq!(shows_move(&mut cluster, "leaving").await, partition);
 }
 
+fn directories(data_dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(data_dir).expect("listed");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.filter(|path| path.is_dir()).collect()
+}
+
 /// In any order of restarts: a replica runs until those that follow it have everything.
 #[tokio::test(flavor = "multi_thread")]
 async fn counters_join_and_leave_under_load() {
@@ -163,11 +170,8 @@ async fn counters_join_and_leave_under_load() {
     settles(&mut cluster, &mut held, &["c1", "c2", "c3", "c4", "c5"]).await;
     load.flows().await;
 
-    let former = fs::read_dir(cluster.data_dir("c2")).expect("listed");
-    let former = former.map(|entry| entry.expect("an entry").path());
-    let former = former
-        .into_iter()
-        .find(|path| path.is_dir())
+    let former = directories(&cluster.data_dir("c2"))
+        .pop()
         .expect("a replica");
     cluster.name_counters("c1,c2,c3,c4,+c5,-c2");
     restart_counters(&mut cluster, &mut load, &["c5", "c4", "c3", "c1"]).await;
@@ -175,6 +179,12 @@ async fn counters_join_and_leave_under_load() {
     restart_counters(&mut cluster, &mut load, &["c2"]).await;
     settles(&mut cluster, &mut held, &["c1", "c3", "c4", "c5"]).await;
     let member = cluster.counter("c2");
+    // Coordinators forget a replica when its queue is deleted. Its directory goes after that.
+    wait::until("a counter without replicas", async || {
+        let left = directories(&member.data_dir);
+        left.is_empty().then_some(()).ok_or(left)
+    })
+    .await;
     member.process.terminate();
     // What a crash leaves while the replica is deleted.
     let ended = former.with_extension("ended");

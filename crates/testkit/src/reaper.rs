@@ -8,8 +8,16 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{LazyLock, Mutex, PoisonError};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
+
+use crate::wait::until_blocking_every;
+
+/// The interval at which a process is checked that was told to stop.
+const STOP_POLL: Duration = Duration::from_micros(200);
 
 /// Reads until its input ends, which the kernel ensures at any end of this process. Then it kills
 /// the process groups that still run, unmounts file systems, and removes directories, in this
@@ -59,9 +67,29 @@ pub fn spawn(command: &mut Command) -> Child {
     child
 }
 
-/// Sends a signal to a child and its children, which may have ended already.
+/// Sends a signal to a child and its children, which may have ended already. After
+/// [`Signal::STOP`], no thread of the child runs.
 pub fn signal(child: &Child, signal: Signal) {
-    let _ = kill_process_group(Pid::from_child(child), signal);
+    signal_group(Pid::from_child(child), signal);
+}
+
+/// Returns whether the group exists.
+fn signal_group(leader: Pid, signal: Signal) -> bool {
+    // The kernel hands this signal to one thread. Until that one gets a processor, the others go
+    // on answering requests. The leader stops before its group, because it can't while it waits in
+    // `vfork` for a stopped child.
+    if signal == Signal::STOP && kill_process(leader, signal).is_ok() {
+        let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
+        let look = states | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        until_blocking_every("a process that has stopped", STOP_POLL, || {
+            match waitid(WaitId::Pid(leader), look) {
+                Ok(None) => Err("it runs"),
+                // An error means that it has ended and was waited for.
+                Ok(Some(_)) | Err(_) => Ok(()),
+            }
+        });
+    }
+    kill_process_group(leader, signal).is_ok()
 }
 
 /// Pauses or resumes the process with this number that [`spawn`] started, with its children.
@@ -73,7 +101,7 @@ pub fn set_paused(id: u32, is_paused: bool) -> bool {
         Signal::CONT
     };
     let group = id.try_into().ok().and_then(Pid::from_raw);
-    group.is_some_and(|group| kill_process_group(group, signal).is_ok())
+    group.is_some_and(|group| signal_group(group, signal))
 }
 
 /// Kills a process that [`spawn`] started, with its children, and waits for its end.

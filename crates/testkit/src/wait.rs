@@ -55,7 +55,17 @@ where
 
 /// The same for code without an async runtime.
 #[track_caller]
-pub fn until_blocking<T, Seen: Debug>(what: &str, mut look: impl FnMut() -> Result<T, Seen>) -> T {
+pub fn until_blocking<T, Seen: Debug>(what: &str, look: impl FnMut() -> Result<T, Seen>) -> T {
+    until_blocking_every(what, POLL, look)
+}
+
+/// The same with a given interval between two checks.
+#[track_caller]
+pub fn until_blocking_every<T, Seen: Debug>(
+    what: &str,
+    interval: Duration,
+    mut look: impl FnMut() -> Result<T, Seen>,
+) -> T {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let seen = match look() {
@@ -66,7 +76,7 @@ pub fn until_blocking<T, Seen: Debug>(what: &str, mut look: impl FnMut() -> Resu
             Instant::now() < deadline,
             "waited for {what}; last seen: {seen:?}"
         );
-        std::thread::sleep(POLL);
+        std::thread::sleep(interval);
     }
 }
 
