@@ -3,6 +3,7 @@
 //! Invariant: it reports success only if posts are accepted, answers are exact, and every counter
 //! is complete.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const LAG_NOTED_MS: u64 = 5_000;
 /// How long a finished catch-up is shown.
 const CATCH_UP_SHOWN_MS: u64 = 10 * 60 * 1_000;
+/// How the reason of a counter begins that waits for the history of a backup.
+const NOT_RESTORED: &str = "not restored";
 /// Clears the screen of a terminal, and begins at its top.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
@@ -37,6 +40,9 @@ struct ClusterStatus {
     reads: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_reads: Option<String>,
+    /// Why no replica answers exactly, by partition.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    partitions_down: BTreeMap<u16, String>,
     counters: Vec<CounterStatus>,
     /// What is wrong with counters, or was recently.
     notes: Vec<Note>,
@@ -71,6 +77,7 @@ impl ClusterStatus {
             why_not_writes,
             reads: why_not_reads.is_none(),
             why_not_reads,
+            partitions_down: partitions_down(&counters),
             counters,
             growth: growth.ok(),
         })
@@ -98,6 +105,9 @@ impl ClusterStatus {
                 Some(why) => writeln!(text, "{what}: NO. {why}"),
             };
         }
+        for (partition, why) in &self.partitions_down {
+            let _ = writeln!(text, "partition {partition}: {why}");
+        }
         let head = [
             "COUNTER", "STATE", "ITEMS", "LAG", "QUEUE", "DISK", "MEMORY", "RELEASE",
         ];
@@ -123,6 +133,40 @@ pub(super) async fn in_time<T>(
         let detail = format!("it does not answer within {seconds} s; its process may hang");
         Err(ClientError::NoAnswer(detail))
     })
+}
+
+/// The state of a counter as it is shown.
+fn state(counter: &CounterStatus) -> &str {
+    match &counter.reason {
+        Some(reason) if reason.starts_with(NOT_RESTORED) => NOT_RESTORED,
+        _ => &counter.state,
+    }
+}
+
+/// The partitions without a complete replica that consumes, each with the state of its replicas.
+fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
+    let mut all = BTreeMap::<u16, Vec<_>>::new();
+    for (partition, counter) in counters.iter().filter_map(|it| Some((it.partition?, it))) {
+        let state = match state(counter) {
+            "complete" if counter.problem.is_some() => "not consuming",
+            state => state,
+        };
+        all.entry(partition)
+            .or_default()
+            .push((&counter.name, state));
+    }
+    let down = all.into_iter().filter_map(|(partition, replicas)| {
+        let has = |wanted| replicas.iter().any(|(_, state)| *state == wanted);
+        let what = if has(NOT_RESTORED) {
+            NOT_RESTORED
+        } else {
+            "down"
+        };
+        let each = replicas.iter().map(|(name, it)| format!("{name} is {it}"));
+        let each = Vec::from_iter(each).join(", ");
+        (!has("complete")).then(|| (partition, format!("{what} ({each})")))
+    });
+    down.collect()
 }
 
 /// What is worth a look at a counter.
@@ -188,6 +232,10 @@ fn lag(counter: &CounterStatus) -> Option<String> {
 /// What a move of its partition waits for at a counter.
 fn moving(counter: &CounterStatus) -> Option<&'static str> {
     match counter.moving.as_deref()? {
+        "joining" if counter.last_seen_ms_ago.is_none() && counter.state == "unreachable" => Some(
+            "it is joining, but has not been heard; start its counter, or, if the name is wrong, \
+             run headcount placement revert",
+        ),
         "joining" => Some(
             "it is joining; coordinators switch to it once they have the change of the counters, \
              and all joining replicas are complete",
@@ -211,7 +259,7 @@ fn row(counter: &CounterStatus) -> [String; 8] {
     let known = |value: Option<u64>, show: fn(u64) -> String| value.map_or("-".to_owned(), show);
     [
         counter.name.clone(),
-        counter.state.clone(),
+        state(counter).to_owned(),
         known(counter.items, |items| HumanCount(items).to_string()),
         known(counter.lag_ms, |ms| format!("{:.1} s", ms as f64 / 1e3)),
         known(counter.queue_messages, |messages| {
@@ -272,6 +320,7 @@ mod tests {
             why_not_writes: None,
             reads: true,
             why_not_reads: None,
+            partitions_down: BTreeMap::new(),
             counters: vec![counter("c1", "complete"), counter("counter-2", "complete")],
             notes: Vec::new(),
             growth: None,
@@ -293,6 +342,27 @@ mod tests {
         ] {
             assert!(text.lines().any(|other| other == line), "{line} in\n{text}");
         }
+    }
+
+    #[test]
+    fn a_partition_without_a_complete_replica_is_named() {
+        let replica = |partition, name, state| CounterStatus {
+            partition: Some(partition),
+            ..counter(name, state)
+        };
+        let mut counters = [
+            replica(0, "a-p0", "unreachable"),
+            replica(0, "b-p0", "complete"),
+            replica(1, "a-p1", "unreachable"),
+            replica(1, "b-p1", "incomplete"),
+            replica(2, "b-p2", "complete"),
+        ];
+        counters[4].reason = Some(headcount_model::NOT_RESTORED.into());
+        let expected = [
+            (1, "down (a-p1 is unreachable, b-p1 is incomplete)".into()),
+            (2, "not restored (b-p2 is not restored)".into()),
+        ];
+        assert_eq!(partitions_down(&counters), expected.into());
     }
 
     #[test]

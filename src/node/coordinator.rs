@@ -131,7 +131,8 @@ async fn follow_counters(
         let announcing = announce_division(announcing);
         amqp.supervisor.spawn(Task::DivisionAnnouncer, announcing);
     }
-    let mut next: Option<Parts> = None;
+    // A log postpones the last changes at its start if no counter has begun with them.
+    let mut next = (parts.len() > 1).then(|| Arc::clone(parts));
     loop {
         tokio::select! {
             division = changes.next() => {
@@ -147,7 +148,7 @@ async fn follow_counters(
             true => Rename::Now,
             false => Rename::IfNeeded,
         };
-        each().for_each(|(node, part)| node.log.rename(part.named(), when));
+        each().for_each(|(node, part)| node.rename(part.named(), when));
         next = (when != Rename::Now).then_some(parts);
     }
 }

@@ -85,6 +85,9 @@ pub struct CounterStatus {
     pub warning: Option<String>,
     /// The number of items that it counts; `None` if it does not answer.
     pub items: Option<u64>,
+    /// Time since it last announced itself, in milliseconds; `None` if it was never heard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_seen_ms_ago: Option<u64>,
     /// How far it is behind, in milliseconds.
     pub lag_ms: Option<u64>,
     /// The number of messages in its queue.

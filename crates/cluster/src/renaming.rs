@@ -9,10 +9,18 @@ use tokio::time::Instant;
 
 use crate::CoordinatorNode;
 use crate::partition_move::is_heard_complete;
-use headcount_log_amqp::{NamedCounters, Nodes};
+use headcount_log_amqp::{NamedCounters, Nodes, Rename};
 use headcount_model::CounterName;
 
 impl CoordinatorNode {
+    /// Asks the log to [take](headcount_log_amqp::AmqpLog::rename) other names. Their counters are
+    /// listed at once, so that one that never starts is seen.
+    pub fn rename(&self, next: NamedCounters, when: Rename) {
+        let names = next.counters.iter().map(CounterName::to_string);
+        self.coordinator.note_planned(names.collect());
+        self.log.rename(next, when);
+    }
+
     /// Whether it is time to [name](headcount_log_amqp::AmqpLog::rename) these counters: those that
     /// it does not name yet are complete.
     #[must_use]

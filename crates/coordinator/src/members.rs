@@ -117,6 +117,8 @@ pub(super) struct Members {
     lags: Mutex<BTreeMap<String, LagClock>>,
     /// Former counters that still get batches. They are listed, whether or not they are members.
     leaving: Mutex<Vec<String>>,
+    /// The counters after the last change of the settings. They are listed, too.
+    planned: Mutex<Vec<String>>,
 }
 
 impl Members {
@@ -130,6 +132,7 @@ impl Members {
             reported: Mutex::default(),
             lags: Mutex::default(),
             leaving: Mutex::default(),
+            planned: Mutex::default(),
         }
     }
 
@@ -196,6 +199,11 @@ impl Coordinator {
         *self.inner.members.leaving.lock() = names;
     }
 
+    /// Records which counters are to be configured next. This is for observation only.
+    pub fn note_planned(&self, names: Vec<String>) {
+        *self.inner.members.planned.lock() = names;
+    }
+
     /// The names of all known counters, in order.
     #[must_use]
     pub fn counter_names(&self) -> Vec<String> {
@@ -218,8 +226,9 @@ impl Coordinator {
     async fn counters_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<CounterInfo> {
         let members = self.inner.members.member_set();
         let leaving = self.inner.members.leaving.lock().clone();
+        let planned = self.inner.members.planned.lock().clone();
         let mut names = members.names();
-        names.extend(leaving.iter().map(String::as_str));
+        names.extend(leaving.iter().chain(&planned).map(String::as_str));
         let names = names.into_iter().filter(|name| is_wanted(name));
         futures_util::future::join_all(names.map(|name| self.info(&members, name))).await
     }
@@ -290,6 +299,14 @@ impl Coordinator {
             None => Err(QueryError::Unreachable("it has not been seen yet".into())),
         };
         let state = self.reported_state(name);
+        let is_planned = self
+            .inner
+            .members
+            .planned
+            .lock()
+            .iter()
+            .any(|it| it == name);
+        let joins = is_planned && !members.configured.contains(name);
         CounterInfo {
             name: name.to_owned(),
             partition: None,
@@ -301,7 +318,7 @@ impl Coordinator {
             last_seen_ms_ago: state.seen_at.map(|at| at.elapsed().as_millis() as u64),
             url: state.url,
             placement: state.placement,
-            moving: state.moving,
+            moving: state.moving.or(joins.then_some(Moving::Joining)),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! while reads can be exact, and `/readyz` only while both hold. The first depends on no other
 //! counter, and none of them waits for a counter that does not answer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -16,10 +17,14 @@ use super::error::{PROBLEM_JSON, Problem};
 use super::options::{QueryParams, READY_PARAMS};
 use super::{App, Whole, gauges, json};
 use headcount_coordinator::CounterInfo;
+use headcount_model::{NOT_RESTORED, Partition};
 use headcount_runtime::supervisor::UnaskedEnd;
 
 /// The paths that are served even when the limit of connections is reached.
 pub(super) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+
+/// The most partitions that a reason names.
+const PARTITIONS_NAMED_MAX: usize = 16;
 
 /// The status of a healthy node.
 #[derive(Debug, Serialize, ToSchema)]
@@ -165,15 +170,41 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
 fn can_be_exact(app: &App) -> Result<(), Problem> {
     runs(app)?;
     if !app.coordinator.is_started() {
-        let not_yet = "Startup read not finished: earlier acknowledged writes are not known yet";
-        return Err(Problem::not_ready(with_refusal(not_yet, (app.refusal)())));
+        let parts = app.coordinator.partitions().zip(app.coordinator.parts());
+        let waiting = parts.filter(|(_, part)| !part.is_started());
+        let not_yet = format!(
+            "Startup read not finished{}: earlier acknowledged writes are not known yet",
+            for_partitions(waiting.map(|(partition, _)| partition))
+        );
+        return Err(Problem::not_ready(with_refusal(&not_yet, (app.refusal)())));
     }
     Ok(())
 }
 
 fn is_complete(counter: &CounterInfo) -> bool {
     let status = counter.status.as_ref();
-    status.is_ok_and(|status| status.complete)
+    status.is_ok_and(|status| status.complete) && !is_not_restored(counter)
+}
+
+fn is_not_restored(counter: &CounterInfo) -> bool {
+    let status = counter.status.as_ref();
+    status.is_ok_and(|status| status.doubt.as_deref() == Some(NOT_RESTORED))
+}
+
+/// Such as ` for partitions 0, 3`; nothing if the cluster has one partition.
+fn for_partitions(partitions: impl Iterator<Item = Option<Partition>>) -> String {
+    let all: BTreeSet<Partition> = partitions.flatten().collect();
+    let named = all.iter().take(PARTITIONS_NAMED_MAX);
+    let named = Vec::from_iter(named.map(Partition::to_string)).join(", ");
+    match all.len() {
+        0 => String::new(),
+        1 => format!(" for partition {named}"),
+        2..=PARTITIONS_NAMED_MAX => format!(" for partitions {named}"),
+        all => format!(
+            " for partitions {named} and {} more",
+            all - PARTITIONS_NAMED_MAX
+        ),
+    }
 }
 
 /// Whether a counter has everything, and will have what is posted next. Nothing is appended that a
@@ -183,9 +214,14 @@ fn keeps_up(counter: &CounterInfo) -> bool {
 }
 
 /// The problem that none of these counters keeps up.
-fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo>) -> Problem {
+fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo> + Clone) -> Problem {
+    let partitions = for_partitions(counters.clone().map(|counter| counter.partition));
+    let remedy = match counters.clone().find(|counter| is_not_restored(counter)) {
+        Some(counter) => format!("The counter {} is {NOT_RESTORED}", counter.name),
+        None => "See GET /counters".to_owned(),
+    };
     let nobody =
-        || "No complete counter answers and accepts deliveries. See GET /counters.".to_owned();
+        || format!("No complete counter answers and accepts deliveries{partitions}. {remedy}.");
     let mut complete = counters.filter(|counter| is_complete(counter));
     Problem::not_ready(complete.find_map(problem_of).unwrap_or_else(nobody))
 }
@@ -211,14 +247,15 @@ pub(super) fn with_refusal(what: &str, refusal: Option<String>) -> String {
 pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, Option<String>) {
     let detail = |problem: Problem| problem.told().1;
     let can_be_exact = can_be_exact(app).and_then(|()| {
-        let mut partitions = app.coordinator.partitions();
-        partitions.try_for_each(|partition| {
-            let its = counters.iter().filter(|it| it.partition == partition);
-            match its.clone().any(keeps_up) {
-                true => Ok(()),
-                false => Err(nobody_keeps_up(its)),
-            }
-        })
+        let mut down: BTreeSet<_> = app.coordinator.partitions().collect();
+        for counter in counters.iter().filter(|counter| keeps_up(counter)) {
+            down.remove(&counter.partition);
+        }
+        let theirs = counters.iter().filter(|it| down.contains(&it.partition));
+        match down.is_empty() {
+            true => Ok(()),
+            false => Err(nobody_keeps_up(theirs)),
+        }
     });
     let refuses_posts = ready_for_writes(app, counters).err();
     (refuses_posts.map(detail), can_be_exact.err().map(detail))

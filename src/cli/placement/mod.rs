@@ -142,7 +142,14 @@ async fn apply(
     let _ = print(&format!(
         "{file} has the change {change}. If nodes have copies of the file, replace them now.\n"
     ));
+    if let (CounterChange::Joins(name), true) = (change, is_new) {
+        let _ = print(&format!(
+            "Partitions move once a counter named {name} runs. If that name is wrong, run \
+             headcount placement revert.\n"
+        ));
+    }
     if let Some(name) = gone {
+        watch.gone = Some(name.clone());
         watch.until(Stage::Retiring).await?;
         remove_gone(options, &next, name, &mut watch).await?;
     }
@@ -213,6 +220,8 @@ async fn remove_gone(
 struct Watch {
     client: PublicClient,
     plan: Plan,
+    /// The counter whose queues this command deletes.
+    gone: Option<CounterName>,
     /// It is drawn on a terminal only.
     bar: ProgressBar,
     told: String,
@@ -225,6 +234,7 @@ impl Watch {
         Ok(Self {
             client: PublicClient::new(&args.node.url)?.with_key(&args.key.key)?,
             plan: Plan::of(division),
+            gone: None,
             bar: ProgressBar::no_length().with_style(style),
             told: String::new(),
         })
@@ -239,7 +249,7 @@ impl Watch {
         let listed = Listed::new(&listed);
         match listed.mismatch(&self.plan) {
             Some(why) => Err(refused(why)),
-            None => Ok(listed.progress(&self.plan)),
+            None => Ok(listed.progress(&self.plan, self.gone.as_ref())),
         }
     }
 

@@ -11,6 +11,9 @@ use headcount_model::{CounterChange, CounterName};
 
 /// The most names in a message.
 const NAMES_MAX: usize = 6;
+/// How long a former replica is silent while it ends: it stops first, and deletes its queue once it
+/// has heard the other nodes again.
+const ENDING_MAX_MS: u64 = 60_000;
 
 /// The stages of a change, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,8 +69,8 @@ impl<'l> Listed<'l> {
         ))
     }
 
-    /// The progress of the last change of `plan`.
-    pub(super) fn progress(&self, plan: &Plan) -> Progress {
+    /// The progress of the last change of `plan`. The caller deletes the queues of `gone`.
+    pub(super) fn progress(&self, plan: &Plan, gone: Option<&CounterName>) -> Progress {
         let new = plan.added().count() as u64;
         let copied = plan.added().filter(|it| self.is(it, "complete")).count() as u64;
         let moving = |replica| Some(self.get(replica)?.moving.is_some());
@@ -85,7 +88,7 @@ impl<'l> Listed<'l> {
             let text = "all replicas are complete; the coordinator switches once it has the change";
             (Stage::Switching, new, text.to_owned())
         } else if !former.is_empty() {
-            (Stage::Retiring, new + 1, self.retiring(&former))
+            (Stage::Retiring, new + 1, self.retiring(&former, gone))
         } else {
             let text = "all replicas are complete, and none moves";
             (Stage::Finished, new + 2, text.to_owned())
@@ -112,17 +115,26 @@ impl<'l> Listed<'l> {
         (!copying.is_empty()).then(|| format!("{replicas} must catch up (see headcount status)"))
     }
 
-    fn retiring(&self, former: &[&PlannedReplica]) -> String {
-        let silent = former.iter().filter(|it| !self.answers(it));
-        match names(silent.map(|it| it.name.as_str())) {
-            replicas if replicas.is_empty() => format!(
-                "{} will end a minute after all nodes have the change",
-                names(former.iter().map(|it| it.name.as_str()))
-            ),
-            replicas => format!(
+    fn retiring(&self, former: &[&PlannedReplica], gone: Option<&CounterName>) -> String {
+        let those = |is_it: &dyn Fn(&PlannedReplica) -> bool| {
+            let found = former.iter().filter(|it| is_it(it));
+            Some(names(found.map(|it| it.name.as_str()))).filter(|names| !names.is_empty())
+        };
+        let is_ending = |replica: &PlannedReplica| {
+            let silent_ms = self.get(replica).and_then(|it| it.last_seen_ms_ago);
+            Some(&replica.counter) == gone || silent_ms.is_some_and(|ms| ms < ENDING_MAX_MS)
+        };
+        if let Some(replicas) = those(&|it| !self.answers(it) && !is_ending(it)) {
+            return format!(
                 "{replicas} stopped, and the queues are not deleted yet; if that lasts, start the \
                  counter, or see \"Add or remove a counter\" in docs/operations.md"
-            ),
+            );
+        }
+        match those(&|it| self.answers(it)) {
+            Some(replicas) => {
+                format!("{replicas} will end a minute after all nodes have the change")
+            }
+            None => "only the queues of the former replicas remain to be deleted".to_owned(),
         }
     }
 
@@ -138,11 +150,11 @@ impl<'l> Listed<'l> {
         }
         // A change may wait for the counter that is gone.
         if let Some(last) = plan.last_change.as_ref().filter(|_| !is_gone)
-            && let Some(it) = self.0.values().find(|it| it.moving.is_some())
+            && self.0.values().any(|it| it.moving.is_some())
         {
             return Some(format!(
-                "the change {last} is not finished ({} moves): wait for it, or revert it",
-                it.name
+                "the change {last} is not finished ({}): wait for it, or revert it",
+                self.progress(plan, None).text
             ));
         }
         let leaves = match change {
@@ -246,9 +258,23 @@ mod tests {
             ("b unreachable, c complete", Copying, 1, "b must run"),
             ("b complete, c complete", Finished, 3, "none moves"),
         ] {
-            let progress = Listed::new(&listed(replicas)).progress(&plan());
+            let progress = Listed::new(&listed(replicas)).progress(&plan(), None);
             assert_eq!((progress.stage, progress.steps), (stage, (done, 3)));
             assert!(progress.text.contains(part), "{progress:?}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_ends_as_planned_is_no_reason_to_start_its_counter() {
+        let mut replicas = listed("a unreachable leaving, b complete, c complete");
+        for (silent_ms, gone, is_advised) in [
+            (ENDING_MAX_MS - 1, None, false),
+            (ENDING_MAX_MS, Some(name("a")), false),
+            (ENDING_MAX_MS, None, true),
+        ] {
+            replicas[0].last_seen_ms_ago = Some(silent_ms);
+            let text = Listed::new(&replicas).progress(&plan(), gone.as_ref()).text;
+            assert_eq!(text.contains("start the counter"), is_advised, "{text}");
         }
     }
 

@@ -16,7 +16,7 @@ pub use read::Divide;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::{join_all, select_all, try_join_all};
+use futures_util::future::{join_all, select_all};
 use tokio::sync::Semaphore;
 
 use super::{Coordinator, CounterInfo, Fatal, LogState};
@@ -180,13 +180,18 @@ impl PartitionedCoordinator {
     /// Queries counters until one of each partition is `wanted`.
     ///
     /// # Errors
-    /// All counters of a partition in which none is `wanted`.
+    /// All counters of the partitions in which none is `wanted`.
     pub async fn find_counter(
         &self,
         wanted: impl Fn(&CounterInfo) -> bool,
     ) -> Result<(), Vec<CounterInfo>> {
         let found = self.parts.iter().map(|part| part.find_counter(&wanted));
-        try_join_all(found).await.map(drop)
+        let found = join_all(found).await;
+        if found.iter().all(Result::is_ok) {
+            return Ok(());
+        }
+        let others = found.into_iter().map(|it| it.err().unwrap_or_default());
+        Err(self.named(others.collect()))
     }
 
     /// Notes which partition each of the counters holds.
