@@ -7,12 +7,20 @@ use std::process::Command;
 
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
-use crate::moves::{MOVED_MAX, Prober, replicas, settles};
-use crate::node::headcount;
+use crate::moves::{MOVED_MAX, Prober, replicas, restart, settles};
+use crate::node::{headcount, items};
 use crate::process::{self, Process, Ran};
+use crate::status::status;
 use crate::wait;
 
 const PARTITIONS: u16 = 4;
+
+/// The status of a cluster that waits for a counter to join.
+const AWAITED: [&str; 3] = [
+    "accepts posts: yes",
+    "answers exactly: yes",
+    "-1 move: it is joining, but has not been heard",
+];
 
 pub fn setup() -> Setup {
     let counters = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
@@ -105,7 +113,7 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
     load.finish_at_coordinators(&mut cluster).await;
 }
 
-/// A coordinator that starts with such a change accepts no posts until it is taken back.
+/// A coordinator that starts with such a change goes on with the counters before it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_never_comes_is_taken_back() {
     let mut cluster = Cluster::start(setup().coordinators(2)).await;
@@ -114,19 +122,47 @@ async fn a_counter_that_never_comes_is_taken_back() {
     assert!(applied.status.success(), "{}", applied.stderr);
     shows(&mut cluster, "typo must run").await;
     is_refused(&mut cluster, "apply --add c5 --yes", "typo must run");
-    let restarted = &mut cluster.coordinator(1).process;
-    restarted.kill();
-    restarted.restart();
-    wait::until("a coordinator that waits for the change", async || {
-        let is_told = restarted.log().contains("no counter has started with");
-        is_told.then_some(()).ok_or_else(|| restarted.log_tail())
-    })
-    .await;
+    status(&mut cluster, &AWAITED, false);
+    restart(&mut cluster, &mut load, &["coordinator-0", "coordinator-1"]).await;
+    status(&mut cluster, &AWAITED, false);
+    load.flows().await;
     assert!(placement(&mut cluster, "revert --yes").status.success());
     is_refused(&mut cluster, "revert --yes", "has taken back +typo already");
     shows(&mut cluster, "Retiring").await;
     load.flows().await;
     load.finish_at_coordinators(&mut cluster).await;
+}
+
+/// Silent replicas may have ended after a change that the broker has forgotten.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_postponed_only_for_replicas_that_run_and_until_its_counter_comes() {
+    const FOUNDERS: [&str; 4] = ["c1", "c2", "c3", "c4"];
+    let mut cluster = Cluster::start(setup()).await;
+    cluster.post_surely(0, &items("asd", 0, 50)).await;
+    let applied = placement(&mut cluster, "apply --add c5 --yes");
+    assert!(applied.status.success(), "{}", applied.stderr);
+    for name in FOUNDERS {
+        cluster.counter(name).process.kill();
+    }
+    let down = [
+        "deliveries for partitions 0, 1, 2, 3.",
+        "partition 3: down (c",
+    ];
+    status(&mut cluster, &down, false);
+    cluster.coordinator(0).process.kill();
+    cluster.coordinator(0).process.restart();
+    let refused = ["accepts posts: NO", "or those that give them up"];
+    status(&mut cluster, &refused, false);
+    for name in FOUNDERS {
+        cluster.counter(name).process.restart();
+    }
+    status(&mut cluster, &AWAITED, false);
+    cluster.post_surely(0, &items("asd", 50, 50)).await;
+    cluster.start_counter("c5", &[]);
+    cluster.post_surely(0, &items("asd", 100, 50)).await;
+    shows(&mut cluster, "Retiring").await;
+    let count = cluster.exact_count(0, "asd", "consistency=strong");
+    assert_eq!(count.await, 150);
 }
 
 /// The broker keeps a change as soon as one coordinator has it. One that lacks it could not declare

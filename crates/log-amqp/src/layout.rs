@@ -19,6 +19,7 @@ use lapin::types::{AMQPValue, FieldTable};
 
 use super::broker_error::BrokerError;
 use super::names::{Marker, Names};
+use super::publisher::NamedCounters;
 use super::topology::Broker;
 use headcount_model::{CounterName, Division, FirstPlacement, ItemHash, Partition};
 
@@ -33,8 +34,9 @@ const ANOTHER: &str = "in --counters, let a counter with a new name join instead
                        +NEW,-NEW before the change";
 
 const NOT_BEGUN: &str = "no counter has started with the last change of --counters: start the \
-                         counters with it first. If it is wrong, append its opposite, because \
-                         nodes that follow may have it already";
+                         counters that get partitions by it, or those that give them up. If it is \
+                         wrong, append its opposite (headcount placement revert), because nodes \
+                         that follow may have it already";
 
 const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
                      --counters or to the --counters-file, as on its other nodes";
@@ -46,7 +48,7 @@ pub struct Layout {
     pub prefix: String,
     /// How it is divided. Nodes may lack the last changes of the counters for a while.
     pub division: Division,
-    /// The replicas of all partitions after these changes.
+    /// The replicas of all partitions after these changes, in the order of the partitions.
     pub replicas_now: Arc<[PlacedReplica]>,
 }
 
@@ -80,6 +82,47 @@ impl Layout {
     /// The number of changes of the counters.
     fn changes(&self) -> usize {
         self.division.counters.changes().len()
+    }
+
+    /// Whether a replica came with a change.
+    pub(super) fn is_added(&self, name: &CounterName) -> bool {
+        let mut replicas = self.replicas_now.iter();
+        replicas.any(|replica| replica.name == *name && replica.since > 0)
+    }
+
+    /// What settings with only the first `changes` name for the partition with the prefix `own`.
+    pub(super) fn named_after(&self, changes: usize, own: &str) -> Option<NamedCounters> {
+        let mut division = self.division.clone();
+        division.counters = division.counters.after(changes);
+        let mut prefixes: Vec<&String> = self.replicas_now.iter().map(|it| &it.prefix).collect();
+        prefixes.dedup();
+        let (mut replicas, mut former) = (Vec::new(), Vec::new());
+        let partitions = division.partitioning.all().zip(prefixes);
+        for ((partition, prefix), holders) in partitions.zip(division.holders()) {
+            for (counter, since) in holders.present {
+                let (prefix, name) = (prefix.clone(), counter.in_partition(partition, since)?);
+                replicas.push(PlacedReplica {
+                    prefix,
+                    name,
+                    since,
+                });
+            }
+            for (counter, since) in holders.former.into_iter().filter(|_| prefix == own) {
+                former.push(counter.in_partition(partition, since)?);
+            }
+        }
+        let counters = replicas.iter().filter(|it| it.prefix == own);
+        let counters: Vec<_> = counters.map(|it| it.name.clone()).collect();
+        let layout = Some(Self {
+            prefix: self.prefix.clone(),
+            division,
+            replicas_now: replicas.into(),
+        });
+        (!counters.is_empty()).then_some(NamedCounters {
+            counters,
+            former,
+            layout,
+        })
     }
 
     /// The exchange that keeps the layout after the first `changes`.
@@ -164,14 +207,23 @@ pub(super) async fn store(
     Ok(None)
 }
 
-/// Checks changes that the broker does not have yet, before any partition stores them: they can't
-/// be taken back. Returns why they are not possible. If no counter has started with one of them,
-/// which a wrong name looks like, it is an error, and may change.
-async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
+/// How many changes of `layout` the broker has.
+pub(super) async fn stored_changes(
+    broker: &mut Broker,
+    layout: &Layout,
+) -> Result<usize, BrokerError> {
     let mut stored = 0;
     while stored < layout.changes() && broker.has_exchange(&layout.exchange(stored + 1)).await? {
         stored += 1;
     }
+    Ok(stored)
+}
+
+/// Checks changes that the broker does not have yet, before any partition stores them: they can't
+/// be taken back. Returns why they are not possible. If no counter has started with one of them,
+/// which a wrong name looks like, it is an error, and may change.
+async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
+    let stored = stored_changes(broker, layout).await?;
     let new = layout.replicas_now.iter().filter(|it| it.since > stored);
     let mut not_begun: BTreeSet<usize> = new.clone().map(|it| it.since).collect();
     for replica in new {

@@ -148,7 +148,7 @@ impl AmqpLog {
             connection,
             status,
             declared: watch::channel(false).0,
-            targets: watch::channel(first_targets(&role)).0,
+            targets: watch::channel(first_targets(&role, options.layout.as_ref())).0,
             reached: Mutex::default(),
             reconnect: Notify::new(),
             declare_again,
@@ -299,10 +299,14 @@ async fn watch_link(publishing: &Publishing, link: &mut Link) {
     }
 }
 
-/// The counters that a node publishes to before it has checked the queues.
-fn first_targets(role: &AmqpRole) -> BTreeSet<CounterName> {
+/// The counters that a node publishes to before it has checked the queues. They are announced as
+/// reached, which can't be taken back, so none is of a change that may yet be postponed.
+fn first_targets(role: &AmqpRole, layout: Option<&Layout>) -> BTreeSet<CounterName> {
+    let is_sure = |name: &&CounterName| layout.is_none_or(|layout| !layout.is_added(name));
     match role {
-        AmqpRole::Coordinator { counters, .. } => counters.iter().cloned().collect(),
+        AmqpRole::Coordinator { counters, .. } => {
+            counters.iter().filter(is_sure).cloned().collect()
+        }
         AmqpRole::Counter { name, .. } => BTreeSet::from([name.clone()]),
     }
 }

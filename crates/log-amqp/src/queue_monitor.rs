@@ -210,7 +210,13 @@ async fn prepare(control: &mut Control, broker: &mut Broker) -> Result<(), Broke
             nodes,
         } => {
             let known = known_counters(&nodes.borrow());
-            if let Err(why) = bootstrap::declare(broker, counters, &known).await? {
+            let declared = match bootstrap::declare(broker, counters, &known).await {
+                Err(why) if layout::is_not_begun(&why) => {
+                    return control.postpone(broker, why).await;
+                }
+                declared => declared?,
+            };
+            if let Err(why) = declared {
                 control.refuse(why);
                 return Ok(());
             }

@@ -8,17 +8,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{Control, bootstrap, known_counters, layout, look_at};
 use crate::broker_error::BrokerError;
 use crate::publisher::{NamedCounters, Rename, set};
 use crate::topology::Broker;
-use crate::{AmqpOptions, AmqpRole};
+use crate::{AmqpOptions, AmqpRole, Nodes, Role};
+use headcount_model::CounterName;
 
 /// Interval at which a coordinator with names that are not due looks whether another one has stored
 /// them. Each look in vain costs a channel and a line in the broker's log.
 const STORED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a coordinator that starts listens for the replicas that a change would replace. They
+/// announce themselves each second.
+const REPLACED_WAIT: Duration = Duration::from_secs(5);
 
 /// The names that the settings ask for.
 pub(super) struct Renaming {
@@ -55,6 +60,15 @@ impl Renaming {
             self.told_refusal = Some(why);
         }
     }
+}
+
+/// Whether a counter has announced itself `since` then.
+fn is_heard(nodes: &Nodes, name: &CounterName, since: Instant) -> bool {
+    nodes.values().any(|sighting| {
+        let node = &sighting.announcement;
+        let is_it = node.role == Role::Counter && node.name == name.as_str();
+        is_it && !node.is_unmet && sighting.seen_at >= since
+    })
 }
 
 impl Control {
@@ -102,6 +116,52 @@ impl Control {
         if let Some((next, _)) = self.next_named() {
             self.take(next, broker);
         }
+    }
+
+    /// Starts with the names that the broker has, because no counter has begun with a later change.
+    /// It is then a coordinator that read that change while it ran. Fails with `why` if it can't.
+    ///
+    /// The replicas that the change replaces must be heard. A broker that was restored from a copy
+    /// also lacks changes that were finished, and nobody reads the queues of their former replicas.
+    pub(super) async fn postpone(
+        &mut self,
+        broker: &mut Broker,
+        why: BrokerError,
+    ) -> Result<(), BrokerError> {
+        let (
+            AmqpRole::Coordinator {
+                counters, nodes, ..
+            },
+            Some(layout),
+        ) = (&self.role, &self.options.layout)
+        else {
+            return Err(why);
+        };
+        let changes = layout::stored_changes(broker, layout).await?;
+        let Some(stored) = layout.named_after(changes, &self.options.prefix) else {
+            return Err(why);
+        };
+        let (mut nodes, since) = (nodes.clone(), Instant::now());
+        let replaced = || stored.counters.iter().filter(|it| !counters.contains(it));
+        let heard = nodes.wait_for(|nodes| replaced().all(|it| is_heard(nodes, it, since)));
+        let are_heard = matches!(timeout(REPLACED_WAIT, heard).await, Ok(Ok(_)));
+        // A refusal is not final: another coordinator may just have stored the change.
+        if !are_heard || self.declare_for(&stored, broker).await?.is_err() {
+            return Err(why);
+        }
+        if replaced().next().is_some() {
+            tracing::warn!(
+                ?counters,
+                "no counter has started with the last change of the counters; the previous ones \
+                 stay in use until these are complete. If a name is wrong, run headcount \
+                 placement revert"
+            );
+        }
+        self.take(stored, broker);
+        // Before the first batch, because reads must count on the counters that get it.
+        set(&self.publishing.status, |it| &mut it.named, self.named());
+        self.publishing.declared.send_replace(true);
+        Ok(())
     }
 
     /// After a long absence: takes the names that were asked for, if the broker has moved on.

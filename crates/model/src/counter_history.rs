@@ -79,6 +79,14 @@ impl CounterHistory {
         Self::parse(&format!("{self},{change}"))
     }
 
+    /// The history as it was after the first `changes`.
+    #[must_use]
+    pub fn after(&self, changes: usize) -> Self {
+        let mut earlier = self.clone();
+        earlier.changes.truncate(changes);
+        earlier
+    }
+
     /// Whether it is the `earlier` one, perhaps with further changes.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
