@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::backup::{CopyError, unusable};
 use super::fit::Place;
-use super::partition_dirs::{named_dirs, part_of, place};
+use super::partition_dirs::{is_used, named_dirs, part_of, place};
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{StoreError, make_dir};
 
@@ -78,6 +78,7 @@ pub(super) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     let mut names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let harmless = ["lost+found", "LOCK", KEYS_FILE];
     let has = match partitioning(set)? {
+        _ if is_used(set) => Some("the data of a node".to_owned()),
         Some(its) if its == of => None,
         Some(its) => Some(format!(
             "a backup of {} partitions, not of {}",

@@ -88,7 +88,8 @@ async fn cold_epochs_go_through_a_backup_into_a_cluster_that_heals() {
     }
     cluster.counter_holds("c2", 15).await;
     let counters = cluster.counters(0).await.expect("an answer");
-    assert_eq!(counters["c2"]["position"]["epochs"], epochs + 2);
+    // Those of the service and of the coordinator, and two that stand for the restored history.
+    assert_eq!(counters["c2"]["position"]["epochs"], epochs + 4);
     for (name, member) in cluster.members().filter(|(name, _)| name != "c1") {
         println!("{name}: {} bytes", member.process.anonymous_bytes());
     }

@@ -14,7 +14,7 @@ use crate::wait;
 const COUNTERS: [&str; 2] = ["c1", "c2"];
 
 /// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
-const INTERNAL: [(Method, &str, bool); 12] = [
+const INTERNAL: [(Method, &str, bool); 14] = [
     (Method::POST, "counts", true),
     (Method::POST, "node/counts", true),
     (Method::POST, "contains", true),
@@ -25,6 +25,8 @@ const INTERNAL: [(Method, &str, bool); 12] = [
     (Method::POST, "backup", true),
     (Method::GET, "backup", false),
     (Method::POST, "backup", false),
+    (Method::GET, "backup/plan", true),
+    (Method::GET, "backup/plan", false),
     (Method::GET, "loss", false),
     (Method::POST, "loss", false),
 ];

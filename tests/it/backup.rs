@@ -219,6 +219,12 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
         );
         assert!(!told.contains("warning"), "{told}");
     }
+    tells(
+        dir,
+        &format!("backup --url {} --to rb", other.url()),
+        1,
+        "data of a node",
+    );
     for (mix, why) in [
         (
             "cp -r $A m; rm -r m/p1of4; cp -r $B/p1of4 m",
@@ -243,6 +249,11 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
         tells(dir, &format!("{SERVE} m"), 2, why);
         assert!(!dir.join("new").exists(), "{mix}");
     }
+    others_do_not_join(dir);
+}
+
+/// `m` has the first partition of the backup `a`.
+fn others_do_not_join(dir: &Path) {
     tells(
         dir,
         "restore --from b/p1of4 --data-dir m/p1of4",
@@ -343,8 +354,12 @@ async fn directories_backups_and_keys_of_66e5c767_are_used() {
     // Only its items tell what this is.
     shell(dir, "cp -r folder/p0of2 half");
     tells(dir, "verify --data-dir half", 1, "not a whole service");
+    is_upgraded(dir).await;
+}
 
-    let node = Node::start_in(&dir.join("folder"), &flags);
+/// The directory `folder` opens, and becomes another service than that in `r`.
+async fn is_upgraded(dir: &Path) {
+    let node = Node::start_in(&dir.join("folder"), &["--partitions", "2"]);
     assert_eq!(node.get("/items/asd/count").await.status, 401);
     let (url, key) = (node.url(), fs::read_to_string(dir.join("key.txt")));
     let mut count = headcount();

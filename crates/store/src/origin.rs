@@ -81,10 +81,11 @@ pub(crate) fn read(files: &dyn Files) -> Result<Option<Origin>, StoreError> {
         return Ok(None);
     }
     let whole = |bytes: &[u8]| Some(split(bytes).filter(|(_, rest)| rest.is_empty())?.0);
-    files
-        .open_file(NAME)?
-        .read_small(&FORMAT, BYTES_MAX, whole)
-        .map(Some)
+    let mut read = files.open_file(NAME)?.read_small(&FORMAT, BYTES_MAX, whole);
+    if let Err(StoreError::Damaged { detail, .. }) = &mut read {
+        detail.push_str("; it has no items: delete it if this directory is in its right place");
+    }
+    read.map(Some)
 }
 
 pub(crate) fn write(files: &dyn Files, origin: &Origin) -> Result<(), StoreError> {
