@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
 use super::fit::{self, Piece, Place, WHOLE, is_identified, place_of};
-use super::origins::{as_history, last_written_ms, new_history, origin_at, union};
+use super::origins::{as_history, last_written_ms, origin_at, union};
 use super::owner::Owner;
 use super::partition_dirs::{is_used, local_dirs, partitioning_of, place, whole_of};
 use super::partitions::{Tenure, own_replicas, partitions};
@@ -18,7 +18,7 @@ use super::stores::{options, refuse_file, verify};
 use super::system::raise_files_limit;
 use super::{LOCAL_COUNTER, Recount, backup_set, kept_division};
 use crate::config::{DivisionArgs, StoreArgs};
-use headcount_model::{CounterName, Origin, Partitioning, Service};
+use headcount_model::{CounterName, Epoch, ItemHash, Origin, Partitioning, Restored, Service};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{
@@ -288,8 +288,22 @@ fn origin_of(
     Ok(origin_at(
         dir,
         Service::default(),
-        Some(new_history(label.taken_at_ms, false)?),
+        Some(Restored {
+            epoch: epoch_of(&format!("{name} {}", label.taken_at_ms), label.items),
+            taken_at_ms: label.taken_at_ms,
+            is_identified: false,
+        }),
     ))
+}
+
+/// The epoch for the history of a store that has none. Each restore from it gets the same, so that
+/// its replicas need no snapshots of each other.
+fn epoch_of(store: &str, items: u64) -> Epoch {
+    let hash = ItemHash::of_id(&format!("{store} {items}")).0;
+    Epoch(
+        hash.iter()
+            .fold(0, |all, &byte| all << 8 | u128::from(byte)),
+    )
 }
 
 /// Makes one store.
@@ -364,11 +378,15 @@ fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
 fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
     let stopped_at_ms = last_written_ms(&Vec::from_iter(sources.iter().map(|it| it.path.clone())));
     let input = |source: Source| {
-        let origin = as_history(&source.path, stopped_at_ms)?;
+        let mut origin = as_history(&source.path, stopped_at_ms)?;
+        let items = source.reader.committed().items();
+        if let Some(restored) = &mut origin.restored {
+            restored.epoch = epoch_of(&source.dir.identity().cluster.to_string(), items);
+        }
         let label = BackupLabel {
             taken_at_ms: origin.restored.map_or(stopped_at_ms, |it| it.taken_at_ms),
             counter: LOCAL_COUNTER.to_owned(),
-            items: source.reader.committed().items(),
+            items,
             origin: Some(origin),
         };
         Ok(Input {

@@ -160,8 +160,22 @@ async fn a_running_cluster_takes_the_backup_of_another_service_only_on_request()
     let other = backup("1").await;
     cluster.destroy_disk("c1");
     restore(&cluster, other.path(), "c1", &[]);
+    // Silence must not pass for consent.
+    for name in ["c2", "c3"] {
+        cluster.counter(name).process.kill();
+    }
     let process = &mut cluster.counter("c1").process;
     process.restart();
+    wait::until_blocking("a counter that waits", || {
+        let log = process.log();
+        log.contains("waits for its cluster")
+            .then_some(())
+            .ok_or(log)
+    });
+    for name in ["c2", "c3"] {
+        cluster.counter(name).process.restart();
+    }
+    let process = &mut cluster.counter("c1").process;
     assert!(!process.wait().success());
     assert!(process.log().contains("but this cluster is the service"));
     assert_eq!(cluster.exact_count(0, "asd", STRONG).await, 50);

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Nodes, Role};
+use super::{Announcement, Nodes, Role};
 use headcount_log::StoreStatus;
-use headcount_model::{Origin, Service};
+use headcount_model::{CounterName, Origin, Service};
 
 /// How long a claim is believed without being repeated.
 const CLAIM_AGE_MAX: Duration = Duration::from_secs(3);
@@ -48,14 +48,30 @@ impl ServiceClaim {
     }
 }
 
-/// The present claims among `nodes`: of counters, and of those that coordinators hear.
-pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
+fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
     let fresh = nodes
         .values()
         .filter(|it| it.seen_at.elapsed() < CLAIM_AGE_MAX);
-    fresh
-        .filter(|it| !it.announcement.is_unmet)
-        .flat_map(|it| &it.announcement.services)
+    fresh.map(|it| &*it.announcement).filter(|it| !it.is_unmet)
+}
+
+/// The present claims among `nodes`: of counters, and of those that coordinators hear.
+pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
+    present(nodes).flat_map(|node| &node.services)
+}
+
+/// Whether counter `own` hears a peer, or a coordinator by which it has none.
+pub(super) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
+    present(nodes).any(|node| match node.role {
+        Role::Counter => node.name != own.as_str(),
+        _ => node.named == [own.as_str()],
+    })
+}
+
+/// Whether an admitted counter of any partition is complete. Earlier releases make no claims.
+pub(super) fn has_complete(nodes: &Nodes) -> bool {
+    claims(nodes).any(|claim| claim.complete && !claim.arriving)
+        || present(nodes).any(|node| node.complete && node.services.is_empty())
 }
 
 /// What the partitions of one node share; they do not hear each other on the broker.

@@ -125,7 +125,7 @@ pub struct Origin {
 /// History that a store brings into a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restored {
-    /// Stands for this history; see [`history_mark`]. Random, and the same only for stores with the
+    /// Stands for this history; see [`history_mark`]. The same only for stores with the
     /// same items.
     pub epoch: Epoch,
     /// When the backup began, in Unix milliseconds; the same for all partitions of one backup.
@@ -139,7 +139,8 @@ pub const RESTORED_EPOCH: Epoch = Epoch(u128::from_be_bytes(*b"restored history"
 
 /// What a counter says while it waits for restored history.
 pub const NOT_RESTORED: &str = "not restored: it has nothing of the backup yet. Run headcount \
-    restore for a counter of its partition, and start that; posts are kept meanwhile";
+    restore for a counter of its partition, one counter at a time. If that is the only replica, \
+    what was posted meanwhile is lost with its directory: post it again";
 
 /// The two batches of an epoch that stands for a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -177,8 +177,8 @@ fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
     };
     let opening = match object.iter().find(|(_, json)| has_rows(json)) {
         Some((name, _)) => format!(
-            "if the rows are in the array {}, take that out first, as with jq; the object around it \
-             has no field",
+            "if the rows are in the array {}, take that out first, as with jq; the object around \
+             it has no field",
             shown(name)
         ),
         None => "the row has no field".to_owned(),

@@ -16,7 +16,9 @@ use super::{ConsumerSession, End, refused};
 use crate::broker_error::BrokerError;
 use crate::connection::{Dialer, confirming_channel, publish_to_all, timed};
 use crate::names::{Marker, Names};
-use crate::service::{Relation, ServiceClaim, claims, other_backups, relate};
+use crate::service::{
+    Relation, ServiceClaim, claims, has_complete, has_heard_cluster, other_backups, relate,
+};
 use crate::startup::Facts;
 use crate::topology::Broker;
 use crate::{listening, renewal};
@@ -29,6 +31,9 @@ use headcount_model::{
 const LISTEN_MAX: Duration = Duration::from_secs(45);
 /// The interval at which a partition is looked for that no coordinator has declared yet.
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
+
+const UNHEARD: &str = "this restored counter waits for its cluster, to check that the backup is of \
+                       it: start the other nodes, or this one with --adopt to skip the check";
 
 impl ConsumerSession {
     /// The status of the store. A restored one is adopted until it has settled on a broker.
@@ -66,6 +71,10 @@ impl ConsumerSession {
                 restored.epoch
             }
             None if status.adopted && status.has_history() && !facts.started => {
+                if facts.founding && self.options.layout.is_some() {
+                    self.hold_mark(RESTORED_EPOCH).await?;
+                    require_everywhere(broker).await?;
+                }
                 Epoch(u128::from_be_bytes(renewal::draw()?.0))
             }
             None if status.adopted && !facts.started && facts.founding && !facts.replaced => {
@@ -78,7 +87,7 @@ impl ConsumerSession {
         };
         self.hold_mark(epoch).await?;
         require(broker, epoch, [&*self.options.prefix].into()).await?;
-        tracing::info!(counter = %self.name, "the history of this store is now part of the cluster");
+        tracing::info!(counter = %self.name, "restored history has joined the cluster");
         Ok(true)
     }
 
@@ -106,7 +115,7 @@ impl ConsumerSession {
         }
         let listened = listening::listen(&self.options, &self.name, &mut self.nodes);
         if timeout(LISTEN_MAX, listened).await.is_err() {
-            let why = "this restored counter hears no announcements, so it can't check its service; \
+            let why = "this restored counter hears no node, so it can't check its service; \
                        end the broker's alarm, or start with --adopt to empty the queue unchecked";
             return if is_forced && facts.started {
                 Ok(false)
@@ -114,12 +123,22 @@ impl ConsumerSession {
                 Err(BrokerError::undone(why).into())
             };
         }
-        let heard: Vec<_> = claims(&self.nodes.borrow()).cloned().collect();
+        let (nodes, may_join) = (Arc::clone(&self.nodes.borrow()), is_founder || is_forced);
+        if !may_join && !has_heard_cluster(&self.name, &nodes) {
+            return Err(BrokerError::undone(UNHEARD).into());
+        }
+        let heard: Vec<_> = claims(&nodes).cloned().collect();
         let relation = relate(own, taken_at_ms, &heard);
-        if let Some(why) = refusal(own, &relation, is_founder || is_forced) {
+        if let Some(why) = refusal(own, &relation, may_join) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
-        if relation == Relation::Precedes {
+        let lacks_history = match relation {
+            Relation::Precedes => true,
+            // A backup without a service may be this cluster's own, for one lost partition.
+            Relation::Beside(_) => own.backup_ms.is_some(),
+            _ => !is_forced && !has_complete(&nodes),
+        };
+        if lacks_history {
             require_everywhere(broker).await?;
         }
         let others = other_backups(taken_at_ms, &heard);
@@ -148,9 +167,9 @@ fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<St
              restore all counters from the backup of one service"
         )),
         Relation::Beside(other) if !may_join => Some(format!(
-            "its store {its}, but this cluster is the service {other}. Nothing was merged. With an \
-             empty data directory, the counter gets this cluster's items from its peers; with \
-             --adopt, the backup's items count here too, for good"
+            "its store {its}, but this cluster is the service {other}. Nothing was merged. If it \
+             is the right backup, start with --adopt: its items then count here for good. While a \
+             peer is complete, an empty data directory is enough"
         )),
         _ => None,
     }
