@@ -115,6 +115,10 @@ impl ClusterStatus {
         text += "\n";
         let head = [head.map(str::to_owned)].into_iter();
         text += &table(2, head.chain(rows).collect());
+        // All queues are of one type.
+        if let Some(caveat) = self.counters.iter().find_map(|it| it.caveat.as_ref()) {
+            let _ = writeln!(text, "\nnote: {caveat}");
+        }
         for note in &self.notes {
             let _ = writeln!(text, "\n{} {}: {}", note.counter, note.about, note.text);
         }

@@ -72,6 +72,7 @@ pub async fn coordinator(
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_keys(keys)
+        .with_caveat(amqp.queue_type.caveat())
         .with_refusal(move || health.error())
         .with_backups(Backups::of_cluster(coordinator.clone(), secret.clone()))
         .with_loss_acceptance(secret);

@@ -82,3 +82,16 @@ async fn the_status_names_the_counter_and_the_cause() {
     ];
     status(&mut cluster, &lost, false);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn classic_queues_are_noted_and_are_no_fault() {
+    let setup = Setup::new().counters(&["c1"]);
+    let mut cluster = Cluster::start(setup.flags(&["--queue-type", "classic"])).await;
+    let caveat = "classic queues confirm before they sync";
+    status(&mut cluster, &[&format!("note: {caveat}")], true);
+    for (name, member) in cluster.members() {
+        assert_eq!(member.process.log().matches(caveat).count(), 1, "{name}");
+    }
+    let metrics = cluster.get(0, "/metrics").await.text;
+    assert!(!metrics.contains(r#"queue_warning{counter="c1"} 1"#));
+}

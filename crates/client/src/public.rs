@@ -80,6 +80,9 @@ pub struct CounterStatus {
     /// Why it takes nothing from its queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The promise that the type of its queue does not keep. This is no fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caveat: Option<String>,
     /// What is wrong with its queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
