@@ -8,6 +8,7 @@ pub use headcount_telemetry::*;
 pub use logs::{LogFormat, LogLine, set_log_filter, start_logs};
 
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+#[cfg(target_os = "linux")]
 use metrics_process::Collector;
 
 const ITEMS_BUCKETS: [f64; 9] = [
@@ -25,6 +26,7 @@ pub fn start_metrics() -> Result<PrometheusHandle, BuildError> {
         .set_buckets_for_metric(Matcher::Full(BATCH_ITEMS.into()), &ITEMS_BUCKETS)?
         .install_recorder()?;
     describe();
+    #[cfg(target_os = "linux")]
     Collector::default().describe();
     metrics::gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     Ok(handle)
@@ -33,5 +35,6 @@ pub fn start_metrics() -> Result<PrometheusHandle, BuildError> {
 /// Sets the metrics of the process itself: `process_resident_memory_bytes` and the others that
 /// Prometheus' client libraries have.
 pub fn report_process() {
+    #[cfg(target_os = "linux")]
     Collector::default().collect();
 }
