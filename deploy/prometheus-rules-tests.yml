@@ -199,7 +199,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "RabbitMQ accepts no messages"
-              description: "Its memory or disk alarm is set: rabbitmqctl list_alarms."
+              description: "Its memory or disk alarm is set: rabbitmq-diagnostics alarms."
   - interval: 1m
     input_series:
       - series: 'headcount_broker_blocked{instance="a"}'
@@ -220,8 +220,8 @@ tests:
               counter: c1
               instance: a
             exp_annotations:
-              summary: "The queue of counter c1 has too few members"
-              description: "GET /counters has the command to run."
+              summary: "The queue of counter c1 has too few members or a harmful policy"
+              description: "GET /counters has the cause and the remedy."
   - interval: 1m
     input_series:
       - series: 'headcount_counter_queue_warning{counter="c1", instance="a"}'

@@ -82,15 +82,15 @@ groups:
           severity: critical
         annotations:
           summary: "RabbitMQ accepts no messages"
-          description: "Its memory or disk alarm is set: rabbitmqctl list_alarms."
+          description: "Its memory or disk alarm is set: rabbitmq-diagnostics alarms."
       - alert: HeadcountQueueNotReplicated
         expr: headcount_counter_queue_warning == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The queue of counter {{ $labels.counter }} has too few members"
-          description: "GET /counters has the command to run."
+          summary: "The queue of counter {{ $labels.counter }} has too few members or a harmful policy"
+          description: "GET /counters has the cause and the remedy."
       - alert: HeadcountBatchesMissing
         expr: headcount_holes_unfillable > 0
         for: 5m

@@ -157,6 +157,12 @@ async fn alerts_fire_while_their_state_lasts() {
     let post = tokio::spawn(post);
     let blocked = ["HeadcountBrokerBlocked", "HeadcountNotAcceptingPosts"];
     prometheus.fires(&blocked).await;
+    let (_, remedy) = RULES.split_once("alarm is set: ").expect("a remedy");
+    let remedy = remedy.split('.').next().expect("a command");
+    let (program, command) = remedy.split_once(' ').expect("two words");
+    let told = cluster.broker.node(0).try_run(program, &[command]);
+    let told = told.expect("the command exists");
+    assert!(told.contains("Memory alarm"), "{told}");
     post.abort();
     cluster.broker.node(0).memory_alarm(false);
     prometheus.is_quiet().await;

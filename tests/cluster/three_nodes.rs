@@ -16,6 +16,7 @@ use crate::broker_node::BrokerNode;
 use crate::cluster::{Cluster, Setup};
 use crate::ending;
 use crate::invariant_checker::Load;
+use crate::node::{ApiResponse, items};
 use crate::tcp_proxy::Forwarding;
 use crate::wait;
 
@@ -163,6 +164,35 @@ async fn a_node_that_lost_its_disk_joins_again() {
     }
     cluster.broker.nodes().iter().for_each(is_whole);
     finish(load, &mut cluster).await;
+}
+
+/// Prints for how long no post is acknowledged while the node hangs that leads most queues.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a measurement of minutes with three broker nodes: by hand"]
+async fn writes_resume_while_a_node_hangs() {
+    for net_ticktime_s in [60, 20, 10] {
+        let broker = Broker::of_three_with(Nodes {
+            net_ticktime_s,
+            ..Nodes::default()
+        });
+        let mut cluster = Cluster::start(Setup::on(broker)).await;
+        let url = format!("{}/items", cluster.coordinator(0).process.url());
+        cluster.post_surely(0, &items("asd", 0, 1)).await;
+        let leads = "length([Q || Q <- rabbit_amqqueue:list(), {_, N} <- [amqqueue:get_pid(Q)], \
+                     N == node()])";
+        let leads = |node: &&BrokerNode| node.eval(leads).parse::<u32>().expect("a number");
+        let leader = cluster.broker.nodes().iter().max_by_key(leads);
+        leader.expect("three nodes").pause();
+        let since = Instant::now();
+        let post = || ApiResponse::try_of(cluster.http.post(&url).json(&items("asd", 1, 1)));
+        while !post().await.is_ok_and(|answer| answer.status == 200) {
+            assert!(since.elapsed() < RECOVERY_LIMIT, "writes do not resume");
+            tokio::time::sleep(LATE).await;
+        }
+        let seconds = since.elapsed().as_secs_f64();
+        eprintln!("net_ticktime {net_ticktime_s}: no write for {seconds:.1} s");
+        cluster.shows(0, "asd", 2, "").await;
+    }
 }
 
 fn is_whole(node: &BrokerNode) {
