@@ -165,6 +165,8 @@ impl Address {
     ) -> Result<Self, ClientError> {
         let name = HeaderValue::from_str(name.as_str());
         let name = name.map_err(|_| ClientError::Url(url.to_owned()))?;
+        // Only what a person types may lack the scheme.
+        NodeUrl::parse_with_scheme(url)?;
         Self::of(Some(name), url, authentication, client)
     }
 
