@@ -1,4 +1,4 @@
-//! `cargo xtask procedures`: follows each procedure of docs/operations.md on a real cluster, while
+//! `cargo xtask procedures`: follows each procedure of the manual on a real cluster, while
 //! clients post, and writes a report.
 //!
 //! Invariant: the report has every procedure of the list, with what became of it.
@@ -19,65 +19,65 @@ const LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Where the report is written.
 const REPORT: &str = "docs/proof/procedures.md";
 
-/// Each procedure: its heading in docs/operations.md, what is done, and the test that does it.
+/// Each procedure: its section in `docs`, what is done, and the test that does it.
 const PROCEDURES: [(&str, &str, &str); 12] = [
     (
-        "Restart every node without a failed request",
+        "operations.md#restart-every-node-without-a-failed-request",
         "restart each node behind HAProxy",
         "rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
-        "Changing secrets and passwords",
+        "operations.md#changing-secrets-and-passwords",
         "change the cluster's secret and the broker's password",
         "procedures::the_secret_and_the_password_change_while_clients_post",
     ),
     (
-        "Backup and restore",
+        "backup.md#back-up",
         "back up a counter, and restore a whole cluster on an empty broker",
         "procedures::a_cluster_is_backed_up_and_restored_from_nothing",
     ),
     (
-        "Restore a whole cluster",
+        "backup.md#restore-a-cluster",
         "restore it beside a broker that kept its data",
         "procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
-        "Replacing the broker",
+        "operations.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
         "restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
     (
-        "Moving a local data directory behind RabbitMQ",
+        "backup.md#from-serve-to-a-cluster",
         "turn a service into a cluster",
         "operator::a_local_directory_moves_behind_the_broker_with_every_count",
     ),
     (
-        "Stopping and starting",
+        "operations.md#stopping-and-starting",
         "add a fourth counter",
         "healing::a_fourth_counter_joins_under_load",
     ),
     (
-        "Repairs",
+        "operations.md#repairs",
         "remove a counter",
         "healing::a_removed_counter_stays_removed",
     ),
     (
-        "Repairs",
+        "operations.md#repairs",
         "replace the disk of a counter; lose a queue",
         "healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
-        "Repairs",
+        "operations.md#repairs",
         "accept the loss of all disks",
         "healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
-        "Repairs",
+        "operations.md#repairs",
         "skip a batch that cannot be decoded",
         "operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
     ),
     (
-        "Monitoring",
+        "operations.md#monitoring",
         "find out what is wrong by `headcount status`",
         "status::the_status_names_the_counter_and_the_cause",
     ),
@@ -100,7 +100,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let commit = workspace.commit();
     let mut rows = String::new();
     let mut failed = Vec::new();
-    for (heading, what, test) in PROCEDURES {
+    for (section, what, test) in PROCEDURES {
         let begun = Instant::now();
         let done = run_command(&mut follow(workspace, test), LIMIT);
         let seconds = begun.elapsed().as_secs();
@@ -109,14 +109,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
             Err(_) => "**does not work**",
         };
         failed.extend(done.err().map(|_| what));
-        let link = format!(
-            "../operations.md#{}",
-            heading.to_lowercase().replace(' ', "-")
-        );
         // Writing to a `String` can't fail.
         let _ = writeln!(
             rows,
-            "| [{heading}]({link}) | {what} | {outcome} | {seconds} s | `{test}` |"
+            "| [{what}](../{section}) | {outcome} | {seconds} s | `{test}` |"
         );
     }
     let report = report(&commit, &rows);
@@ -144,10 +140,10 @@ fn follow(workspace: &Workspace, test: &str) -> Command {
 fn report(commit: &str, rows: &str) -> String {
     format!(
         "# Procedures\n\n`cargo xtask procedures` follows the procedures of \
-         [operations.md](../operations.md) on a real cluster\naround RabbitMQ. Commands and \
+         the manual on a real cluster\naround RabbitMQ. Commands and \
          configurations are taken from the text where it has them. Each procedure checks\nthat no \
          item is lost or doubled. Upgrades are part of the [torture](torture-3.10.8.md).\n\nCommit \
-         {commit}.\n\n| procedure | what is done | | time | test |\n|---|---|---|---|---|\n{rows}"
+         {commit}.\n\n| procedure | | time | test |\n|---|---|---|---|\n{rows}"
     )
 }
 
@@ -159,9 +155,11 @@ mod tests {
     fn every_procedure_is_in_the_documentation_and_has_its_test() {
         let workspace = Workspace::find().expect("built here");
         let read = |path: String| fs::read_to_string(workspace.root.join(path)).expect("a file");
-        let operations = read("docs/operations.md".to_owned());
-        for (heading, _, test) in PROCEDURES {
-            assert!(operations.contains(&format!("# {heading}\n")), "{heading}");
+        for (section, _, test) in PROCEDURES {
+            let (page, anchor) = section.split_once('#').expect("an anchor");
+            let page = read(format!("docs/{page}")).to_lowercase();
+            let page = page.replace('`', "").replace(' ', "-");
+            assert!(page.contains(&format!("#-{anchor}\n")), "{section}");
             let (module, name) = test.split_once("::").expect("a module");
             let module = read(format!("tests/cluster/{module}.rs"));
             assert!(module.contains(&format!("async fn {name}()")), "{test}");
