@@ -1,4 +1,4 @@
-//! The operator of a cluster: follows `docs/operations.md` after a loss, for a backup, and to
+//! The operator of a cluster: follows the manual after a loss, for a backup, and to
 //! remove a counter.
 //!
 //! Invariant: it accepts only what the coordinator's plan lists.

@@ -208,7 +208,7 @@ Count a list of ids for one tenant:
     /// after they were read from it again. It needs twice the disk space of the old one meanwhile.
     ///
     /// For a cluster, stop its coordinators, restore a backup of it, divide that, and begin a new
-    /// cluster with the result: docs/operations.md has the steps.
+    /// cluster with the result: docs/partitions.md has the steps.
     #[command(after_help = "\
 Divide a service into four partitions:
   headcount repartition --data-dir headcount-data --into 4 --to divided

@@ -92,7 +92,7 @@ fn units_are_optional() {
     );
 }
 
-/// The table of all settings in README.md.
+/// The table of all settings in docs/settings.md.
 fn default_of(arg: &clap::Arg) -> String {
     let default = arg.get_default_values().first();
     let default = default.and_then(|text| text.to_str());
@@ -134,12 +134,12 @@ fn table() -> String {
 }
 
 #[test]
-fn the_readme_shows_every_setting() {
+fn the_manual_shows_every_setting() {
     let table = table();
-    let readme = include_str!("../../README.md");
+    let manual = include_str!("../../docs/settings.md");
     assert!(
-        readme.contains(&table),
-        "README.md needs this table:\n\n{table}"
+        manual.contains(&table),
+        "docs/settings.md needs this table:\n\n{table}"
     );
 }
 

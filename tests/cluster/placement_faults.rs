@@ -1,7 +1,7 @@
 //! Changes of the counters during which something else goes wrong, or that take a detour. Each
 //! waits for replicas to retire, so they run by hand (docs/testing/partitions.md).
 //!
-//! Invariant: each does what docs/operations.md tells an operator to do, and nothing else.
+//! Invariant: each does what docs/partitions.md tells an operator to do, and nothing else.
 
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;

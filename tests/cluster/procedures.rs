@@ -1,4 +1,4 @@
-//! The procedures of docs/operations.md and docs/backup.md, done by their own commands while
+//! The procedures of docs/secrets.md and docs/backup.md, done by their own commands while
 //! clients post.
 //!
 //! Invariant: nothing is lost or doubled, and clients see no other failures than the text tells.
@@ -351,7 +351,7 @@ async fn the_secret_and_the_password_change_while_clients_post() {
         .collect();
     let signal = format!("kill -HUP {}", ids.join(" "));
     let dir = dir.display().to_string();
-    for (step, command) in (1..).zip(docs::commands("### The cluster's secret")) {
+    for (step, command) in (1..).zip(docs::commands("## The cluster's secret")) {
         let replaced = [
             ("/etc/headcount", &*dir),
             ("pkill -HUP -f '[h]eadcount co(ordinator|unter)'", &signal),

@@ -1,4 +1,4 @@
-//! A rolling restart behind a load balancer, as docs/operations.md describes it.
+//! A rolling restart behind a load balancer, as docs/proxies.md describes it.
 //!
 //! Invariant: the balancer does not retry, and no request fails.
 
@@ -41,7 +41,7 @@ struct Proxy {
 
 impl Proxy {
     fn before(cluster: &mut Cluster, dir: &Path) -> Self {
-        let heading = "### Restart every node without a failed request";
+        let heading = "## Restart every node without a failed request";
         let [documented] = &docs::blocks(heading, "haproxy")[..] else {
             panic!("another procedure");
         };
@@ -169,7 +169,7 @@ async fn a_rolling_restart_behind_a_balancer_fails_no_request() {
     .await;
     let mut clients = Clients::start(&http, &proxy.url);
     clients.go_on().await;
-    let [is_ready] = &docs::commands("### Restart every node without a failed request")[..] else {
+    let [is_ready] = &docs::commands("## Restart every node without a failed request")[..] else {
         panic!("another procedure");
     };
     let names: Vec<String> = cluster.members().map(|(name, _)| name).collect();

@@ -1,7 +1,7 @@
 //! The public API, rule by rule: posts, the form of names and paths, and what a node reports about
 //! itself.
 //!
-//! Invariant: each sentence of the README's API section has a test here or in `reads`.
+//! Invariant: each sentence of docs/api.md has a test here or in `reads`.
 
 use reqwest::Method;
 use serde_json::json;

@@ -171,7 +171,7 @@ async fn trouble_on_this_side_is_told_with_the_id_of_its_request() {
     );
 }
 
-/// The procedure of docs/operations.md: from the id of a request to its batch, and from there to
+/// The procedure of docs/logs.md: from the id of a request to its batch, and from there to
 /// the commit.
 #[tokio::test]
 async fn an_item_is_followed_by_the_id_of_its_request() {

@@ -1,4 +1,4 @@
-//! The formula for memory in docs/operations.md.
+//! The formula for memory in docs/sizing.md.
 //!
 //! Invariant: a service never needs more than the formula says.
 
@@ -47,8 +47,8 @@ async fn check(memory_mb: u64, items: u64, tenants: u64) {
 
 #[tokio::test]
 async fn memory_is_within_the_documented_formula() {
-    let operations = include_str!("../../docs/operations.md").replace('\n', " ");
-    assert!(operations.replace("  ", " ").contains(FORMULA));
+    let sizing = include_str!("../../docs/sizing.md").replace('\n', " ");
+    assert!(sizing.replace("  ", " ").contains(FORMULA));
     check(8, 600_000, 10).await;
     check(64, 1_200_000, 1_000).await;
     check(16, 400_000, 200_000).await;

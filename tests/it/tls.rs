@@ -138,7 +138,7 @@ async fn the_key_of_a_certificate_is_not_logged_even_if_it_is_damaged() {
 fn what_openssl_makes_is_used_or_refused_with_its_cause() {
     let dir = tempfile::tempdir().expect("a directory");
     let sh = |script: &str| docs::try_run(&format!("cd {}; {script}", dir.path().display()));
-    let documented = &docs::commands("### TLS")[0];
+    let documented = &docs::commands("## TLS")[0];
     let serve = "timeout 60 headcount serve --listen 127.0.0.1:0 --log-format text \
                  --tls-cert-file cert.pem --tls-key-file";
     let encrypted = "tls-key-file: the key is encrypted";

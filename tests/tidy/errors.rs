@@ -1,6 +1,6 @@
 //! Every error that a node can log, and every alert, is explained to its operators.
 //!
-//! Invariant: the tables in docs/operations.md have each message as it is in the code, and each
+//! Invariant: the tables in the manual have each message as it is in the code, and each
 //! alert by its name.
 
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ fn every_error_in_the_log_is_explained() {
     let sources = files.iter().filter(|(path, _)| is_product(path));
     let logged: BTreeSet<String> = sources.flat_map(|(_, text)| messages(text)).collect();
     assert!(logged.len() > 15, "{logged:?}");
-    let table = &files["docs/operations.md"];
+    let table = &files["docs/logs.md"];
     let explained = |message: &&String| table.contains(&format!("| `{message}` |"));
     let missing: Vec<_> = logged
         .iter()
@@ -60,7 +60,7 @@ fn every_error_in_the_log_is_explained() {
         .collect();
     assert!(
         missing.is_empty(),
-        "docs/operations.md does not explain: {missing:#?}"
+        "docs/logs.md does not explain: {missing:#?}"
     );
 }
 
@@ -71,11 +71,11 @@ fn every_alert_is_explained() {
     let alerts = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let table = &files["docs/operations.md"];
+    let table = &files["docs/monitoring.md"];
     let explained = |alert: &&str| table.contains(&format!("| `{alert}`: "));
     let missing: Vec<_> = alerts.filter(|alert| !explained(alert)).collect();
     assert!(
         missing.is_empty(),
-        "docs/operations.md does not explain: {missing:?}"
+        "docs/monitoring.md does not explain: {missing:?}"
     );
 }

@@ -4,6 +4,7 @@
 
 #![allow(clippy::expect_used, clippy::panic, reason = "these are tests")]
 
+mod anchors;
 mod errors;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -71,9 +71,9 @@ enum Task {
     Mutants(mutants::Options),
     /// Break every part of a running cluster, check what its clients see, and write a report
     Torture(torture::Options),
-    /// Follow each procedure of docs/operations.md on a real cluster, and write a report
+    /// Follow each procedure of the manual on a real cluster, and write a report
     Procedures(procedures::Options),
-    /// Measure everything side by side and write docs/performance/RESULTS.md
+    /// Measure everything side by side and write docs/reports/RESULTS.md
     Bench(bench::Options),
 }
 

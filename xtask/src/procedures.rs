@@ -17,17 +17,17 @@ use crate::workspace::{Workspace, run as run_command};
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// Where the report is written.
-const REPORT: &str = "docs/proof/procedures.md";
+const REPORT: &str = "docs/reports/procedures.md";
 
 /// Each procedure: its section in `docs`, what is done, and the test that does it.
 const PROCEDURES: [(&str, &str, &str); 12] = [
     (
-        "operations.md#restart-every-node-without-a-failed-request",
+        "proxies.md#restart-every-node-without-a-failed-request",
         "restart each node behind HAProxy",
         "rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
-        "operations.md#changing-secrets-and-passwords",
+        "secrets.md#secrets-and-tls",
         "change the cluster's secret and the broker's password",
         "procedures::the_secret_and_the_password_change_while_clients_post",
     ),
@@ -42,7 +42,7 @@ const PROCEDURES: [(&str, &str, &str); 12] = [
         "procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
-        "operations.md#replacing-the-broker",
+        "repairs.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
         "restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
@@ -52,32 +52,32 @@ const PROCEDURES: [(&str, &str, &str); 12] = [
         "operator::a_local_directory_moves_behind_the_broker_with_every_count",
     ),
     (
-        "operations.md#stopping-and-starting",
+        "cluster.md#stopping-and-starting",
         "add a fourth counter",
         "healing::a_fourth_counter_joins_under_load",
     ),
     (
-        "operations.md#repairs",
+        "repairs.md#repairs",
         "remove a counter",
         "healing::a_removed_counter_stays_removed",
     ),
     (
-        "operations.md#repairs",
+        "repairs.md#repairs",
         "replace the disk of a counter; lose a queue",
         "healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
-        "operations.md#repairs",
+        "repairs.md#repairs",
         "accept the loss of all disks",
         "healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
-        "operations.md#repairs",
+        "repairs.md#repairs",
         "skip a batch that cannot be decoded",
         "operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
     ),
     (
-        "operations.md#monitoring",
+        "monitoring.md#monitoring",
         "find out what is wrong by `headcount status`",
         "status::the_status_names_the_counter_and_the_cause",
     ),

@@ -79,7 +79,7 @@ impl Workspace {
     /// The commit, and whether the code differs from it. The reports may differ: they are output.
     pub fn commit(&self) -> String {
         const COMMIT: &str = "git rev-parse --short HEAD | tr -d '\\n' && \
-                              test -z \"$(git status --porcelain -- . ':!docs/proof')\" || \
+                              test -z \"$(git status --porcelain -- . ':!docs/reports')\" || \
                               printf ', changed'";
         output(&mut self.shell(COMMIT)).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/operations.md and docs/backup.md as they are written there.
+//! Runs the commands of the manual as they are written there.
 //!
 //! Invariant: only names of machines and paths may differ.
 
@@ -20,7 +20,8 @@ pub fn commands(heading: &str) -> Vec<String> {
 #[track_caller]
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
     let text = [
-        include_str!("../../../docs/operations.md"),
+        include_str!("../../../docs/proxies.md"),
+        include_str!("../../../docs/secrets.md"),
         include_str!("../../../docs/backup.md"),
     ]
     .concat()

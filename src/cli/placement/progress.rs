@@ -127,7 +127,7 @@ impl<'l> Listed<'l> {
         if let Some(replicas) = those(&|it| !self.answers(it) && !is_ending(it)) {
             return format!(
                 "{replicas} stopped, and the queues are not deleted yet; if that lasts, start the \
-                 counter, or see \"Add or remove a counter\" in docs/operations.md"
+                 counter, or see \"Add or remove a counter\" in docs/partitions.md"
             );
         }
         match those(&|it| self.answers(it)) {

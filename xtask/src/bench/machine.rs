@@ -35,7 +35,7 @@ const FACTS: [(&str, &str); 9] = [
 /// The commit, and whether the checkout differs from it. The results may differ: they are the
 /// output.
 const COMMIT: &str = "git rev-parse --short HEAD | tr -d '\\n' && \
-                      test -z \"$(git status --porcelain -- . ':!docs/performance')\" || \
+                      test -z \"$(git status --porcelain -- . ':!docs/reports')\" || \
                       printf ', changed'";
 
 /// Names and values for the header of the report.

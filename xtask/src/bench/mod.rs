@@ -64,7 +64,7 @@ pub struct Options {
     /// Duration of each measurement of a rate, for works that do not have their own
     #[arg(long, default_value = "5")]
     seconds: f64,
-    /// Directory of the report, instead of docs/performance
+    /// Directory of the report, instead of docs/reports
     #[arg(long, value_name = "FOLDER")]
     output: Option<PathBuf>,
     /// Fail if RabbitMQ, Redis or PostgreSQL are missing, instead of installing them
@@ -88,7 +88,7 @@ pub struct Options {
 /// what was measured before.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let plan = Plan::read()?;
-    let report = workspace.root.join("docs/performance");
+    let report = workspace.root.join("docs/reports");
     let report = options.output.as_ref().unwrap_or(&report);
     let raw = report.join(RESULTS);
     if options.render {

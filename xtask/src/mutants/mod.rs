@@ -21,7 +21,7 @@ use report::{FIRST_SEED, Fate, Finder, Judged};
 use scratch::Scratch;
 
 /// Path of the table.
-const TABLE: &str = "docs/proof/mutants.md";
+const TABLE: &str = "docs/reports/mutants.md";
 /// Timeout of a build, and of a killer.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 

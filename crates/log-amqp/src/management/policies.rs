@@ -5,7 +5,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// What a policy must not set for the queues of counters (docs/operations.md, "What must not be set
+/// What a policy must not set for the queues of counters (docs/rabbitmq.md, "What must not be set
 /// on the broker").
 const HARMFUL: [&str; 6] = [
     "delayed-retry-max",

@@ -1,4 +1,4 @@
-//! The table of limits in the README and in the documentation of the engine.
+//! The table of limits in the manual and in the documentation of the engine.
 //!
 //! Invariant: its numbers are those of the constants.
 
@@ -34,7 +34,7 @@ store |
 | disk while a snapshot enters | the items that the store lacks, twice |"
     );
     let module = include_str!("../mod.rs").replace("//! ", "");
-    for text in [include_str!("../../../../../README.md"), &module] {
+    for text in [include_str!("../../../../../docs/guarantees.md"), &module] {
         assert!(text.contains(&table), "it should have:\n{table}");
     }
 }
