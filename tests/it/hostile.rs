@@ -210,7 +210,7 @@ async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
         maximum: most,
     };
     setrlimit(Resource::Nofile, limit).expect("open files for all clients");
-    println!("| clients who | requests | half of them within | 99 of 100 within | memory |");
+    println!("| clients who | requests | p50 latency | p99 latency | memory |");
     println!("|---|---|---|---|---|");
     let mut failed = Vec::new();
     for (kind, (name, _)) in KINDS.into_iter().enumerate() {

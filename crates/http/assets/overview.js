@@ -153,12 +153,12 @@ export function overview(session) {
     posted: tile("Posted here", "Items that this node has acknowledged, with duplicates"),
     new: tile("New", "Ids that were counted for the first time, whichever node got them"),
     duplicates: tile("Duplicates", "Items that had been counted before, whichever node got them"),
-    append: tile("Durable within", "99 of 100 batches were durable within this time"),
+    append: tile("Durable within", "p99 latency until a batch is durable"),
   };
   const wrong = h("section", { "aria-label": "Problems", hidden: true });
   const moving = h("p", { class: "hint", hidden: true });
   const rates = chart("Items per second", [["Posted here", "posted"], ["New", "new"]], rate);
-  const times = chart("Time until a batch is durable", [["99 of 100", "append_p99_ms"], ["Half", "append_p50_ms"]], duration);
+  const times = chart("Time until a batch is durable", [["p99", "append_p99_ms"], ["p50", "append_p50_ms"]], duration);
   const fastest = growing(session);
   const first = h("p", { class: "hint", hidden: true }, "Nothing is counted yet. Post the first item: ",
     h("code", {}, `curl ${new URL("items", document.baseURI)} --json '{"id":"5","tenant":"asd"}'`));
