@@ -21,7 +21,7 @@ pub struct Plan {
     pub works: Vec<Work>,
 }
 
-/// A bound of a measured number.
+/// A measured number, and its bound if it has one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goal {
@@ -236,7 +236,7 @@ mod tests {
             assert!(plan.goals.iter().any(|goal| goal.row == row), "{row}");
         }
         for goal in &plan.goals {
-            assert!(goal.least.is_some() != goal.most.is_some(), "{}", goal.what);
+            assert!(goal.least.is_none() || goal.most.is_none(), "{}", goal.what);
             let keys: Vec<String> = plan
                 .runs(&[goal.row], Scale::Billion, true)
                 .iter()

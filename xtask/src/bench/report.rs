@@ -113,7 +113,8 @@ fn goal_line(goal: &Goal, results: &Results) -> String {
     let number = |value| number(value, &goal.unit);
     let (bound, least) = match (goal.least, goal.most) {
         (Some(least), _) => (format!("at least {}", number(least)), least),
-        (None, most) => (format!("at most {}", number(most.unwrap_or(0.0))), f64::MIN),
+        (None, Some(most)) => (format!("at most {}", number(most)), f64::MIN),
+        (None, None) => (String::new(), f64::MIN),
     };
     let most = goal.most.unwrap_or(f64::MAX);
     let scale = match goal.unit.as_str() {
@@ -124,6 +125,7 @@ fn goal_line(goal: &Goal, results: &Results) -> String {
     series.values_mut().for_each(|value| *value *= scale);
     let (measured, met) = match summary(&series) {
         None => ("not measured".to_owned(), ""),
+        Some(measured) if bound.is_empty() => (spread(measured, number), ""),
         Some(measured) => {
             let is_met = (least..=most).contains(&measured.median);
             (
