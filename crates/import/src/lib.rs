@@ -1,5 +1,5 @@
 //! Reads items from files as people export them. Bytes flow one way: decompression, decoding, the
-//! format's reader, then the checks of [`rows`].
+//! format's reader, then the checks of `rows`.
 //!
 //! Invariant: every row becomes exactly one [`Event`] (an item, a null or a problem), in order.
 //! Input that ends with an error never yields its unfinished last row. The memory for text does not
