@@ -5,14 +5,18 @@
 FROM rust:1.95.0-slim-bookworm AS manifests
 WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
-COPY benches/Cargo.toml benches/Cargo.toml
+COPY benchmarks/hot-paths/Cargo.toml benchmarks/hot-paths/Cargo.toml
+COPY benchmarks/placement/Cargo.toml benchmarks/placement/Cargo.toml
+COPY testing/checker/Cargo.toml testing/checker/Cargo.toml
+COPY testing/testkit/Cargo.toml testing/testkit/Cargo.toml
+COPY testing/torture/Cargo.toml testing/torture/Cargo.toml
 COPY xtask/Cargo.toml xtask/Cargo.toml
 COPY crates crates
 RUN find crates -type f ! -name Cargo.toml -delete \
-    && for crate in . xtask crates/*; do mkdir -p "$crate/src" && touch "$crate/src/lib.rs"; done \
+    && for crate in . xtask benchmarks/* crates/* testing/*; do mkdir -p "$crate/src" && touch "$crate/src/lib.rs"; done \
     && echo 'fn main() {}' >src/main.rs \
     && echo 'fn main() {}' >xtask/src/main.rs \
-    && touch benches/main.rs
+    && touch benchmarks/hot-paths/main.rs
 
 
 FROM rust:1.95.0-slim-bookworm AS build

@@ -60,22 +60,6 @@ fn alerts_and_the_dashboard_use_metrics_that_exist() {
 }
 
 #[test]
-fn the_image_is_built_from_every_member_of_the_workspace() {
-    let manifest = include_str!("../../Cargo.toml");
-    let (_, members) = manifest.split_once("members = [").expect("members");
-    let (members, _) = members.split_once(']').expect("their end");
-    for member in members.split(", ") {
-        let dir = member.trim_matches('"').trim_end_matches("/*");
-        // Cargo reads the manifests of all members, whichever it builds.
-        assert!(
-            DOCKERFILE.contains(&format!("\nCOPY {dir}")),
-            "the Dockerfile doesn't copy {dir}"
-        );
-        assert!(include_str!("../../.dockerignore").contains(&format!("\n!{dir}")));
-    }
-}
-
-#[test]
 fn the_health_check_of_the_image_follows_its_environment() {
     let (_, check) = DOCKERFILE.split_once("HEALTHCHECK").expect("a check");
     let (_, words) = check.split_once("CMD [").expect("a command");

@@ -47,7 +47,7 @@ fn every_error_in_the_log_is_explained() {
     let files = files();
     let is_product = |path: &str| {
         let is_code = path.starts_with("src/") || path.starts_with("crates/");
-        is_code && path.ends_with(".rs") && !path.contains("test") && !path.contains("torture")
+        is_code && path.ends_with(".rs") && !path.contains("test")
     };
     let sources = files.iter().filter(|(path, _)| is_product(path));
     let logged: BTreeSet<String> = sources.flat_map(|(_, text)| messages(text)).collect();

@@ -6,6 +6,7 @@
 
 mod anchors;
 mod errors;
+mod image;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +16,7 @@ use std::process::Command;
 /// The most columns of a line in a Rust file.
 const COLUMNS_MAX: usize = 100;
 
-/// The fewest seeded faults in `mutants/`.
+/// The fewest seeded faults in `testing/mutants/`.
 const MUTANTS_MIN: usize = 35;
 
 /// Directories that exist on somebody's machine alone.
@@ -125,7 +126,7 @@ fn machine_directory(line: &str) -> Option<&str> {
 fn beyond_border(path: &str, line: &str) -> Vec<String> {
     // Tests and the composition root may name all, and names in strings are not uses.
     let mut free =
-        "src/program.rs src/main.rs src/lib.rs src/node/ test fuzz bench/src/ races/ simulator/"
+        "src/program.rs src/main.rs src/lib.rs src/node/ test fuzz benchmarks/compare/src/"
             .split(' ');
     if !path.contains("src/") || free.any(|part| path.contains(part)) {
         return Vec::new();
@@ -161,11 +162,19 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
 fn check_processes(files: &BTreeMap<String, String>) -> Vec<String> {
     let programs = |words: &[&str]| -> BTreeSet<String> {
         let sources = files.iter().filter(|(path, text)| {
-            let is_test = !path.starts_with("tests/tidy/") && !path.starts_with("bench/");
+            let is_test =
+                !path.starts_with("tests/tidy/") && !path.starts_with("benchmarks/compare/");
             is_test && path.ends_with(".rs") && words.iter().any(|word| text.contains(word))
         });
         // A program of tests, the unit tests of a crate, or those of the program.
-        let depth = |path: &str| if path.starts_with("crates/") { 3 } else { 2 };
+        let depth = |path: &str| {
+            if path.starts_with("tests/") || path.starts_with("src/") || path.starts_with("xtask/")
+            {
+                2
+            } else {
+                3
+            }
+        };
         let program = |path: &str| {
             path.split('/')
                 .take(depth(path))
@@ -215,7 +224,15 @@ fn crates_know_what_the_architecture_says() {
     }
     let mut found = BTreeMap::new();
     for (path, text) in &files {
-        if let ["crates", name, "Cargo.toml"] = path.split('/').collect::<Vec<_>>()[..] {
+        if let ["crates", name, "Cargo.toml"]
+        | [
+            "testing",
+            name @ ("checker" | "testkit" | "torture"),
+            "Cargo.toml",
+        ]
+        | ["benchmarks", name @ "placement", "Cargo.toml"] =
+            path.split('/').collect::<Vec<_>>()[..]
+        {
             assert!(
                 text.contains("\n[lints]\nworkspace = true\n"),
                 "{path} has its own lints"
@@ -286,7 +303,7 @@ fn each_schedule_names_tests_and_mutants() {
             assert_test(&files, name);
         }
         for name in mutants {
-            let patch = format!("mutants/{name}.patch");
+            let patch = format!("testing/mutants/{name}.patch");
             assert!(files.contains_key(&patch), "there is no {patch}");
         }
     }
@@ -298,7 +315,9 @@ fn each_schedule_names_tests_and_mutants() {
 fn each_mutant_still_applies() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let files = files();
-    let patches = files.keys().filter(|path| path.starts_with("mutants/"));
+    let patches = files
+        .keys()
+        .filter(|path| path.starts_with("testing/mutants/"));
     let applies = |patch: &&String| {
         let mut git = Command::new("git");
         git.args(["apply", "--check", "--", patch.as_str()]);

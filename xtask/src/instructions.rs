@@ -3,10 +3,11 @@
 //! Invariant: only [`renew`] changes the baseline. A count that is further above or below the
 //! baseline than allowed fails.
 //!
-//! `benches/` has the cases and counts them. Measured times differ in each run; callgrind, which
-//! simulates each instruction, returns the same count to within 1 % on every machine of one
-//! architecture. The profile is `release`, in which each crate is compiled by itself: with
-//! link-time optimization, a new caller anywhere may change what is inlined into a hot path.
+//! `benchmarks/hot-paths/` has the cases and counts them. Measured times differ in each run;
+//! callgrind, which simulates each instruction, returns the same count to within 1 % on every
+//! machine of one architecture. The profile is `release`, in which each crate is compiled by
+//! itself: with link-time optimization, a new caller anywhere may change what is inlined into a hot
+//! path.
 
 use std::collections::BTreeMap;
 use std::env::consts::ARCH;
@@ -19,11 +20,11 @@ use serde::Deserialize;
 use crate::workspace::{Workspace, run};
 
 /// Path of the baseline.
-const BASELINE: &str = "benches/instructions.toml";
+const BASELINE: &str = "benchmarks/hot-paths/instructions.toml";
 
 /// The first lines of the baseline.
 const HEAD: &str = "\
-# Instructions of each case in benches/cases.rs, counted by callgrind. `cargo xtask instructions`
+# Instructions of each case in cases.rs, counted by callgrind. `cargo xtask instructions`
 # fails if a case takes 5 % more or fewer. If a change intends that, write new counts with
 # `cargo xtask instructions --renew`, and state the reason in the commit.
 

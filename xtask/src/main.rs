@@ -43,7 +43,7 @@ enum Task {
     Test(stages::Options),
     /// Run RabbitMQ, a coordinator and three counters as plain processes, until Ctrl-C
     Cluster(cluster::Options),
-    /// Count the hot paths' instructions and compare them with benches/instructions.toml
+    /// Count the hot paths' instructions and compare them with their baseline
     Instructions {
         /// Install valgrind if it is missing (also when CI is set)
         #[arg(long)]
@@ -114,7 +114,7 @@ fn simulate(workspace: &Workspace, options: &[String]) -> Result<(), String> {
         .arg(workspace.target.join("simulator"))
         .arg("--")
         .args(options)
-        .current_dir(workspace.root.join("simulator"));
+        .current_dir(workspace.root.join("testing/simulator"));
     workspace::run(&mut cargo, SIMULATION_LIMIT)
 }
 

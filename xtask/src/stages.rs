@@ -45,10 +45,10 @@ const STAGES: [Stage; 17] = [
         "fmt",
         &[],
         "cargo fmt --all --check
-         cargo fmt --manifest-path fuzz/Cargo.toml --check
-         cargo fmt --manifest-path bench/Cargo.toml --check
-         cargo fmt --manifest-path races/Cargo.toml --check
-         cargo fmt --manifest-path simulator/Cargo.toml --check",
+         cargo fmt --manifest-path testing/fuzz/Cargo.toml --check
+         cargo fmt --manifest-path benchmarks/compare/Cargo.toml --check
+         cargo fmt --manifest-path testing/races/Cargo.toml --check
+         cargo fmt --manifest-path testing/simulator/Cargo.toml --check",
     ),
     (
         "deploy",
@@ -72,7 +72,7 @@ const STAGES: [Stage; 17] = [
         // that most dependencies are checked once.
         r#"cargo clippy --locked -- -D warnings
         cargo clippy --workspace --all-targets --locked -- -D warnings
-        for workspace in bench races simulator; do
+        for workspace in benchmarks/compare testing/races testing/simulator; do
             cargo clippy --manifest-path "$workspace/Cargo.toml" --all-targets --locked \
                 --target-dir "$TARGET" -- -D warnings
         done"#,
@@ -136,7 +136,7 @@ const STAGES: [Stage; 17] = [
     (
         "races",
         &["cc"],
-        r#"cargo test --locked --manifest-path races/Cargo.toml --target-dir "$TARGET""#,
+        r#"cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET""#,
     ),
     (
         "schemathesis",
@@ -171,18 +171,19 @@ const STAGES: [Stage; 17] = [
         &["cc", "c++", "cargo-fuzz"],
         // Coverage alone needs only stable flags, and builds in half the time. AddressSanitizer is
         // a nightly flag, which the pinned compiler accepts when it is told to.
-        r#"cargo fetch --locked --manifest-path fuzz/Cargo.toml
+        r#"cargo fetch --locked --manifest-path testing/fuzz/Cargo.toml
         sanitizer=none seconds=20
         if [ -n "${HEADCOUNT_TEST_LONG-}" ]; then
             export RUSTC_BOOTSTRAP=1
             sanitizer=address seconds=900
         fi
-        cargo fuzz build --sanitizer "$sanitizer"
+        cargo fuzz build --fuzz-dir testing/fuzz --sanitizer "$sanitizer"
         # Each target has one thread.
-        for file in fuzz/fuzz_targets/*.rs; do basename "$file" .rs; done |
+        for file in testing/fuzz/fuzz_targets/*.rs; do basename "$file" .rs; done |
             xargs -P "$(nproc)" -I '{}' sh -c "set -e
                 mkdir -p '$TARGET/xtask/fuzz/{}'
-                cargo fuzz run --sanitizer $sanitizer {} '$TARGET/xtask/fuzz/{}' fuzz/corpus/{} -- \
+                cargo fuzz run --fuzz-dir testing/fuzz --sanitizer $sanitizer {} \
+                    '$TARGET/xtask/fuzz/{}' testing/fuzz/corpus/{} -- \
                     -max_total_time=$seconds -timeout=10 -max_len=65536 -verbosity=0 \
                     -print_final_stats=1""#,
     ),

@@ -1,4 +1,4 @@
-//! `cargo xtask torture`: starts the torture machine of `crates/torture`.
+//! `cargo xtask torture`: starts the torture machine of `testing/torture`.
 //!
 //! Invariant: the program is the one that `cargo build --release` makes, unless `--debug` is given.
 

@@ -53,7 +53,7 @@ fn the_bytes_are_those_of_the_format() {
         author: Author::Counter,
         generation: OURS,
     };
-    let fixture = include_bytes!("../../../fuzz/corpus/decode_small/generation");
+    let fixture = include_bytes!("../../../testing/fuzz/corpus/decode_small/generation");
     // The first byte selects the decoder of the fuzz target.
     assert_eq!(message.encode(), fixture[1..]);
     assert_eq!(GenerationMessage::decode(&fixture[1..]), Some(message));

@@ -19,7 +19,7 @@ const FACTS: [(&str, &str); 9] = [
     ("Rust", "rustc --version"),
     (
         "fjall",
-        "cargo pkgid --manifest-path bench/Cargo.toml fjall | sed 's/.*[#@]//'",
+        "cargo pkgid --manifest-path benchmarks/compare/Cargo.toml fjall | sed 's/.*[#@]//'",
     ),
     ("Redis", "redis-server --version | sed 's/ sha=.*//'"),
     (

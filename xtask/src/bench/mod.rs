@@ -40,7 +40,7 @@ use turns::Side;
 const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// What `cargo build` is told to make the program of the contenders.
-const CONTENDERS: [&str; 2] = ["--release", "--manifest-path=bench/Cargo.toml"];
+const CONTENDERS: [&str; 2] = ["--release", "--manifest-path=benchmarks/compare/Cargo.toml"];
 
 /// File name of the raw results, in the directory of the report.
 const RESULTS: &str = "results.json";
@@ -109,7 +109,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let tools = Tools {
         before: before.transpose()?,
         present: build(workspace, options)?,
-        peers: workspace.root.join("bench/peers"),
+        peers: workspace.root.join("benchmarks/compare/peers"),
         scratch: workspace.target.join("xtask/bench"),
         seconds: options.seconds,
         stop: stop_signal()?,
@@ -272,9 +272,14 @@ fn build_earlier(workspace: &Workspace, commit: &str) -> Result<Programs, String
     let profile = "--config=profile.dist.inherits='release'";
     let dist = [profile, "--profile=dist", "--bin=headcount"];
     let build = |args: &[&str], program| releases::build_with(workspace, commit, args, program);
+    let mut has_old_path = workspace.shell("git cat-file -e \"$0:bench/Cargo.toml\"");
+    let contenders = match crate::workspace::output(has_old_path.arg(commit)) {
+        Some(_) => ["--release", "--manifest-path=bench/Cargo.toml"],
+        None => CONTENDERS,
+    };
     Ok(Programs {
         headcount: build(&dist, "dist/headcount")?,
-        contenders: build(&CONTENDERS, "release/headcount-bench")?,
+        contenders: build(&contenders, "release/headcount-bench")?,
     })
 }
 

@@ -1,5 +1,5 @@
-//! `cargo xtask mutants`: seeds the faults of `mutants/` in a copy of the code, one at a time, and
-//! checks that the test or the simulator that each patch names finds it.
+//! `cargo xtask mutants`: seeds the faults of `testing/mutants/` in a copy of the code, one at a
+//! time, and checks that the test or the simulator that each patch names finds it.
 //!
 //! Invariant: a mutant counts as killed only if its killer fails with it and passes without it.
 
@@ -179,7 +179,7 @@ impl Bench {
                 .args(["run", "--release", "--locked", "--target-dir"])
                 .arg(self.target.join("simulator"))
                 .arg("--")
-                .current_dir(self.scratch.tree.join("simulator")),
+                .current_dir(self.scratch.tree.join("testing/simulator")),
         };
         cargo
     }

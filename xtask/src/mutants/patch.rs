@@ -1,4 +1,4 @@
-//! The patches in `mutants/`: a header of three lines, then a unified diff.
+//! The patches in `testing/mutants/`: a header of three lines, then a unified diff.
 //!
 //! Invariant: a mutant without a fault, a broken promise or a killer is rejected.
 
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 /// Directory of the patches in the workspace.
-pub const DIRECTORY: &str = "mutants";
+pub const DIRECTORY: &str = "testing/mutants";
 
 /// Number of seeds within which the simulator must find a fault, unless the patch states another.
 const SEEDS: u64 = 2_000;

@@ -83,7 +83,7 @@ pub fn markdown(before: &str, commit: &str, judged: &[Judged], names: &BTreeSet<
     for of in judged {
         let (name, found) = (&of.mutant.name, tell(of));
         let (fault, breaks) = (&of.mutant.fault, &of.mutant.breaks);
-        let link = format!("[{name}](../../mutants/{name}.patch)");
+        let link = format!("[{name}](../../testing/mutants/{name}.patch)");
         let row = format!("| {link} | {fault} | {breaks} | {found} | `{commit}` |");
         rows.insert(name.clone(), row);
     }

@@ -2,7 +2,7 @@
 # Measures `headcount load` and `headcount export` against fresh services; see docs/performance/files.md.
 # A second program loads the plain files too, in turns with the first. Needs GNU time, gzip and zstd.
 set -euo pipefail
-program=$(realpath "${1:?usage: bench/files.sh PROGRAM [OTHER_PROGRAM]}")
+program=$(realpath "${1:?usage: benchmarks/files.sh PROGRAM [OTHER_PROGRAM]}")
 other=${2:+$(realpath "$2")}
 dir=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$dir"' EXIT

@@ -17,7 +17,7 @@ use libfuzzer_sys::fuzz_target;
 
 const FORMER_DIR: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../tests/fixtures/124013a/folder"
+    "/../../tests/fixtures/124013a/folder"
 );
 
 static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample().expect("a store")));

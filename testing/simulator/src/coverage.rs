@@ -124,7 +124,7 @@ pub(crate) fn report(all: bool) -> String {
 
 /// Where the code logs messages.
 fn places() -> BTreeSet<Place> {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let mut places = BTreeSet::new();
     let mut dirs: Vec<_> = CRATES.map(|name| crates.join(name).join("src")).into();
     while let Some(dir) = dirs.pop() {

@@ -8,9 +8,9 @@
     reason = "a tool that reports; it waits for its threads"
 )]
 
-#[path = "../../tests/contract/broker.rs"]
+#[path = "../../../tests/contract/broker.rs"]
 mod broker;
-#[path = "../../tests/contract/broker_faults.rs"]
+#[path = "../../../tests/contract/broker_faults.rs"]
 mod broker_faults;
 mod clients;
 mod cluster;
