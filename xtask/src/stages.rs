@@ -26,6 +26,12 @@ pub struct Options {
     /// Install the tools that are missing (also when CI is set)
     #[arg(long)]
     install: bool,
+    /// Only the stages that need nothing but Rust and a C compiler
+    #[arg(long, conflicts_with_all = ["all", "only"])]
+    quick: bool,
+    /// Also the torture, the instruction counts and fuzzing
+    #[arg(long, conflicts_with = "only")]
+    all: bool,
     /// Long versions of the tests (HEADCOUNT_TEST_LONG=1)
     #[arg(long)]
     long: bool,
@@ -37,10 +43,26 @@ pub struct Options {
     only: Vec<String>,
 }
 
+impl Options {
+    fn chooses(&self, stage: &str) -> bool {
+        match (self.only.is_empty(), self.quick) {
+            (false, _) => self.only.iter().any(|only| only == stage),
+            (true, true) => QUICK.contains(&stage),
+            (true, false) => self.all || self.long || !SLOW.contains(&stage),
+        }
+    }
+}
+
+/// The stages of `--quick`. They share one build.
+const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
+
+/// The stages that `--all` adds.
+const SLOW: [&str; 3] = ["torture", "instructions", "fuzz"];
+
 /// A stage: its name, the tools that it needs, and its script. `$PORT` is free.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 17] = [
+const STAGES: [Stage; 18] = [
     (
         "fmt",
         &[],
@@ -162,6 +184,17 @@ const STAGES: [Stage; 17] = [
         wait "$!""#,
     ),
     (
+        "corpus",
+        &["cc", "c++"],
+        // Given files, a fuzz target runs each once. That needs no instrumentation.
+        r#"RUSTFLAGS='--cfg fuzzing' CARGO_PROFILE_DEV_DEBUG=0 cargo build --locked \
+            --manifest-path testing/fuzz/Cargo.toml --target-dir "$TARGET/corpus"
+        for file in testing/fuzz/fuzz_targets/*.rs; do
+            name=$(basename "$file" .rs)
+            find "testing/fuzz/corpus/$name" -type f -exec "$TARGET/corpus/debug/$name" {} +
+        done"#,
+    ),
+    (
         "instructions",
         &["cc", "valgrind"],
         "cargo xtask instructions",
@@ -203,10 +236,9 @@ fn names() -> PossibleValuesParser {
 /// # Errors
 /// A tool is missing, or a stage fails.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
-    let is_chosen = |name| options.only.is_empty() || options.only.iter().any(|only| only == name);
     let stages: Vec<Stage> = STAGES
         .into_iter()
-        .filter(|(name, ..)| is_chosen(*name))
+        .filter(|(name, ..)| options.chooses(name))
         .collect();
     let mut needed: Vec<&str> = stages
         .iter()
@@ -245,6 +277,28 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
+    use super::*;
+
+    fn chosen(flags: &[&str]) -> Vec<Stage> {
+        let command = Options::augment_args(Command::new("test").no_binary_name(true));
+        let options = Options::from_arg_matches(&command.get_matches_from(flags)).expect("valid");
+        let stages = STAGES.into_iter();
+        stages.filter(|(name, ..)| options.chooses(name)).collect()
+    }
+
+    #[test]
+    fn each_level_has_its_stages_and_the_quick_one_needs_no_tools() {
+        assert_eq!(chosen(&["--all"]), STAGES);
+        assert_eq!(chosen(&[]).len(), STAGES.len() - SLOW.len());
+        assert_eq!(chosen(&["--only", "fuzz"]).len(), 1);
+        let quick = chosen(&["--quick"]);
+        assert_eq!(quick.len(), QUICK.len());
+        let mut tools = quick.iter().flat_map(|(_, tools, _)| *tools);
+        assert!(tools.all(|tool| *tool == "cc"));
+    }
+
     #[test]
     fn the_image_has_the_toolchain_of_the_workspace() {
         let toolchain = include_str!("../../rust-toolchain.toml");
