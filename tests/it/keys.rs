@@ -38,7 +38,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 22] = [
+const ANSWERS: [(&str, &str, &str); 23] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
     ("GET", "/items/eu-1/ids/5", "kkkks.s..s"),
@@ -61,6 +61,7 @@ const ANSWERS: [(&str, &str, &str); 22] = [
     ("GET", "/dashboard/live", "kkkkss..ss"),
     ("GET", "/docs", ".........."),
     ("POST", "/internal/v1/backup", "kkkkkkkkkk"),
+    ("GET", "/internal/v1/backup/plan", "kkkkkkkkkk"),
 ];
 
 /// A key that nobody made, one that was revoked, and one that expires in a second; one for each
@@ -125,10 +126,11 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
 
 /// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
 /// `tests/cluster/locked.rs` has those between nodes.
-const CHECKED_OTHERWISE: [&str; 11] = [
+const CHECKED_OTHERWISE: [&str; 12] = [
     "/docs/{*path}",
     "/dashboard/{name}",
     "BACKUP_PATH",
+    "BACKUP_PLAN_PATH",
     "CONTAINS_PATH",
     "COUNTS_PATH",
     "GROWTH_PATH",
