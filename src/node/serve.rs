@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::backup::{plan_of, serve_backups};
 use super::coordinator::partitioned;
+use super::fit::as_setting;
 use super::keys::open_keys;
 use super::local_partition::{LocalPartition, partitioning, start_all};
 use super::skeleton::{Skeleton, end};
@@ -34,10 +35,13 @@ pub async fn serve(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    refuse_file(&config.store.dir.data_dir, "--data-dir").map_err(|error| NodeError::Setting {
-        key: "data-dir",
-        detail: error.to_string(),
-    })?;
+    // Released exit statuses: an unusable place of the API keys is a wrong setting, one of the
+    // store alone a failure.
+    let checked = refuse_file(&config.store.dir.data_dir, "--data-dir");
+    match config.api.keys.keys_file {
+        None => checked.map_err(as_setting)?,
+        Some(_) => checked?,
+    }
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());
     let Skeleton {

@@ -140,7 +140,13 @@ async fn a_file_in_the_place_of_a_directory_is_named_with_its_flag() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("f"), "kept").expect("written");
     run_in(&dir, &node, "backup --to b");
+    run_in(&dir, &node, "key add k --scope read --keys-file keys");
     for (command, flag, code) in [
+        (
+            "serve --listen 127.0.0.1:0 --keys-file keys --log-format text",
+            "--data-dir",
+            1,
+        ),
         ("serve --listen 127.0.0.1:0", "--data-dir", 2),
         ("verify", "--data-dir", 1),
         ("salvage --to new", "--data-dir", 1),
