@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use super::print::{print_error, print_json_error};
-use super::step::{BACKOFF_MIN, longer, wait};
+use super::step::{BACKOFF_MIN, longer, retry_after, wait};
 use headcount_client::ClientError;
 use headcount_units::time;
 
@@ -60,11 +60,7 @@ impl Retry {
 
 /// The delay before the next attempt, if there is one.
 fn delay(error: &ClientError, backoff: Duration, left: Duration) -> Option<Duration> {
-    let asked = match error {
-        ClientError::Unavailable { retry_after, .. } => *retry_after,
-        _ => None,
-    };
-    (error.is_retryable() && !left.is_zero()).then(|| wait(backoff, asked, 1.0, left))
+    (error.is_retryable() && !left.is_zero()).then(|| wait(backoff, retry_after(error), 1.0, left))
 }
 
 /// What to do about an error that does not say it, as the end of its line.

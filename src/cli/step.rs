@@ -100,6 +100,14 @@ pub(super) fn indexes(item_errors: &ItemErrors) -> BTreeSet<usize> {
     item_errors.iter().map(|(index, _)| *index).collect()
 }
 
+/// The delay that a response asks for.
+pub(super) fn retry_after(error: &ClientError) -> Option<Duration> {
+    match error {
+        ClientError::Unavailable { retry_after, .. } => *retry_after,
+        _ => None,
+    }
+}
+
 /// The delay before a retry: `backoff`, or what the response asks for if that is longer, but at
 /// most the time that is `left` for retries. `spread` is 0.5 to 1.5.
 pub(super) fn wait(

@@ -12,7 +12,9 @@ use tokio::sync::watch;
 
 use super::batch::SourceBatch;
 use super::{Load, LoadError};
-use crate::cli::step::{BACKOFF_MIN, ItemErrors, Step, TOO_LARGE, indexes, longer, step, wait};
+use crate::cli::step::{
+    BACKOFF_MIN, ItemErrors, Step, TOO_LARGE, indexes, longer, retry_after, step, wait,
+};
 use headcount_client::{ClientError, PublicClient};
 
 /// Posts several batches concurrently.
@@ -97,10 +99,7 @@ impl<'a> Poster<'a> {
             }
             self.load.totals.retries.add(1);
             self.load.report.retry(&error);
-            let asked = match error {
-                ClientError::Unavailable { retry_after, .. } => retry_after,
-                _ => None,
-            };
+            let asked = retry_after(&error);
             let _ = tokio::time::timeout(wait(backoff, asked, spread(), left), self.failed()).await;
             backoff = longer(backoff);
         }
