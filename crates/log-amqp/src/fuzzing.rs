@@ -4,9 +4,10 @@
 
 use tokio::time::Instant;
 
-use super::announcement::{Nodes, known_counters, note, read};
-use super::following;
-use super::generation::GenerationMessage;
+use crate::discovery::scheme_watch;
+use crate::identity::generation::GenerationMessage;
+use crate::peers::Nodes;
+use crate::peers::announcement::{known_counters, note, read};
 
 /// Decodes a message of a generation queue and encodes it again; `None` if it does not decode.
 #[must_use]
@@ -17,8 +18,8 @@ pub fn generation_again(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Decodes the division of a cluster and encodes it again; `None` if it does not decode.
 #[must_use]
 pub fn division_again(bytes: &[u8]) -> Option<Vec<u8>> {
-    let division = following::kept_division(bytes).or_else(|| following::decode(bytes));
-    division.map(|division| following::encode(&division))
+    let division = scheme_watch::kept_division(bytes).or_else(|| scheme_watch::decode(bytes));
+    division.map(|division| scheme_watch::encode(&division))
 }
 
 /// Decodes an announcement, records it, and encodes it again; `None` if it does not decode.

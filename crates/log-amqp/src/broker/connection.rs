@@ -1,0 +1,357 @@
+//! Connecting to the broker, with retries over its list of hosts.
+//!
+//! Invariant: every wait is bounded, and nodes spread their reconnects to a recovered broker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
+use lapin::protocol::AMQPHardError;
+use lapin::protocol::constants::REPLY_SUCCESS;
+use lapin::types::ShortString;
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Event, PublisherConfirm};
+use tokio::time::Instant;
+
+use super::error::BrokerError;
+use super::failure_log::{FailureLog, Report};
+use crate::options::{AmqpOptions, AmqpUrl};
+use headcount_telemetry as telemetry;
+
+/// The pause after the first failure; it doubles with each further failure.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The longest pause between two attempts, before jitter.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How often a connection's state is checked in addition to the events that it reports.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest that an operation other than a publish may take.
+pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest that closing a connection may take.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The delivery mode of a message that survives a restart of the broker.
+const PERSISTENT: u8 = 2;
+
+/// The least `channel_max` of a connection. No purpose uses more channels at once, including those
+/// that are being closed.
+const CHANNELS_MIN: u16 = 16;
+
+/// The `frame_max` of a node with several partitions, in bytes: the least that RabbitMQ 4.1 allows.
+/// lapin keeps 64 frames for each connection, which are 8 MiB with the broker's default, and such
+/// a node has connections for each partition.
+pub const SMALL_FRAME_BYTES: u32 = 8_192;
+
+/// Runs one operation on the broker within [`OPERATION_TIMEOUT`].
+pub(crate) async fn timed<T>(
+    operation: impl Future<Output = lapin::Result<T>>,
+) -> Result<T, BrokerError> {
+    match tokio::time::timeout(OPERATION_TIMEOUT, operation).await {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(BrokerError::Timeout(OPERATION_TIMEOUT)),
+    }
+}
+
+/// Opens a channel in confirm mode.
+pub(crate) async fn confirming_channel(connection: &Connection) -> Result<Channel, BrokerError> {
+    let channel = timed(connection.create_channel()).await?;
+    timed(channel.confirm_select(ConfirmSelectOptions::default())).await?;
+    Ok(channel)
+}
+
+/// Publishes a persistent message to a queue through RabbitMQ's default exchange, which routes by
+/// the names of queues. Declared exchanges and bindings are not involved. If the message is
+/// `mandatory`, the broker returns it when the queue does not exist.
+pub(crate) async fn publish(
+    channel: &Channel,
+    queue: &str,
+    bytes: &[u8],
+    mandatory: bool,
+) -> lapin::Result<PublisherConfirm> {
+    let options = BasicPublishOptions {
+        mandatory,
+        ..BasicPublishOptions::default()
+    };
+    let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
+    let exchange = ShortString::default();
+    let published = channel.basic_publish(exchange, queue.into(), options, bytes, properties);
+    published.await
+}
+
+/// Publishes a persistent message to the queues that are bound to a fanout exchange.
+pub(crate) async fn publish_to_all(
+    channel: &Channel,
+    exchange: &str,
+    bytes: &[u8],
+) -> lapin::Result<PublisherConfirm> {
+    let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
+    let (key, options) = (ShortString::default(), BasicPublishOptions::default());
+    let published = channel.basic_publish(exchange.into(), key, options, bytes, properties);
+    published.await
+}
+
+/// The pause before attempt `failures + 1`: it doubles from 100 ms to 5 s. A random factor from a
+/// half to one spreads the reconnects of nodes that lost the same broker.
+pub(super) fn pause(failures: u32, random: u64) -> Duration {
+    if failures == 0 {
+        return Duration::ZERO;
+    }
+    let doubled = PAUSE_MIN
+        .saturating_mul(1 << (failures - 1).min(16))
+        .min(PAUSE_MAX);
+    let half_ms = doubled.as_millis() as u64 / 2;
+    Duration::from_millis(half_ms + random % (half_ms + 1))
+}
+
+/// Waits before attempt `failures + 1`.
+pub(crate) async fn wait_before(failures: u32) {
+    tokio::time::sleep(pause(failures, random())).await;
+}
+
+/// A random number for jitter and names; 0 if the system has none, which only costs the spread.
+pub(crate) fn random() -> u64 {
+    getrandom::u64().unwrap_or_default()
+}
+
+/// Connects to one host after the other, for one purpose.
+pub(crate) struct Dialer {
+    options: Arc<AmqpOptions>,
+    purpose: String,
+    attempts: usize,
+    failures: u32,
+    /// Failures of operations on its connections, since one was useful.
+    failure_log: FailureLog,
+    connected_before: bool,
+    /// Whether the recorded error is of the connection itself.
+    failed_to_connect: bool,
+}
+
+impl Dialer {
+    pub(crate) fn new(options: Arc<AmqpOptions>, purpose: impl Into<String>) -> Self {
+        let mut purpose = purpose.into();
+        if options.layout.is_some() {
+            // The partitions of a cluster share the record of errors, which has one for each.
+            purpose = format!("{purpose} for {}", options.prefix);
+        }
+        Self {
+            options,
+            purpose,
+            attempts: 0,
+            failures: 0,
+            failure_log: FailureLog::default(),
+            connected_before: false,
+            failed_to_connect: false,
+        }
+    }
+
+    /// Notes that the last connection was useful: the next attempt does not wait.
+    pub(crate) fn worked(&mut self) {
+        self.failures = 0;
+        self.failure_log.reset();
+        self.clear_error();
+    }
+
+    /// Makes the next connections use the broker's `frame_max`. A header cannot be split, so only
+    /// such a connection can receive every message that the broker has accepted.
+    pub(crate) fn allow_large_frames(&mut self) {
+        Arc::make_mut(&mut self.options).frame_bytes_max = None;
+    }
+
+    /// Closes a connection. If a frame was too large for it, the next ones allow large frames.
+    pub(crate) async fn hang_up(&mut self, mut link: Link) {
+        while let Some(Some(event)) = link.events.next().now_or_never() {
+            if let Event::Error(error) = event
+                && BrokerError::from(error).is(AMQPHardError::FRAMEERROR)
+            {
+                self.allow_large_frames();
+            }
+        }
+        link.close().await;
+    }
+
+    /// Records that an operation on a connection failed, and logs it, but an outage not often.
+    pub(crate) fn note_failure(&mut self, error: &BrokerError) {
+        self.set_error(error);
+        if self.failure_log.note(Instant::now()) != Report::Nothing {
+            let purpose = &self.purpose;
+            tracing::warn!(%error, purpose, "broker operation failed; retrying");
+        }
+    }
+
+    /// Records an error of the broker until [`clear_error`](Self::clear_error) clears it.
+    pub(crate) fn set_error(&self, error: &BrokerError) {
+        self.options.health.note(&self.purpose, error.to_string());
+    }
+
+    /// Clears the recorded error.
+    pub(crate) fn clear_error(&self) {
+        self.options.health.clear(&self.purpose);
+    }
+
+    /// Connects. Retries with the next host until an attempt succeeds.
+    pub(crate) async fn dial(&mut self) -> Link {
+        loop {
+            wait_before(self.failures).await;
+            self.failures = self.failures.saturating_add(1);
+            let (url, error) = match self.dial_once().await {
+                Ok(link) => {
+                    if std::mem::take(&mut self.failed_to_connect) {
+                        self.clear_error();
+                    }
+                    return link;
+                }
+                Err(failure) => failure,
+            };
+            self.set_error(&error);
+            self.failed_to_connect = true;
+            // Logs failures 1, 2, 4, 8…, so that an outage does not fill the log.
+            if self.failures.is_power_of_two() {
+                tracing::warn!(
+                    %url,
+                    %error,
+                    purpose = self.purpose,
+                    "connecting to the broker failed; retrying"
+                );
+            }
+        }
+    }
+
+    /// Makes one attempt at the host at `address`, to which another connection already leads.
+    pub(crate) async fn dial_once_at(
+        &mut self,
+        address: usize,
+    ) -> Result<Link, (String, BrokerError)> {
+        self.attempts = address;
+        self.dial_once().await
+    }
+
+    /// Makes one attempt at the next host.
+    pub(crate) async fn dial_once(&mut self) -> Result<Link, (String, BrokerError)> {
+        let hosts = self.options.urls.len().max(1);
+        let address = self.attempts % hosts;
+        let Some(url) = self.options.urls.get(address) else {
+            let none = lapin::Error::from(std::io::Error::other("no broker address is configured"));
+            return Err((String::new(), none.into()));
+        };
+        self.attempts = self.attempts.wrapping_add(1);
+        let connection = connect(&self.options, url, &self.purpose)
+            .await
+            .map_err(|error| (url.to_string(), error))?;
+        if std::mem::replace(&mut self.connected_before, true) {
+            telemetry::count(telemetry::BROKER_RECONNECTS, 1);
+        }
+        tracing::info!(%url, purpose = self.purpose, "connected to the broker");
+        Ok(Link::new(connection, address))
+    }
+}
+
+/// Connects to one host.
+pub(crate) async fn connect(
+    options: &AmqpOptions,
+    url: &AmqpUrl,
+    purpose: &str,
+) -> Result<Connection, BrokerError> {
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "only TLS needs them")
+    )]
+    let (url, authorities) = options.credentials_now(url);
+    let mut uri = url.uri().clone();
+    uri.query.connection_timeout = Some(options.connect_timeout.as_millis() as u64);
+    uri.query.heartbeat = Some(options.heartbeat.as_secs().clamp(1, 600) as u16);
+    uri.query.frame_max = options.frame_bytes_max;
+    let name = format!("{} {purpose}", options.prefix);
+    let properties = ConnectionProperties::default().with_connection_name(name.into());
+    #[cfg(feature = "tls")]
+    let connecting = super::transport::open(uri, properties, authorities.as_deref());
+    #[cfg(not(feature = "tls"))]
+    let connecting = Connection::connect_uri(uri, properties);
+    let connection = match tokio::time::timeout(options.connect_timeout, connecting).await {
+        Ok(connected) => connected?,
+        Err(_) => return Err(BrokerError::Timeout(options.connect_timeout)),
+    };
+    match connection.configuration().channel_max() {
+        // 0 means no limit (AMQP 0-9-1, connection.tune).
+        few @ 1..CHANNELS_MIN => {
+            close(&connection).await;
+            Err(BrokerError::Undone(format!(
+                "channel_max is {few}; it must be at least {CHANNELS_MIN}"
+            )))
+        }
+        _ => Ok(connection),
+    }
+}
+
+/// What a connection reports about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum LinkEvent {
+    /// The broker accepts no messages: a memory or disk alarm.
+    Blocked(String),
+    /// The broker accepts messages again.
+    Unblocked,
+    /// The connection was lost.
+    Gone,
+}
+
+/// A connection and its events.
+pub(crate) struct Link {
+    pub connection: Arc<Connection>,
+    /// The index of the broker's address that it leads to.
+    pub address: usize,
+    events: std::pin::Pin<Box<dyn Stream<Item = Event> + Send>>,
+}
+
+impl Link {
+    pub(crate) fn new(connection: Connection, address: usize) -> Self {
+        let events = Box::pin(connection.events_listener());
+        Self {
+            connection: Arc::new(connection),
+            address,
+            events,
+        }
+    }
+
+    /// Waits for the next event of the connection.
+    pub(crate) async fn event(&mut self) -> LinkEvent {
+        loop {
+            if !self.connection.status().connected() {
+                return LinkEvent::Gone;
+            }
+            match tokio::time::timeout(CHECK_INTERVAL, self.events.next()).await {
+                Ok(Some(Event::ConnectionBlocked(why))) => return LinkEvent::Blocked(why),
+                Ok(Some(Event::ConnectionUnblocked)) => return LinkEvent::Unblocked,
+                Ok(None) => return LinkEvent::Gone,
+                Ok(Some(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Closes the connection, so that the broker requeues unacknowledged deliveries at once.
+    pub(crate) async fn close(self) {
+        close(&self.connection).await;
+    }
+}
+
+/// Closes a connection; gives up if the broker does not respond.
+pub(super) async fn close(connection: &Connection) {
+    let goodbye = connection.close(REPLY_SUCCESS, "OK".into());
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, goodbye).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_a_limit_and_are_spread() {
+        assert_eq!(pause(0, 7), Duration::ZERO);
+        assert_eq!(pause(1, 0), Duration::from_millis(50));
+        assert_eq!(pause(1, 50), Duration::from_millis(100));
+        assert_eq!(pause(3, 0), Duration::from_millis(200));
+        for failures in [7, 20, u32::MAX] {
+            for random in [0, 1, 2_499, 2_500, 2_501, u64::MAX] {
+                let pause = pause(failures, random);
+                assert!(pause >= PAUSE_MAX / 2 && pause <= PAUSE_MAX, "{pause:?}");
+            }
+        }
+    }
+}

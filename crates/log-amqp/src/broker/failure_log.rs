@@ -1,0 +1,127 @@
+//! Rate limiting of log messages about repeated failures of broker operations, and advice for
+//! failures that last.
+//!
+//! Invariant: pure except for logging. An outage does not fill the log, and a failure that does not
+//! pass without an operator is logged with what to do.
+
+use std::time::Duration;
+
+use lapin::protocol::AMQPHardError;
+use tokio::time::Instant;
+
+use super::error::BrokerError;
+use headcount_model::CounterName;
+
+/// How long operations must fail before the failure counts as one that only an operator can end:
+/// longer than the restart of a node, or the election of new leaders.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+
+/// A series of failures without a success between them.
+#[derive(Debug, Default)]
+pub(crate) struct FailureLog {
+    failures: u32,
+    since: Option<Instant>,
+    logged_stuck: bool,
+}
+
+/// What to log about a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Report {
+    /// Nothing, because it was logged already.
+    Nothing,
+    /// That the operation failed.
+    Failure,
+    /// That it has failed for long, the possible cause, and what to do.
+    Stuck,
+}
+
+impl FailureLog {
+    /// Counts a failure at `now`. Failures 1, 2, 4, 8… are logged, and the first one after
+    /// [`STUCK_AFTER`].
+    pub(crate) fn note(&mut self, now: Instant) -> Report {
+        self.failures = self.failures.saturating_add(1);
+        let since = *self.since.get_or_insert(now);
+        let is_stuck = now.saturating_duration_since(since) >= STUCK_AFTER;
+        let is_first = is_stuck && !std::mem::replace(&mut self.logged_stuck, is_stuck);
+        match (is_first || self.failures.is_power_of_two(), is_stuck) {
+            (false, _) => Report::Nothing,
+            (true, false) => Report::Failure,
+            (true, true) => Report::Stuck,
+        }
+    }
+
+    /// Counts a failure of a broker operation for a counter that consumes, and logs it.
+    pub(crate) fn log_consuming(
+        &mut self,
+        error: &BrokerError,
+        counter: &CounterName,
+        prefix: &str,
+    ) {
+        match self.note(Instant::now()) {
+            Report::Nothing => {}
+            Report::Stuck if may_lack_members(error) => {
+                let advice = remake_advice([counter], prefix);
+                tracing::error!(%error, %counter, advice, "counter's queue cannot be consumed");
+            }
+            Report::Failure | Report::Stuck => {
+                tracing::warn!(%error, %counter, "broker operation failed; retrying");
+            }
+        }
+    }
+
+    /// Resets the count after a success.
+    pub(crate) fn reset(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// Whether an operation may have failed because a queue has lost its members: the broker replies
+/// "internal error", or "not found" although it knows the queue, or not at all.
+fn may_lack_members(error: &BrokerError) -> bool {
+    let is_silent = matches!(error, BrokerError::Timeout(_));
+    error.is(AMQPHardError::INTERNALERROR) || error.is_out_of_reach() || is_silent
+}
+
+/// What to do about the queues of counters that the broker cannot reach.
+pub(crate) fn remake_advice<'a>(
+    counters: impl IntoIterator<Item = &'a CounterName>,
+    prefix: &str,
+) -> String {
+    let command = |counter| format!("headcount remake-queue --prefix {prefix} --name {counter}");
+    let commands: Vec<String> = counters.into_iter().map(command).collect();
+    format!(
+        "The queue may have too few members left. Start all nodes of RabbitMQ, and check \
+         `rabbitmqctl list_queues name members online`. Only if the disks of most of its members \
+         are lost, run: {}",
+        commands.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_told_seldom_and_a_long_one_with_what_to_do() {
+        let mut failure_log = FailureLog::default();
+        let start = Instant::now();
+        let at = |s: u64| start + Duration::from_secs(s);
+        let said: Vec<Report> = (0..10).map(|s| failure_log.note(at(s))).collect();
+        let failures = said.iter().filter(|said| **said == Report::Failure);
+        assert_eq!(failures.count(), 4, "{said:?}");
+        assert_eq!(failure_log.note(at(21)), Report::Stuck, "the eleventh");
+        assert_eq!(failure_log.note(at(22)), Report::Nothing);
+        failure_log.reset();
+        assert_eq!(failure_log.note(at(23)), Report::Failure);
+    }
+
+    #[test]
+    fn the_advice_names_the_command_of_each_counter() {
+        let names = ["c1", "c2"].map(|name| CounterName::new(name).expect("valid"));
+        let advice = remake_advice(&names, "headcount");
+        for counter in names {
+            let command = format!("headcount remake-queue --prefix headcount --name {counter}");
+            assert!(advice.contains(&command), "{advice}");
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Connections to RabbitMQ, the names of its objects, and the operations on them.
+//!
+//! Invariant: nothing here decides about a loss; it reports what the broker has.
+
+pub(crate) mod connection;
+pub(crate) mod error;
+pub(crate) mod failure_log;
+pub(crate) mod names;
+mod topology;
+#[cfg(feature = "tls")]
+mod transport;
+
+pub(crate) use connection::{Dialer, Link, LinkEvent, timed};
+pub(crate) use error::{BrokerError, Missing};
+pub(crate) use failure_log::{FailureLog, Report};
+pub(crate) use names::{Marker, Names};
+pub(crate) use topology::Broker;

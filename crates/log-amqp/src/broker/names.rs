@@ -1,0 +1,210 @@
+//! The objects on the broker: names of exchanges, queues and markers, and the arguments of queues.
+//!
+//! Invariant: an item queue never expires, drops or limits anything, and has one active consumer.
+//!
+//! A marker is a durable exchange to which nothing is published. Its existence is a durable fact.
+
+use lapin::types::{AMQPValue, FieldTable};
+
+use crate::options::{AmqpOptions, QueueType};
+use headcount_model::{CounterName, Partition};
+
+/// How often a delivery may be returned before the broker drops it. Without a value, RabbitMQ 3.10
+/// does not limit this, but 4.x uses 20; -1 drops a delivery at its first redelivery on 3.10.
+const DELIVERY_LIMIT: i64 = 1_000_000_000;
+/// How long a queue waits for a consumer on an unreachable broker node before its deliveries go to
+/// the next consumer, in milliseconds. The default of RabbitMQ 4.3 is a minute: nobody has these
+/// deliveries then, and later ones overtake them. Earlier releases ignore this and never wait.
+const DISCONNECTED_TIMEOUT_MS: i64 = 0;
+/// A fact that the broker stores.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Marker {
+    /// The bootstrap is complete: items may be published.
+    Founded,
+    /// The counter's queue existed before the first item, and nothing was consumed from it.
+    Founding(CounterName),
+    /// The counter has consumed, or is about to.
+    Started(CounterName),
+    /// The counter's queue was missing and was declared again.
+    Lost(CounterName),
+    /// Some counter holds items that this broker never carried.
+    Replaced,
+    /// The counter was removed; its name cannot be used again.
+    Removed(CounterName),
+    /// Only what is signed with the cluster's secret is believed.
+    Sealed,
+    /// The secret with this name is one of the cluster.
+    SealedBy(String),
+    /// The cluster has several partitions, or this is one of them: see `identity::layout`.
+    Partitions,
+}
+
+/// The names that derive from the prefix of the options.
+#[derive(Debug, Clone)]
+pub(crate) struct Names {
+    prefix: String,
+}
+
+impl Names {
+    pub(crate) fn new(options: &AmqpOptions) -> Self {
+        Self::of_prefix(&options.prefix)
+    }
+
+    pub(crate) fn of_prefix(prefix: &str) -> Self {
+        Self {
+            prefix: prefix.to_owned(),
+        }
+    }
+
+    pub(crate) fn items(&self, partition: Partition) -> String {
+        format!("{}.items.{partition}", self.prefix)
+    }
+
+    pub(crate) fn queue(&self, partition: Partition, counter: &CounterName) -> String {
+        format!("{}.items.{partition}.{counter}", self.prefix)
+    }
+
+    pub(crate) fn presence(&self) -> String {
+        format!("{}.presence", self.prefix)
+    }
+
+    /// The queue of one connection that receives announcements.
+    pub(crate) fn presence_queue(&self, number: u64) -> String {
+        format!("{}.presence.{number:016x}", self.prefix)
+    }
+
+    pub(crate) fn generation(&self, counter: &CounterName) -> String {
+        format!("{}.generation.{counter}", self.prefix)
+    }
+
+    pub(crate) fn generation_lock(&self, counter: &CounterName) -> String {
+        format!("{}.generation-lock.{counter}", self.prefix)
+    }
+
+    /// The queue whose consumers inspect the generation queue.
+    pub(crate) fn inspections(&self, counter: &CounterName) -> String {
+        format!("{}.generation-looks.{counter}", self.prefix)
+    }
+
+    pub(crate) fn founding_lock(&self) -> String {
+        format!("{}.founding-lock", self.prefix)
+    }
+
+    pub(crate) fn marker(&self, marker: &Marker) -> String {
+        let prefix = &self.prefix;
+        match marker {
+            Marker::Founded => format!("{prefix}.founded"),
+            Marker::Founding(counter) => format!("{prefix}.founding.{counter}"),
+            Marker::Started(counter) => format!("{prefix}.started.{counter}"),
+            Marker::Lost(counter) => format!("{prefix}.lost.{counter}"),
+            Marker::Replaced => format!("{prefix}.replaced"),
+            Marker::Removed(counter) => format!("{prefix}.removed.{counter}"),
+            Marker::Sealed => format!("{prefix}.sealed"),
+            Marker::SealedBy(secret) => format!("{prefix}.sealed.{secret}"),
+            Marker::Partitions => format!("{prefix}.partitions"),
+        }
+    }
+}
+
+impl AmqpOptions {
+    /// The names of all queues of a counter: one for each partition, then its generation queue.
+    #[must_use]
+    pub fn queues(&self, counter: &CounterName) -> Vec<String> {
+        let names = Names::new(self);
+        let all = self.partitioning.all();
+        let items = all.map(|partition| names.queue(partition, counter));
+        items.chain([names.generation(counter)]).collect()
+    }
+}
+
+/// The arguments of an item queue: it drops nothing and has one active consumer.
+pub(super) fn queue_arguments(queue_type: QueueType) -> FieldTable {
+    let mut arguments = lasting_arguments(queue_type);
+    arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
+    arguments
+}
+
+/// The arguments of a queue that drops nothing, however often its messages are returned.
+pub(crate) fn lasting_arguments(queue_type: QueueType) -> FieldTable {
+    let mut arguments = FieldTable::default();
+    let mut insert = |name: &str, value| {
+        arguments.insert(name.into(), value);
+    };
+    if queue_type == QueueType::Classic {
+        insert("x-queue-type", AMQPValue::LongString("classic".into()));
+        return arguments;
+    }
+    insert("x-queue-type", AMQPValue::LongString("quorum".into()));
+    insert("x-delivery-limit", AMQPValue::LongLongInt(DELIVERY_LIMIT));
+    let timeout = AMQPValue::LongLongInt(DISCONNECTED_TIMEOUT_MS);
+    insert("x-consumer-disconnected-timeout", timeout);
+    arguments
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_those_of_the_design() {
+        let names = Names::new(&AmqpOptions::new(Vec::new()));
+        let c1 = CounterName::new("c1").expect("valid");
+        assert_eq!(names.items(Partition(3)), "headcount.items.3");
+        assert_eq!(names.queue(Partition(0), &c1), "headcount.items.0.c1");
+        assert_eq!(names.presence(), "headcount.presence");
+        assert_eq!(names.generation(&c1), "headcount.generation.c1");
+        for (marker, name) in [
+            (Marker::Founded, "headcount.founded"),
+            (Marker::Founding(c1.clone()), "headcount.founding.c1"),
+            (Marker::Started(c1.clone()), "headcount.started.c1"),
+            (Marker::Lost(c1.clone()), "headcount.lost.c1"),
+            (Marker::Replaced, "headcount.replaced"),
+            (Marker::Removed(c1), "headcount.removed.c1"),
+        ] {
+            assert_eq!(names.marker(&marker), name);
+        }
+    }
+
+    /// Generation queues are read by `basic.get`, which a single active consumer would prevent.
+    #[test]
+    fn a_generation_queue_drops_nothing_and_is_looked_into() {
+        for queue_type in [QueueType::Quorum, QueueType::Classic] {
+            let mut expected = queue_arguments(queue_type).inner().clone();
+            expected.remove("x-single-active-consumer");
+            assert_eq!(*lasting_arguments(queue_type).inner(), expected);
+        }
+    }
+
+    #[test]
+    fn an_item_queue_drops_nothing_and_has_one_consumer() {
+        let table = queue_arguments(QueueType::Quorum);
+        let arguments = table.inner();
+        assert_eq!(arguments.len(), 4);
+        assert_eq!(
+            arguments["x-consumer-disconnected-timeout"],
+            AMQPValue::LongLongInt(0)
+        );
+        assert_eq!(
+            arguments["x-single-active-consumer"],
+            AMQPValue::Boolean(true)
+        );
+        assert_eq!(
+            arguments["x-delivery-limit"],
+            AMQPValue::LongLongInt(1_000_000_000)
+        );
+        assert_eq!(
+            arguments["x-queue-type"],
+            AMQPValue::LongString("quorum".into())
+        );
+        let table = queue_arguments(QueueType::Classic);
+        assert_eq!(
+            table.inner().len(),
+            2,
+            "a classic queue has neither a delivery limit nor a disconnect timeout"
+        );
+        assert_eq!(
+            table.inner()["x-single-active-consumer"],
+            AMQPValue::Boolean(true)
+        );
+    }
+}

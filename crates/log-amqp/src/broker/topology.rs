@@ -1,0 +1,335 @@
+//! The operations on the objects on the broker: exchanges, queues, markers and locks.
+//!
+//! Invariant: no operation creates a queue as a side effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::options::{
+    BasicConsumeOptions, BasicQosOptions, ExchangeDeclareOptions, ExchangeDeleteOptions,
+    QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions,
+};
+use lapin::protocol::AMQPSoftError;
+use lapin::types::{FieldTable, ShortString};
+use lapin::{Channel, Connection, Consumer, ExchangeKind, Queue};
+
+use super::connection::{Link, timed};
+use super::error::BrokerError;
+use super::names::{Marker, Names, queue_arguments};
+use crate::options::AmqpOptions;
+use headcount_model::CounterName;
+
+/// The interval at which a lock held by another connection is tried again.
+const LOCK_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest wait for a lock: longer than the broker needs to close a connection that hangs.
+const LOCK_MAX: Duration = Duration::from_secs(60);
+
+/// Operations on the broker over one connection. A refusal closes the channel, so each operation
+/// asks for an open one.
+pub(crate) struct Broker {
+    pub names: Names,
+    pub options: Arc<AmqpOptions>,
+    /// The index of the broker's address that the connection leads to.
+    pub address: usize,
+    connection: Arc<Connection>,
+    channel: Option<Channel>,
+}
+
+impl Broker {
+    pub(crate) fn new(options: Arc<AmqpOptions>, link: &Link) -> Self {
+        Self {
+            names: Names::new(&options),
+            options,
+            address: link.address,
+            connection: Arc::clone(&link.connection),
+            channel: None,
+        }
+    }
+
+    /// The same connection, with a channel of its own.
+    pub(crate) fn again(&self) -> Self {
+        Self {
+            names: self.names.clone(),
+            options: Arc::clone(&self.options),
+            address: self.address,
+            connection: Arc::clone(&self.connection),
+            channel: None,
+        }
+    }
+
+    /// A channel that operations share, one at a time.
+    pub(crate) async fn channel(&mut self) -> Result<Channel, BrokerError> {
+        if let Some(channel) = self.channel.as_ref().filter(|it| it.status().connected()) {
+            return Ok(channel.clone());
+        }
+        let channel = self.fresh_channel().await?;
+        self.channel = Some(channel.clone());
+        Ok(channel)
+    }
+
+    /// A channel that only the caller uses.
+    pub(crate) async fn fresh_channel(&self) -> Result<Channel, BrokerError> {
+        timed(self.connection.create_channel()).await
+    }
+
+    /// Whether the marker exists.
+    pub(crate) async fn has(&mut self, marker: &Marker) -> Result<bool, BrokerError> {
+        let name = self.names.marker(marker);
+        self.has_exchange(&name).await
+    }
+
+    /// Whether an exchange exists.
+    pub(crate) async fn has_exchange(&mut self, name: &str) -> Result<bool, BrokerError> {
+        let options = ExchangeDeclareOptions {
+            passive: true,
+            ..ExchangeDeclareOptions::default()
+        };
+        let declared = self
+            .declare_exchange(name, options, FieldTable::default())
+            .await;
+        found(declared).map(|found| found.is_some())
+    }
+
+    /// Declares the marker.
+    pub(crate) async fn mark(&mut self, marker: &Marker) -> Result<(), BrokerError> {
+        let name = self.names.marker(marker);
+        self.declare_with(&name, FieldTable::default()).await
+    }
+
+    /// Removes the marker.
+    pub(crate) async fn unmark(&mut self, marker: &Marker) -> Result<(), BrokerError> {
+        let name = self.names.marker(marker);
+        let channel = self.channel().await?;
+        timed(channel.exchange_delete(name.into(), ExchangeDeleteOptions::default())).await
+    }
+
+    /// Declares an exchange like that of a marker, with arguments.
+    pub(crate) async fn declare_with(
+        &mut self,
+        name: &str,
+        arguments: FieldTable,
+    ) -> Result<(), BrokerError> {
+        self.declare_exchange(name, durable(), arguments).await
+    }
+
+    async fn declare_exchange(
+        &mut self,
+        name: &str,
+        options: ExchangeDeclareOptions,
+        arguments: FieldTable,
+    ) -> Result<(), BrokerError> {
+        let channel = self.channel().await?;
+        let kind = ExchangeKind::Fanout;
+        timed(channel.exchange_declare(name.into(), kind, options, arguments)).await
+    }
+
+    /// Declares the exchange for announcements.
+    pub(crate) async fn declare_presence(&mut self) -> Result<(), BrokerError> {
+        let name = self.names.presence();
+        self.declare_with(&name, FieldTable::default()).await
+    }
+
+    /// Whether the counter was ever part of the cluster on this broker.
+    pub(crate) async fn knows_counter(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<bool, BrokerError> {
+        for marker in [Marker::Founding, Marker::Started, Marker::Lost] {
+            if self.has(&marker(counter.clone())).await? {
+                return Ok(true);
+            }
+        }
+        // Somebody may have deleted `started`. A queue that fails exists.
+        let queue = self.names.generation(counter);
+        Ok(!matches!(self.messages(&queue).await, Ok(None)))
+    }
+
+    /// Ready messages in all of a counter's queues; none when one of its queues is missing.
+    pub(crate) async fn depth(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<Option<u64>, BrokerError> {
+        let mut messages = 0;
+        for partition in self.options.partitioning.all() {
+            let name = self.names.queue(partition, counter);
+            match self.messages(&name).await? {
+                Some(of_queue) => messages += of_queue,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(messages))
+    }
+
+    /// The number of ready messages in a queue; none when the queue is missing.
+    pub(crate) async fn messages(&mut self, queue: &str) -> Result<Option<u64>, BrokerError> {
+        let queue = self.queue(queue).await?;
+        Ok(queue.map(|queue| u64::from(queue.message_count())))
+    }
+
+    /// The number of consumers of a queue; 0 when the queue is missing.
+    pub(crate) async fn consumers(&mut self, queue: &str) -> Result<u32, BrokerError> {
+        let queue = self.queue(queue).await?;
+        Ok(queue.map_or(0, |queue| queue.consumer_count()))
+    }
+
+    /// The state of a queue; none when it is missing.
+    async fn queue(&mut self, name: &str) -> Result<Option<Queue>, BrokerError> {
+        let passive = QueueDeclareOptions::default().passive();
+        found(self.declare(name, passive, FieldTable::default()).await)
+    }
+
+    /// Declares a queue.
+    pub(crate) async fn declare(
+        &mut self,
+        name: &str,
+        options: QueueDeclareOptions,
+        arguments: FieldTable,
+    ) -> Result<Queue, BrokerError> {
+        let channel = self.channel().await?;
+        timed(channel.queue_declare(name.into(), options, arguments)).await
+    }
+
+    /// Starts to consume a queue on a channel of its own, with at most `prefetch` deliveries in
+    /// flight. Deliveries that are not acknowledged return to their place with the channel.
+    pub(crate) async fn consume(
+        &self,
+        queue: &str,
+        tag: &str,
+        prefetch: u16,
+    ) -> Result<(Channel, Consumer), BrokerError> {
+        let channel = self.fresh_channel().await?;
+        timed(channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
+        let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+        let consumer = channel.basic_consume(queue.into(), tag.into(), options, arguments);
+        let consumer = timed(consumer).await?;
+        Ok((channel, consumer))
+    }
+
+    /// Whether the exchanges for items of all partitions exist.
+    pub(crate) async fn has_items(&mut self) -> Result<bool, BrokerError> {
+        for partition in self.options.partitioning.all() {
+            let exchange = self.names.items(partition);
+            if !self.has_exchange(&exchange).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Declares the exchanges for items; existing ones stay. The caller must bind all queues that
+    /// it knows: a new exchange confirms what is published to it even without bound queues.
+    pub(crate) async fn declare_items(&mut self) -> Result<(), BrokerError> {
+        for partition in self.options.partitioning.all() {
+            let exchange = self.names.items(partition);
+            self.declare_with(&exchange, FieldTable::default()).await?;
+        }
+        Ok(())
+    }
+
+    /// Declares and binds the counter's queues; existing ones stay. Call this only after the loss
+    /// of a missing queue is recorded, or when nothing was ever published.
+    pub(crate) async fn declare_queues(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<(), BrokerError> {
+        for partition in self.options.partitioning.all() {
+            let queue = self.names.queue(partition, counter);
+            let arguments = queue_arguments(self.options.queue_type);
+            let options = QueueDeclareOptions::durable();
+            self.declare(&queue, options, arguments).await?;
+        }
+        self.bind_queues(counter).await
+    }
+
+    /// Binds the counter's queues without creating them. The error reports what is
+    /// [missing](BrokerError::missing).
+    pub(crate) async fn bind_queues(&mut self, counter: &CounterName) -> Result<(), BrokerError> {
+        for partition in self.options.partitioning.all() {
+            let channel = self.channel().await?;
+            let bound = channel.queue_bind(
+                self.names.queue(partition, counter).into(),
+                self.names.items(partition).into(),
+                ShortString::default(),
+                QueueBindOptions::default(),
+                FieldTable::default(),
+            );
+            timed(bound).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the counter's queues and their content; returns the number of item messages.
+    pub(crate) async fn delete_queues(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<u64, BrokerError> {
+        let mut messages = 0;
+        for partition in self.options.partitioning.all() {
+            let name = self.names.queue(partition, counter);
+            messages += self.delete_queue(&name).await?;
+        }
+        let generation = self.names.generation(counter);
+        self.delete_queue(&generation).await?;
+        Ok(messages)
+    }
+
+    /// Deletes a queue, if it exists, and its content; returns the number of messages.
+    pub(crate) async fn delete_queue(&mut self, name: &str) -> Result<u64, BrokerError> {
+        let channel = self.channel().await?;
+        let deleted = timed(channel.queue_delete(name.into(), QueueDeleteOptions::default()));
+        Ok(found(deleted.await)?.map_or(0, u64::from))
+    }
+
+    /// Waits for the lock on declaring and removing. It ends with the connection of its holder.
+    pub(crate) async fn lock(&mut self) -> Result<(), BrokerError> {
+        self.lock_by(self.names.founding_lock()).await
+    }
+
+    /// Waits for the lock of this name. It also ends with the connection of its holder.
+    pub(crate) async fn lock_by(&mut self, name: String) -> Result<(), BrokerError> {
+        let locked = async {
+            while !self.try_lock(&name).await? {
+                tokio::time::sleep(LOCK_INTERVAL).await;
+            }
+            Ok(())
+        };
+        let locked = tokio::time::timeout(LOCK_MAX, locked).await;
+        locked.unwrap_or(Err(BrokerError::Timeout(LOCK_MAX)))
+    }
+
+    /// Takes the lock of this name; false while another connection holds it.
+    async fn try_lock(&mut self, name: &str) -> Result<bool, BrokerError> {
+        let exclusive = QueueDeclareOptions::exclusive();
+        match self.declare(name, exclusive, FieldTable::default()).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.is(AMQPSoftError::RESOURCELOCKED) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Releases the lock.
+    pub(crate) async fn unlock(&mut self) -> Result<(), BrokerError> {
+        self.unlock_by(self.names.founding_lock()).await
+    }
+
+    /// Releases the lock of this name.
+    pub(crate) async fn unlock_by(&mut self, name: String) -> Result<(), BrokerError> {
+        self.delete_queue(&name).await.map(|_| ())
+    }
+}
+
+fn durable() -> ExchangeDeclareOptions {
+    ExchangeDeclareOptions {
+        durable: true,
+        ..ExchangeDeclareOptions::default()
+    }
+}
+
+/// The result, or none when the broker reports that the object is missing.
+fn found<T>(answer: Result<T, BrokerError>) -> Result<Option<T>, BrokerError> {
+    match answer {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if error.missing().is_some() => Ok(None),
+        Err(error) => Err(error),
+    }
+}

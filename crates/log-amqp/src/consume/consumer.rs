@@ -1,0 +1,327 @@
+//! The consuming end of a counter. It collects what the session with the broker delivers, for the
+//! counter's task.
+//!
+//! Invariant: an acknowledgement covers what was returned up to its tag, and nothing returned
+//! later. Each partition has its own channel, and per partition one delivery tag of the broker is
+//! acknowledged. After a refusal, nothing from an earlier session is returned: it arrives again
+//! from the queue, behind what was refused.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::Acker;
+use lapin::options::BasicAckOptions;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::commit_delay::CommitDelay;
+use super::flow::{Flow, Outbox, SessionItem};
+use super::session::{self, ConsumerSession, ConsumerStatus};
+use crate::options::AmqpOptions;
+use crate::peers::Nodes;
+use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, StoreStatus};
+use headcount_model::{Batch, CounterName, Partition};
+use headcount_runtime::supervisor::{Ended, Task};
+
+/// The most batches returned at once; they share a commit.
+const BATCHES_MAX: usize = 256;
+/// The most encoded bytes of batches returned at once; the first batch may exceed it.
+const BATCHES_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The most entries that a session may pass before it waits.
+const OUTBOX_ITEMS_MAX: usize = 256;
+
+/// What is done when a delivery is acknowledged.
+enum Returned {
+    /// Acknowledge to the broker the last batch of each partition.
+    Batches {
+        last: BTreeMap<Partition, Acker>,
+        count: usize,
+    },
+    /// Notify the session that the counter's store has committed the event.
+    Event(oneshot::Sender<()>),
+}
+
+/// The consuming end of a counter.
+pub struct AmqpDeliveries {
+    inbox: mpsc::Receiver<(u64, SessionItem)>,
+    flow: watch::Sender<Flow>,
+    waiting: VecDeque<SessionItem>,
+    last: DeliveryTag,
+    delay: CommitDelay,
+    /// What is not acknowledged yet, with the tag of the delivery that contained it.
+    returned: VecDeque<(DeliveryTag, Returned)>,
+    /// At most one entry for each unacknowledged delivery, which the prefetch limits.
+    acks: mpsc::UnboundedSender<Acker>,
+    status: watch::Receiver<ConsumerStatus>,
+}
+
+impl AmqpDeliveries {
+    /// Starts to connect and to run the startup protocol of counter `name`. Must be called on a
+    /// Tokio runtime, which runs its tasks; [`Deliveries::next`] may be called on another one.
+    ///
+    /// `store_status` returns the present status of the counter's store, and `nodes` the
+    /// announcements. Counter `name` must announce itself too, because an empty counter listens for
+    /// others until it has heard itself.
+    #[must_use]
+    pub fn start(
+        options: AmqpOptions,
+        name: CounterName,
+        store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+        nodes: watch::Receiver<Arc<Nodes>>,
+    ) -> Self {
+        let (sender, inbox) = mpsc::channel(OUTBOX_ITEMS_MAX);
+        let (acks, ackers) = mpsc::unbounded_channel();
+        let (status, watching) = watch::channel(ConsumerStatus::default());
+        let delay = CommitDelay::new(options.partitions_of_cluster(), options.prefetch);
+        let options = Arc::new(options);
+        let supervisor = options.supervisor.clone();
+        let acknowledging = acknowledge_all(Arc::clone(&options), ackers);
+        let acknowledging = supervisor.spawn(Task::Acknowledger, async {
+            acknowledging.await;
+            // The owner of the deliveries is gone.
+            Ended::Done
+        });
+        let (flow, flowing) = watch::channel(Flow::default());
+        let outbox = Outbox::new(sender);
+        let session = ConsumerSession::new(options, name, store_status, nodes, outbox, status);
+        let running = session::run(session, flowing, acknowledging);
+        supervisor.spawn(Task::Session, async {
+            running.await;
+            // The owner of the deliveries is gone, or was given the reason why no more come.
+            Ended::Done
+        });
+        Self {
+            inbox,
+            flow,
+            waiting: VecDeque::new(),
+            last: DeliveryTag::default(),
+            delay,
+            returned: VecDeque::new(),
+            acks,
+            status: watching,
+        }
+    }
+
+    /// The state, and its changes.
+    #[must_use]
+    pub fn status(&self) -> watch::Receiver<ConsumerStatus> {
+        self.status.clone()
+    }
+
+    /// Keeps an entry, unless its round was given back.
+    fn keep(&mut self, (round, item): (u64, SessionItem)) {
+        let is_current = round == self.flow.borrow().round;
+        // A failure is reported in any case, because only an operator can resolve it.
+        if is_current || matches!(item, SessionItem::Failed(_)) {
+            self.waiting.push_back(item);
+        }
+    }
+
+    /// The next delivery from the waiting entries, if there is one.
+    fn take_waiting(&mut self) -> Option<Result<Delivery, DeliveryError>> {
+        let (delivered, returned) = match self.waiting.pop_front()? {
+            SessionItem::Failed(error) => {
+                // The failure stays, so that the next call returns it again.
+                self.waiting.push_front(SessionItem::Failed(error.clone()));
+                return Some(Err(error));
+            }
+            SessionItem::Event { event, remembered } => (event, Returned::Event(remembered)),
+            first @ SessionItem::Batch { .. } => {
+                self.waiting.push_front(first);
+                let (batches, last) = self.take_batches();
+                let count = batches.len();
+                (
+                    Delivered::Batches(batches),
+                    Returned::Batches { last, count },
+                )
+            }
+        };
+        self.last = self.last.next();
+        let tag = self.last;
+        self.returned.push_back((tag, returned));
+        Some(Ok(Delivery { tag, delivered }))
+    }
+
+    fn take_batches(&mut self) -> (Vec<Arc<Batch>>, BTreeMap<Partition, Acker>) {
+        let (mut batches, mut ackers) = (Vec::new(), BTreeMap::new());
+        let mut bytes_taken = 0;
+        while let Some(SessionItem::Batch { bytes, .. }) = self.waiting.front() {
+            if !fits(batches.len(), bytes_taken, *bytes) {
+                break;
+            }
+            bytes_taken += bytes;
+            if let Some(SessionItem::Batch { batch, acker, .. }) = self.waiting.pop_front() {
+                ackers.insert(batch.id().partition, acker);
+                batches.push(batch);
+            }
+        }
+        (batches, ackers)
+    }
+}
+
+/// Whether a batch of `bytes` fits with the `taken` ones before it. The first always fits.
+fn fits(taken: usize, bytes_taken: usize, bytes: usize) -> bool {
+    taken == 0 || taken < BATCHES_MAX && bytes_taken.saturating_add(bytes) <= BATCHES_BYTES_MAX
+}
+
+impl Deliveries for AmqpDeliveries {
+    async fn next(&mut self) -> Result<Option<Delivery>, DeliveryError> {
+        loop {
+            while self.waiting.len() < BATCHES_MAX {
+                match self.inbox.try_recv() {
+                    Ok(item) => self.keep(item),
+                    Err(_) => break,
+                }
+            }
+            if let Some(ready) = self.take_waiting() {
+                return ready.map(Some);
+            }
+            // Cancel-safe: dropped while it waits, it has taken nothing.
+            match self.inbox.recv().await {
+                Some(item) => self.keep(item),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    fn commit_delay_max(&self) -> Duration {
+        let batches = self.returned.iter().map(|(_, returned)| match returned {
+            Returned::Batches { count, .. } => *count,
+            Returned::Event(_) => 0,
+        });
+        self.delay.with_unacknowledged(batches.sum())
+    }
+
+    async fn acknowledge(&mut self, up_to: DeliveryTag) {
+        let covered = self.returned.partition_point(|(tag, _)| *tag <= up_to);
+        // An acknowledgement to the broker covers all earlier deliveries of the same channel.
+        let mut last = BTreeMap::new();
+        for (_, returned) in self.returned.drain(..covered) {
+            match returned {
+                Returned::Batches { last: ackers, .. } => last.extend(ackers),
+                Returned::Event(remembered) => {
+                    let _ = remembered.send(());
+                }
+            }
+        }
+        for acker in last.into_values() {
+            let _ = self.acks.send(acker);
+        }
+    }
+
+    fn refuse(&mut self, _: DeliveryTag, _: &str) -> bool {
+        // Changes the flow before it drops senders that a session waits for, so that the session
+        // ends with this reason and no other.
+        self.flow.send_modify(|flow| {
+            flow.round += 1;
+            flow.is_paused = true;
+        });
+        self.waiting
+            .retain(|item| matches!(item, SessionItem::Failed(_)));
+        self.returned.clear();
+        false
+    }
+
+    fn resume(&mut self) {
+        self.flow.send_modify(|flow| flow.is_paused = false);
+    }
+
+    fn leave(&mut self) {
+        // The session ends when the receiver is closed. Before it closes the connection, it waits
+        // for the acknowledgements.
+        self.inbox.close();
+        while self.inbox.try_recv().is_ok() {}
+        self.waiting.clear();
+        self.returned.clear();
+        (self.acks, _) = mpsc::unbounded_channel();
+    }
+}
+
+/// Sends acknowledgements, so that a broker that reads them slowly does not delay the counter. If
+/// one fails, the broker redelivers.
+async fn acknowledge_all(options: Arc<AmqpOptions>, mut ackers: mpsc::UnboundedReceiver<Acker>) {
+    while let Some(acker) = ackers.recv().await {
+        let all_before = BasicAckOptions { multiple: true };
+        match tokio::time::timeout(options.confirm_timeout, acker.ack(all_before)).await {
+            Ok(Ok(true)) => {}
+            Ok(Ok(false)) => tracing::debug!("acknowledgement not sent: its channel is closed"),
+            Ok(Err(error)) => tracing::warn!(%error, "acknowledgement failed"),
+            Err(_) => tracing::warn!("acknowledgement timed out"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_returned_at_once_is_bounded() {
+        assert!(fits(0, 0, BATCHES_BYTES_MAX + 1), "a batch is never split");
+        assert!(fits(1, 100, 200));
+        assert!(fits(1, 0, BATCHES_BYTES_MAX));
+        assert!(!fits(1, 1, BATCHES_BYTES_MAX));
+        assert!(!fits(BATCHES_MAX, 0, 1));
+    }
+
+    /// The sending end of a session, and deliveries that consume what it sends.
+    fn connected() -> (Outbox, AmqpDeliveries) {
+        let (sender, inbox) = mpsc::channel(OUTBOX_ITEMS_MAX);
+        let deliveries = AmqpDeliveries {
+            inbox,
+            flow: watch::Sender::new(Flow::default()),
+            waiting: VecDeque::new(),
+            last: DeliveryTag::default(),
+            delay: CommitDelay::new(1, 64),
+            returned: VecDeque::new(),
+            acks: mpsc::unbounded_channel().0,
+            status: watch::channel(ConsumerStatus::default()).1,
+        };
+        (Outbox::new(sender), deliveries)
+    }
+
+    /// Sends the report of a loss. Returns what is notified when a store has committed it.
+    async fn report(outbox: &Outbox, why: &str) -> oneshot::Receiver<()> {
+        let (remembered, committed) = oneshot::channel();
+        let event = Delivered::PossibleLoss { why: why.into() };
+        let sent = outbox.send(SessionItem::Event { event, remembered }).await;
+        sent.expect("accepted");
+        committed
+    }
+
+    async fn next(deliveries: &mut AmqpDeliveries) -> (DeliveryTag, Delivered) {
+        let delivery = deliveries.next().await.expect("the log goes on");
+        let Delivery { tag, delivered } = delivery.expect("more to come");
+        (tag, delivered)
+    }
+
+    #[tokio::test]
+    async fn an_acknowledgement_covers_no_event_that_was_returned_later() {
+        let (outbox, mut deliveries) = connected();
+        let mut first = report(&outbox, "first").await;
+        let mut second = report(&outbox, "second").await;
+        let (first_tag, _) = next(&mut deliveries).await;
+        let (second_tag, _) = next(&mut deliveries).await;
+        deliveries.acknowledge(first_tag).await;
+        assert_eq!(first.try_recv(), Ok(()));
+        assert!(second.try_recv().is_err(), "its commit has not returned");
+        deliveries.acknowledge(second_tag).await;
+        assert_eq!(second.try_recv(), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn after_a_refusal_nothing_from_an_earlier_session_is_returned() {
+        let (outbox, mut deliveries) = connected();
+        let _refused = report(&outbox, "refused").await;
+        let (tag, _) = next(&mut deliveries).await;
+        let _late = report(&outbox, "sent before the session noticed").await;
+        deliveries.refuse(tag, "no room");
+        let mut next_session = outbox.clone();
+        next_session.round += 1;
+        let _again = report(&next_session, "again").await;
+        let again = Delivered::PossibleLoss {
+            why: "again".into(),
+        };
+        assert_eq!(next(&mut deliveries).await.1, again);
+    }
+}

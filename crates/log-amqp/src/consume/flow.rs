@@ -1,0 +1,90 @@
+//! The channel between a session and the counter's task: what the session passes, and how all of it
+//! is given back.
+//!
+//! Invariant: a delivery from before a give-back is never mistaken for its redelivery.
+
+use std::sync::Arc;
+
+use lapin::Acker;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use headcount_log::{Delivered, DeliveryError};
+use headcount_model::Batch;
+
+/// What a session passes to the consuming end.
+pub(super) enum SessionItem {
+    /// A batch, the size of its encoding, and the handle to acknowledge it.
+    Batch {
+        batch: Arc<Batch>,
+        bytes: usize,
+        acker: Acker,
+    },
+    /// An event of the log. `remembered` is notified when the counter's store has committed it.
+    Event {
+        event: Delivered,
+        remembered: oneshot::Sender<()>,
+    },
+    /// The session failed, and no further one follows.
+    Failed(DeliveryError),
+}
+
+/// Whether a session may consume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Flow {
+    /// How often all unacknowledged deliveries were given back.
+    pub(super) round: u64,
+    /// Whether consuming is paused until the store has room.
+    pub(super) is_paused: bool,
+}
+
+/// The sending end of a session, for one round of [`Flow`].
+#[derive(Clone)]
+pub(super) struct Outbox {
+    pub(super) round: u64,
+    sender: mpsc::Sender<(u64, SessionItem)>,
+}
+
+/// The receiver is closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the counter accepts no more events")]
+pub(super) struct Closed;
+
+impl Outbox {
+    /// Starts with the first round.
+    pub(super) fn new(sender: mpsc::Sender<(u64, SessionItem)>) -> Self {
+        Self { round: 0, sender }
+    }
+
+    pub(super) async fn send(&self, item: SessionItem) -> Result<(), Closed> {
+        let sent = self.sender.send((self.round, item)).await;
+        sent.map_err(|_| Closed)
+    }
+
+    /// Sends an event and waits until the counter's store has committed it.
+    pub(super) async fn tell(&self, event: Delivered) -> Result<(), Closed> {
+        let (remembered, waiting) = oneshot::channel();
+        self.send(SessionItem::Event { event, remembered }).await?;
+        waiting.await.map_err(|_| Closed)
+    }
+
+    /// Waits until the receiver is closed.
+    pub(super) async fn closed(&self) {
+        self.sender.closed().await;
+    }
+}
+
+/// Waits until consuming is not paused; returns the round.
+pub(super) async fn flowing(flow: &mut watch::Receiver<Flow>) -> u64 {
+    let round = flow.wait_for(|flow| !flow.is_paused).await;
+    match round.map(|flow| flow.round).ok() {
+        Some(round) => round,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits until the deliveries of `round` are given back.
+pub(super) async fn given_back(flow: &mut watch::Receiver<Flow>, round: u64) {
+    if flow.wait_for(|flow| flow.round != round).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}

@@ -1,0 +1,223 @@
+//! Renewal of the generation that a counter's store and its queue hold.
+//!
+//! Invariant: at every moment the queue holds the generation that the store remembers. A new
+//! generation is confirmed by the queue before the store commits it, and the old one is removed
+//! after that commit.
+//!
+//! Renewals publish over a connection that nothing else uses: a broker that is short of memory or
+//! disk stops to read from a publishing connection, and does not even read that it was closed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::flow::{Closed, Outbox};
+use super::startup::Keeps;
+use crate::broker::{Broker, BrokerError, Dialer, Link};
+use crate::identity::cluster_probe;
+use crate::identity::generation::{Author, GenerationMessage};
+use crate::identity::generation_queue::{NO_QUEUE, draw, inspect, keep_only, publish};
+use headcount_log::{Delivered, StoreStatus};
+use headcount_model::{CounterName, Generation, KeptGeneration};
+
+/// The interval of renewals. An older copy of the broker or of the data directory is detected if it
+/// is older than this.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after a failed renewal.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The longest time that the first delivery of an incarnation waits for the first renewal, which
+/// takes two seconds if no node of the broker has a generation. If the data directory is restored
+/// from a copy made before this incarnation, the loss of what was acknowledged before that renewal
+/// is not detected.
+const FIRST_RENEWAL_MAX: Duration = Duration::from_secs(3);
+
+/// Why a generation was not renewed.
+#[derive(Debug, thiserror::Error)]
+enum RenewalError {
+    #[error("{0}")]
+    Broker(#[from] BrokerError),
+    #[error("{0}: {1}")]
+    Unreachable(String, BrokerError),
+    #[error("{}", NO_QUEUE)]
+    NoQueue,
+    #[error(transparent)]
+    Ended(#[from] Closed),
+}
+
+/// The generation that a store must commit before it consumes; none if it keeps its own.
+pub(super) fn kept(keeps: Keeps) -> Result<Option<KeptGeneration>, BrokerError> {
+    let (generation, is_placed) = match keeps {
+        Keeps::Own => return Ok(None),
+        Keeps::Present(generation) => (generation, true),
+        Keeps::New => (draw()?, false),
+    };
+    Ok(Some(KeptGeneration {
+        generation,
+        is_placed,
+    }))
+}
+
+/// The renewals of one session.
+pub(super) struct Renewals {
+    counter: CounterName,
+    store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+    outbox: Outbox,
+    /// Over the connection that consumes.
+    broker: Broker,
+    dialer: Dialer,
+    /// The connection that publishes. It stays open even if the broker has stopped to read from it,
+    /// because the broker would not read from another one either.
+    link: Option<Link>,
+    /// The pause before the next renewal.
+    pause: Duration,
+    /// The number of consumers of this incarnation on each queue.
+    consumers_own: u32,
+    /// Whether the present failure was logged as a warning.
+    warned: bool,
+}
+
+impl Renewals {
+    pub(crate) fn new(
+        broker: &Broker,
+        counter: CounterName,
+        store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+        outbox: Outbox,
+    ) -> Self {
+        let purpose = format!("generation of {counter}");
+        Self {
+            dialer: Dialer::new(Arc::clone(&broker.options), purpose),
+            broker: broker.again(),
+            counter,
+            store_status,
+            outbox,
+            link: None,
+            pause: Duration::ZERO,
+            consumers_own: 0,
+            warned: false,
+        }
+    }
+
+    /// Makes a renewal before anything is consumed, within a limit: a broker that accepts no
+    /// messages must not keep a counter from emptying its queue.
+    pub(crate) async fn before_consuming(&mut self) {
+        self.consumers_own = 0;
+        if !self.pause.is_zero() {
+            return;
+        }
+        let renewed = tokio::time::timeout(FIRST_RENEWAL_MAX, self.renew()).await;
+        // If the queue does not exist, the next attempt finds that again.
+        let _ = renewed.map(|renewed| self.note(renewed));
+    }
+
+    /// Renews repeatedly; returns when the queue does not exist or the receiver is closed.
+    pub(crate) async fn run(&mut self) {
+        self.consumers_own = 1;
+        loop {
+            tokio::time::sleep(self.pause).await;
+            let renewed = self.renew().await;
+            if self.note(renewed) {
+                return;
+            }
+        }
+    }
+
+    /// Logs the result of an attempt and sets the next pause; returns whether renewals must end.
+    fn note(&mut self, renewed: Result<(), RenewalError>) -> bool {
+        let counter = &self.counter;
+        self.pause = match &renewed {
+            Ok(()) => RENEWAL_INTERVAL,
+            Err(_) => RETRY_PAUSE,
+        };
+        match renewed {
+            Ok(()) if std::mem::take(&mut self.warned) => {
+                tracing::info!(%counter, "generation renewed after failures");
+            }
+            Ok(()) => {}
+            Err(error @ (RenewalError::NoQueue | RenewalError::Ended(_))) => {
+                tracing::warn!(%counter, %error, "generation not renewed; checking queues again");
+                return true;
+            }
+            Err(error) if !std::mem::replace(&mut self.warned, true) => {
+                tracing::warn!(
+                    %counter,
+                    %error,
+                    "generation not renewed; until it is, a restored older copy of the broker or \
+                     of the data directory may not be detected"
+                );
+            }
+            Err(error) => tracing::debug!(%counter, %error, "generation not renewed"),
+        }
+        false
+    }
+
+    async fn renew(&mut self) -> Result<(), RenewalError> {
+        self.check_alone().await?;
+        let generation = match (self.store_status)().generation {
+            // The generation that the store has committed to place.
+            Some(kept) if !kept.is_placed => kept.generation,
+            _ => draw()?,
+        };
+        self.place(generation).await?;
+        let placed = KeptGeneration {
+            generation,
+            is_placed: true,
+        };
+        let found = inspect(&mut self.broker, &self.counter, Some(placed)).await?;
+        if !found.own {
+            let why = "a broker node confirmed a message that another node does not have";
+            return Err(BrokerError::undone(why).into());
+        }
+        self.outbox.tell(Delivered::Generation(placed)).await?;
+        Ok(keep_only(&mut self.broker, &self.counter, generation).await?)
+    }
+
+    /// Fails if another consumer exists. Another process with the counter's name has its own
+    /// generation: replacing it would make that process's store look older than it is. The error
+    /// passes when that process or its connection ends, or when the other consumer was one of an
+    /// earlier incarnation.
+    async fn check_alone(&mut self) -> Result<(), RenewalError> {
+        for partition in self.broker.options.partitioning.all() {
+            let queue = self.broker.names.queue(partition, &self.counter);
+            if self.broker.consumers(&queue).await? > self.consumers_own {
+                let why = "another process, or an earlier incarnation, still consumes the queue of \
+                           the counter";
+                return Err(BrokerError::undone(why).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Publishes the generation to the counter's generation queue.
+    async fn place(&mut self, generation: Generation) -> Result<(), RenewalError> {
+        let open = |link: &Link| link.connection.status().connected();
+        let mut link = match self.link.take().filter(open) {
+            Some(link) => link,
+            None => {
+                let dialed = self.dialer.dial_once_at(self.broker.address).await;
+                let link = dialed.map_err(|(url, error)| RenewalError::Unreachable(url, error))?;
+                // With a generation, a node that lost its messages would look like one that has
+                // them. It may have taken the place of the node that this counter consumes from.
+                let mut there = Broker::new(Arc::clone(&self.broker.options), &link);
+                cluster_probe::refuse_isolated(&mut there).await?;
+                link
+            }
+        };
+        let queue = self.broker.names.generation(&self.counter);
+        let message = GenerationMessage {
+            author: Author::Counter,
+            generation,
+        };
+        let published = if link.connection.status().blocked() {
+            Err(BrokerError::undone("the broker still blocks publishing"))
+        } else {
+            publish(&mut link, &self.broker.options, &queue, message).await
+        };
+        if published == Ok(false) && self.broker.messages(&queue).await?.is_some() {
+            // The connection leads to another broker node than the connection that consumes.
+            link.close().await;
+            let why = "a broker node does not know the generation queue that another node has";
+            return Err(BrokerError::undone(why).into());
+        }
+        self.link = Some(link);
+        published?.then_some(()).ok_or(RenewalError::NoQueue)
+    }
+}

@@ -1,0 +1,147 @@
+//! The checks of a session: before it consumes, and while it consumes.
+//!
+//! Invariant: a check changes nothing.
+
+use tokio::time::{Instant, timeout};
+
+use super::ConsumerSession;
+use crate::broker::{Broker, BrokerError, Marker};
+use crate::consume::startup::Facts;
+use crate::discovery::presence::{LISTEN_INTERVALS, has_coordinator, wait_for};
+use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
+use crate::identity::generation::QueueContent;
+use crate::identity::generation_queue;
+use crate::identity::sealing::{self, Sealing};
+use crate::peers::announcement;
+use headcount_model::{CounterName, KeptGeneration};
+
+/// One of so many checks also looks for the `lost` marker. It is not done every time because
+/// RabbitMQ logs an error when the marker does not exist.
+const LOST_MARKER_CHECKS: u32 = 4;
+
+impl ConsumerSession {
+    /// Checks what the node of `broker` knows of the cluster. That no node has a generation means
+    /// nothing until a coordinator has told which counters there are
+    /// (`docs/testing/schedules.md`, 35).
+    ///
+    /// # Errors
+    /// When another node carries the cluster, or may carry it.
+    pub(super) async fn find_cluster(
+        &mut self,
+        broker: &mut Broker,
+    ) -> Result<ProbeResult, BrokerError> {
+        if let Some(here) = self.try_to_find_cluster(broker).await? {
+            return Ok(here);
+        }
+        let wait = self.options.presence_interval * LISTEN_INTERVALS;
+        // The names of other counters may be enough.
+        let _ = timeout(wait, wait_for(&mut self.nodes, has_coordinator)).await;
+        self.try_to_find_cluster(broker).await?.ok_or_else(|| {
+            BrokerError::undone(
+                "this counter cannot tell which node of the broker carries the cluster until it \
+                 hears a coordinator; start one if none runs. Trying the next address",
+            )
+        })
+    }
+
+    /// `None` if the names that this counter has heard do not decide it.
+    async fn try_to_find_cluster(
+        &self,
+        broker: &mut Broker,
+    ) -> Result<Option<ProbeResult>, BrokerError> {
+        // Before the check, which uses the names that were heard until then.
+        let knows_all = self.options.urls.len() < 2 || has_coordinator(&self.nodes.borrow());
+        let may_be_proven = knows_all || cluster_probe::has_witness(broker).await;
+        let here = cluster_probe::check(broker, OnSilence::Ignore).await?;
+        let is_decided = match here {
+            ProbeResult::Nothing => true,
+            ProbeResult::Markers => knows_all,
+            ProbeResult::Cluster => may_be_proven,
+        };
+        Ok(is_decided.then_some(here))
+    }
+
+    /// Reads all facts that decide what to do before consuming. `kept` is the store's generation,
+    /// `here` the result of [`Self::find_cluster`].
+    pub(super) async fn inspect(
+        &self,
+        broker: &mut Broker,
+        kept: Option<KeptGeneration>,
+        here: ProbeResult,
+    ) -> Result<Facts, BrokerError> {
+        let name = &self.name;
+        let founded = broker.has(&Marker::Founded).await?;
+        if founded && here == ProbeResult::Nothing && self.options.urls.len() >= 2 {
+            return Err(BrokerError::undone(
+                "this broker node has just learnt of the cluster, maybe from imported definitions; \
+                 checking again",
+            ));
+        }
+        let generation = match founded {
+            true => generation_queue::inspect(broker, name, kept).await?,
+            false => QueueContent::default(),
+        };
+        // Before `started`, which is declared before this one is deleted: a node that lags must not
+        // show neither.
+        let founding = broker.has(&Marker::Founding(name.clone())).await?;
+        // The queue holds what this store placed there, so it has consumed from this broker.
+        let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
+        Ok(Facts {
+            founded,
+            founding,
+            started,
+            lost: broker.has(&Marker::Lost(name.clone())).await?,
+            replaced: broker.has(&Marker::Replaced).await?,
+            removed: broker.has(&Marker::Removed(name.clone())).await?,
+            queues: broker.depth(name).await?.is_some(),
+            cancelled: self.cancelled,
+            vanished: self.vanished,
+            first: self.first,
+            unnamed: self.is_unnamed(),
+            generation,
+            is_of_another: sealing::inspect(broker).await? == Sealing::ByAnother,
+        })
+    }
+
+    /// Whether the queues still have their consumer, no coordinator omits this counter, and, in one
+    /// of [`LOST_MARKER_CHECKS`] checks, no marker reports a new loss. The removal of the counter
+    /// needs no check: it ends the consumer.
+    pub(super) async fn may_keep_consuming(
+        &self,
+        broker: &mut Broker,
+        checked: u32,
+    ) -> Result<bool, BrokerError> {
+        let is_consumed = is_consumed(broker, &self.name).await?;
+        let is_due = checked.is_multiple_of(LOST_MARKER_CHECKS);
+        let is_told = is_due && broker.has(&Marker::Lost(self.name.clone())).await?;
+        Ok(is_consumed && !is_told && !self.is_unnamed())
+    }
+
+    /// Whether a coordinator that does not name this counter may have acknowledged batches while
+    /// the counter was away. This is reported at most once in an incarnation, because coordinators
+    /// publish to a counter whose announcements they receive.
+    fn is_unnamed(&self) -> bool {
+        !self.told && announcement::is_unnamed(&self.nodes.borrow(), &self.name, Instant::now())
+    }
+
+    /// Whether a marker reports a loss, or the counter's removal.
+    pub(super) async fn is_marked_lost_or_removed(
+        &self,
+        broker: &mut Broker,
+    ) -> Result<bool, BrokerError> {
+        let lost = Marker::Lost(self.name.clone());
+        Ok(broker.has(&lost).await? || broker.has(&Marker::Removed(self.name.clone())).await?)
+    }
+}
+
+/// Whether the broker reports a consumer for every queue. If it does not, that is no proof of a
+/// loss: the next run of the startup protocol detects losses.
+async fn is_consumed(broker: &mut Broker, name: &CounterName) -> Result<bool, BrokerError> {
+    for partition in broker.options.partitioning.all() {
+        let queue = broker.names.queue(partition, name);
+        if broker.consumers(&queue).await? == 0 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

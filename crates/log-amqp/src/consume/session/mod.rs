@@ -1,0 +1,497 @@
+//! A counter's sessions with the broker. Each session connects, runs the startup protocol, and
+//! consumes; then the next session begins.
+//!
+//! Invariant: a fact on the broker is changed only after the counter's store has committed it, and
+//! nothing is delivered before the startup protocol is complete. Deliveries return to the broker
+//! only by closing the channel.
+//!
+//! A delivery that does not decode ends the session, and nothing behind it is delivered.
+
+mod checks;
+mod restored_history;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, SelectAll, select_all};
+use lapin::message::Delivery;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::flow::{Closed, Flow, Outbox, SessionItem, flowing, given_back};
+use super::peer_wait;
+use super::renewal::{self, Renewals};
+use super::startup::{Decision, decide};
+use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing};
+use crate::identity::bootstrap::{self, Creation};
+use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
+use crate::identity::layout;
+use crate::options::AmqpOptions;
+use crate::peers::Nodes;
+use headcount_log::{Delivered, DeliveryError, StoreStatus, wire};
+use headcount_model::{CounterName, KeptGeneration, Partition};
+
+/// The longest wait for the last acknowledgements at shutdown.
+const LAST_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause after a cancelled consumer, or after a queue or exchange disappeared between a check
+/// and its use. RabbitMQ cancels a consumer while it still deletes the queue: a queue declared in
+/// that moment is reported as existing, and is then deleted under its consumer without a notice.
+const CANCELLED_PAUSE: Duration = Duration::from_secs(1);
+/// How often a counter checks that its queues still have a consumer.
+const CONSUMER_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a consumer must last before the next connection is made without a pause. Otherwise a
+/// consumer that the broker ends at once would be requested in a tight loop.
+const LASTED_MIN: Duration = Duration::from_secs(1);
+
+/// The state of the consuming end.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ConsumerStatus {
+    /// Whether it is connected to the broker.
+    pub connected: bool,
+    /// Whether it consumes: the startup protocol is complete.
+    pub consuming: bool,
+    /// Whether the counter's `started` marker is on this broker; none until it has checked.
+    pub started: Option<bool>,
+}
+
+/// Why a session ended.
+enum End {
+    /// A broker operation failed. A retry may succeed.
+    Broken(BrokerError),
+    /// The connection was lost or is not usable.
+    Lost,
+    /// The broker cancelled a consumer.
+    Cancelled,
+    /// An operator must intervene.
+    Failed(DeliveryError),
+    /// The counter has no room for the deliveries. They return to their queue.
+    GivenBack,
+    /// The receiver of the deliveries was dropped.
+    Dropped,
+}
+
+impl From<BrokerError> for End {
+    fn from(error: BrokerError) -> Self {
+        Self::Broken(error)
+    }
+}
+
+impl From<Closed> for End {
+    fn from(_: Closed) -> Self {
+        Self::Dropped
+    }
+}
+
+/// An entry of a [`DeliveryStream`].
+enum StreamItem {
+    Delivery(Partition, Box<Delivery>),
+    Error(lapin::Error),
+    /// The stream ended without an error.
+    Cancelled,
+}
+
+/// The deliveries of all queues of a counter. The end of a consumer follows all of its deliveries.
+type DeliveryStream = SelectAll<BoxStream<'static, StreamItem>>;
+
+/// State of the session task.
+pub(super) struct ConsumerSession {
+    options: Arc<AmqpOptions>,
+    name: CounterName,
+    store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+    nodes: watch::Receiver<Arc<Nodes>>,
+    outbox: Outbox,
+    status: watch::Sender<ConsumerStatus>,
+    cancelled: bool,
+    vanished: bool,
+    first: bool,
+    /// Whether this incarnation has reported a possible loss, or that it starts from the beginning.
+    told: bool,
+    /// Consecutive failures of broker operations.
+    failure_log: FailureLog,
+}
+
+/// Runs sessions until the receiver is closed, or until an operator must intervene. In the latter
+/// case it keeps unacknowledged deliveries until the receiver is closed.
+pub(super) async fn run(
+    mut session: ConsumerSession,
+    mut flow: watch::Receiver<Flow>,
+    acknowledging: JoinHandle<()>,
+) {
+    let purpose = format!("counter {}", session.name);
+    let mut dialer = Dialer::new(Arc::clone(&session.options), purpose);
+    let gone = session.outbox.clone();
+    loop {
+        tokio::select! {
+            round = flowing(&mut flow) => session.outbox.round = round,
+            () = gone.closed() => return,
+        }
+        let link = tokio::select! {
+            link = dialer.dial() => link,
+            () = gone.closed() => return,
+        };
+        session.status.send_modify(|status| status.connected = true);
+        let mut broker = Broker::new(Arc::clone(&session.options), &link);
+        // Kept until the connection is closed: the consumers must stay while the last batches are
+        // acknowledged.
+        let mut consuming = None;
+        let round = session.outbox.round;
+        let end = tokio::select! {
+            biased;
+            // First, because it also causes other ends.
+            () = given_back(&mut flow, round) => End::GivenBack,
+            end = session.run_once(&mut broker, &mut dialer, &mut consuming) => end,
+            () = gone.closed() => End::Dropped,
+        };
+        if let End::Broken(error) = &end {
+            dialer.set_error(error);
+        }
+        let goes_on = session.note_end(end).await;
+        session.status.send_modify(|status| {
+            (status.connected, status.consuming) = (false, false);
+        });
+        if !goes_on {
+            drop(session);
+            gone.closed().await;
+            // Acknowledgements of returned deliveries still arrive; they end with the owner.
+            let _ = tokio::time::timeout(LAST_ACKS_TIMEOUT, acknowledging).await;
+            link.close().await;
+            return;
+        }
+        // The next broker may be another one.
+        session.status.send_modify(|status| status.started = None);
+        drop(consuming);
+        dialer.hang_up(link).await;
+    }
+}
+
+impl ConsumerSession {
+    pub(crate) fn new(
+        options: Arc<AmqpOptions>,
+        name: CounterName,
+        store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
+        nodes: watch::Receiver<Arc<Nodes>>,
+        outbox: Outbox,
+        status: watch::Sender<ConsumerStatus>,
+    ) -> Self {
+        Self {
+            options,
+            name,
+            store_status,
+            nodes,
+            outbox,
+            status,
+            cancelled: false,
+            vanished: false,
+            first: true,
+            told: false,
+            failure_log: FailureLog::default(),
+        }
+    }
+
+    /// Logs and reports how a session ended; returns whether another session follows.
+    async fn note_end(&mut self, end: End) -> bool {
+        let counter = &self.name;
+        match end {
+            End::Broken(error) if error.is_of_other_arguments() => {
+                let why = DeliveryError::Refused(error.against_settings());
+                let _ = self.outbox.send(SessionItem::Failed(why)).await;
+                return false;
+            }
+            End::Broken(error) => {
+                // Then the queue exists, and its consumer ended because the queue's process ended.
+                // If the queue is deleted after all, a check finds it missing, or finds the marker
+                // of the node that declared it again.
+                self.cancelled &= !error.is_out_of_reach();
+                self.failure_log
+                    .log_consuming(&error, counter, &self.options.prefix);
+            }
+            End::Lost => {
+                tracing::warn!(%counter, "connection for consuming lost; reconnecting");
+            }
+            End::Cancelled => {
+                tracing::error!(%counter, "broker cancelled the consumer");
+                self.cancelled = true;
+                tokio::time::sleep(CANCELLED_PAUSE).await;
+            }
+            End::Failed(error) => {
+                let _ = self.outbox.send(SessionItem::Failed(error)).await;
+                return false;
+            }
+            End::GivenBack => {
+                tracing::warn!(
+                    %counter,
+                    "store has no room: uncommitted deliveries return to the queue, and consuming \
+                     resumes once there is room"
+                );
+            }
+            End::Dropped => return false,
+        }
+        true
+    }
+
+    /// Runs one session, from the startup protocol to its end.
+    async fn run_once(
+        &mut self,
+        broker: &mut Broker,
+        dialer: &mut Dialer,
+        consuming: &mut Option<DeliveryStream>,
+    ) -> End {
+        let (store_status, outbox) = (Arc::clone(&self.store_status), self.outbox.clone());
+        let mut renewals = Renewals::new(broker, self.name.clone(), store_status, outbox);
+        let here = match self.find_cluster(broker).await {
+            Ok(here) => here,
+            Err(error) => return error.into(),
+        };
+        match self.settle(broker, &mut renewals, here).await {
+            Ok(stream) => {
+                let since = Instant::now();
+                let stream = consuming.insert(stream);
+                let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+                self.first = false;
+                self.cancelled = false;
+                self.failure_log.reset();
+                dialer.clear_error();
+                self.status.send_modify(|status| status.consuming = true);
+                let end = tokio::select! {
+                    end = self.forward(broker, stream) => end,
+                    () = renewals.run() => End::Lost,
+                    () = isolated => End::Lost,
+                };
+                if since.elapsed() >= LASTED_MIN {
+                    dialer.worked();
+                }
+                end
+            }
+            Err(end) => end,
+        }
+    }
+
+    /// Runs the startup protocol, then starts to consume.
+    async fn settle(
+        &mut self,
+        broker: &mut Broker,
+        renewals: &mut Renewals,
+        here: ProbeResult,
+    ) -> Result<DeliveryStream, End> {
+        let (mut peers, mut has_arrived) = (None, false);
+        loop {
+            check_layout(broker).await?;
+            let store_status = self.status_to_decide();
+            let facts = self.inspect(broker, store_status.generation, here).await?;
+            self.note_started(facts.started);
+            if !has_arrived && self.arrive(broker, facts).await? {
+                has_arrived = true;
+                continue;
+            }
+            let decision = decide(&self.name, facts, store_status, peers.as_ref());
+            let keeps = decision.keeps(&facts);
+            let may_create = decision.may_create();
+            match decision {
+                Decision::Wait { replaced } => {
+                    wait_for_bootstrap(broker, replaced).await?;
+                    continue;
+                }
+                Decision::Listen => {
+                    peers =
+                        Some(peer_wait::listen(&self.options, &self.name, &mut self.nodes).await);
+                    // The announcements may be newer than the facts: read the facts again.
+                    continue;
+                }
+                Decision::Refuse(why) => return Err(refused(broker, why).await),
+                Decision::Consume => {}
+                Decision::Adopt => broker.mark(&Marker::Replaced).await?,
+                Decision::Begin => {
+                    self.outbox.tell(Delivered::HistoryComplete).await?;
+                    self.told = true;
+                }
+                Decision::Lose { why, replaced } => {
+                    // What is missing here may be at a node that is silent for now.
+                    cluster_probe::refuse_isolated(broker).await?;
+                    if replaced {
+                        broker.mark(&Marker::Replaced).await?;
+                    }
+                    self.outbox.tell(Delivered::PossibleLoss { why }).await?;
+                    (self.cancelled, self.vanished, self.told) = (false, false, true);
+                }
+            }
+            let kept = renewal::kept(keeps)?;
+            self.keep(kept.filter(|kept| !kept.is_placed)).await?;
+            if !facts.generation.queue
+                && !bootstrap::create(broker, &self.name, Creation::Generation).await?
+            {
+                continue;
+            }
+            bootstrap::mark_started(broker, &self.name, facts.founding).await?;
+            self.note_started(true);
+            // Not before `started`: a placed generation without that marker means another broker.
+            self.keep(kept.filter(|kept| kept.is_placed)).await?;
+            // Without a generation, a node of the broker that lost its messages looks like others.
+            if self.first || facts.generation.last.is_none() {
+                renewals.before_consuming().await;
+            }
+            match self.consume(broker, facts.lost, may_create).await {
+                Ok(Some(stream)) => return Ok(stream),
+                // A node found the queue missing in the meantime, or removed the counter.
+                Ok(None) => {}
+                Err(error) => self.note_vanished(error).await?,
+            }
+        }
+    }
+
+    /// Passes deliveries on until the session ends.
+    async fn forward(&self, broker: &mut Broker, stream: &mut DeliveryStream) -> End {
+        let first = Instant::now() + CONSUMER_INTERVAL;
+        let mut checks = tokio::time::interval_at(first, CONSUMER_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checked = 1;
+        loop {
+            let taken = tokio::select! {
+                taken = stream.next() => taken,
+                () = self.outbox.closed() => return End::Dropped,
+                _ = checks.tick() => match self.may_keep_consuming(broker, checked).await {
+                    Ok(true) => {
+                        checked += 1;
+                        continue;
+                    }
+                    Ok(false) => return End::Lost,
+                    Err(error) => return End::Broken(error),
+                },
+            };
+            let (partition, delivery) = match taken {
+                Some(StreamItem::Delivery(partition, delivery)) => (partition, delivery),
+                Some(StreamItem::Cancelled) | None => return End::Cancelled,
+                Some(StreamItem::Error(error)) => {
+                    tracing::debug!(%error, "consumer ended with an error");
+                    return End::Lost;
+                }
+            };
+            let batch = match wire::decode_of(partition, &delivery.data) {
+                Ok(batch) => Arc::new(batch),
+                Err(error) => {
+                    return End::Failed(DeliveryError::Undecodable {
+                        queue: broker.names.queue(partition, &self.name),
+                        detail: error.to_string(),
+                    });
+                }
+            };
+            let item = SessionItem::Batch {
+                batch,
+                bytes: delivery.data.len(),
+                acker: delivery.acker,
+            };
+            if self.outbox.send(item).await.is_err() {
+                return End::Dropped;
+            }
+        }
+    }
+
+    /// Has the store commit a generation.
+    async fn keep(&self, kept: Option<KeptGeneration>) -> Result<(), Closed> {
+        match kept {
+            Some(kept) => self.outbox.tell(Delivered::Generation(kept)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reports whether the counter's `started` marker is on this broker.
+    fn note_started(&self, started: bool) {
+        let started = Some(started);
+        self.status.send_modify(|status| status.started = started);
+    }
+
+    /// Starts to consume, and creates the queues before that only if `may_create`. Returns none if
+    /// the facts must be read again: a marker reports a loss that the store does not know, or the
+    /// counter was removed. `loss_is_known` says that the store knows the loss of the present
+    /// marker.
+    async fn consume(
+        &self,
+        broker: &mut Broker,
+        loss_is_known: bool,
+        may_create: bool,
+    ) -> Result<Option<DeliveryStream>, BrokerError> {
+        let lost = Marker::Lost(self.name.clone());
+        if loss_is_known {
+            // Before consuming: a marker that exists afterwards reports another loss.
+            broker.unmark(&lost).await?;
+        }
+        if !may_create {
+            broker.bind_queues(&self.name).await?;
+        } else if !bootstrap::create(broker, &self.name, Creation::Items).await? {
+            return Ok(None);
+        }
+        let stream = consume_queues(broker, &self.name).await?;
+        Ok((!self.is_marked_lost_or_removed(broker).await?).then_some(stream))
+    }
+
+    /// Pauses if a queue or exchange disappeared after it was found; fails on any other error.
+    async fn note_vanished(&mut self, error: BrokerError) -> Result<(), End> {
+        match error.missing() {
+            Some(Missing::Queue) => {
+                tracing::error!(
+                    %error,
+                    counter = %self.name,
+                    "queue disappeared before it could be consumed; checking again"
+                );
+                self.vanished = true;
+            }
+            Some(Missing::Exchange) => {
+                tracing::warn!(
+                    %error,
+                    counter = %self.name,
+                    "exchange for items is missing; waiting for a coordinator to declare it"
+                );
+            }
+            None => return Err(error.into()),
+        }
+        tokio::time::sleep(CANCELLED_PAUSE).await;
+        Ok(())
+    }
+}
+
+/// Starts to consume all queues of counter `name`.
+async fn consume_queues(
+    broker: &Broker,
+    name: &CounterName,
+) -> Result<DeliveryStream, BrokerError> {
+    let mut streams = Vec::new();
+    for partition in broker.options.partitioning.all() {
+        let queue = broker.names.queue(partition, name);
+        let prefetch = broker.options.prefetch;
+        let (_, consumer) = broker.consume(&queue, name.as_str(), prefetch).await?;
+        let deliveries = consumer.map(move |delivery| match delivery {
+            Ok(delivery) => StreamItem::Delivery(partition, Box::new(delivery)),
+            Err(error) => StreamItem::Error(error),
+        });
+        let end = futures_util::stream::once(async { StreamItem::Cancelled });
+        streams.push(deliveries.chain(end).boxed());
+    }
+    Ok(select_all(streams))
+}
+
+/// Waits for a coordinator, after declaring that the broker was `replaced` if it was.
+async fn wait_for_bootstrap(broker: &mut Broker, replaced: bool) -> Result<(), BrokerError> {
+    if replaced {
+        cluster_probe::check(broker, OnSilence::Refuse).await?;
+        broker.mark(&Marker::Replaced).await?;
+    }
+    cluster_probe::wait_for_bootstrap(broker).await
+}
+
+/// Refuses to consume if the settings are not those of the cluster.
+async fn check_layout(broker: &mut Broker) -> Result<(), End> {
+    match layout::check(broker).await? {
+        None => Ok(()),
+        Some(why) => Err(refused(broker, why).await),
+    }
+}
+
+/// The end of a session that may not consume. The markers of a node that is not part of the cluster
+/// may be old.
+async fn refused(broker: &mut Broker, why: String) -> End {
+    match cluster_probe::refuse_isolated(broker).await {
+        Ok(()) => End::Failed(DeliveryError::Refused(why)),
+        Err(error) => error.into(),
+    }
+}

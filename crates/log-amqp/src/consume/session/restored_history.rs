@@ -1,0 +1,230 @@
+//! A store brings history that did not come through this log: from a backup, from `serve`, or from
+//! before the broker was replaced.
+//!
+//! Invariant: before such a store consumes, every queue has a batch that makes its history
+//! required. From then on no answer without it is exact, even if this counter is gone again. Each
+//! step may be repeated after a crash.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::Confirmation;
+use tokio::time::{sleep, timeout};
+
+use super::{ConsumerSession, End, refused};
+use crate::broker::connection::{confirming_channel, publish_to_all};
+use crate::broker::{Broker, BrokerError, Dialer, Marker, Names, timed};
+use crate::consume::peer_wait;
+use crate::consume::startup::Facts;
+use crate::identity::generation_queue;
+use crate::peers::ServiceClaim;
+use crate::peers::service::{
+    Relation, claims, has_complete, has_heard_cluster, other_backups, relate,
+};
+use headcount_log::{Delivered, StoreStatus, wire};
+use headcount_model::{
+    Epoch, Mark, NOT_RESTORED, Partition, RESTORED_EPOCH, Restored, history_mark,
+};
+
+/// The longest wait to hear the other nodes. A broker with an alarm passes no announcements.
+const LISTEN_MAX: Duration = Duration::from_secs(45);
+/// The interval at which a partition is looked for that no coordinator has declared yet.
+const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
+
+const UNHEARD: &str = "this restored counter waits for its cluster, to check that the backup is of \
+                       it: start the other nodes, or this one with --adopt to skip the check";
+
+impl ConsumerSession {
+    /// The status of the store. A restored one is adopted until it has settled on a broker.
+    pub(super) fn status_to_decide(&self) -> StoreStatus {
+        let mut status = (self.store_status)();
+        let is_placed = status.generation.is_some_and(|kept| kept.is_placed);
+        status.adopted |= self.restored().is_some() && !is_placed;
+        status
+    }
+
+    fn restored(&self) -> Option<(ServiceClaim, Restored)> {
+        let origin = self.options.origin.as_ref()?.borrow();
+        Some((
+            ServiceClaim::of(&origin, (self.store_status)()),
+            origin.restored?,
+        ))
+    }
+
+    /// Makes the store's history known if the cluster may lack it. Returns whether the facts must
+    /// be read again.
+    pub(super) async fn arrive(&mut self, broker: &mut Broker, facts: Facts) -> Result<bool, End> {
+        let status = (self.store_status)();
+        if !facts.founded || facts.removed || facts.is_of_another {
+            return Ok(false);
+        }
+        let epoch = match self.restored().filter(|(own, _)| own.arriving) {
+            Some((own, restored)) => {
+                if !self
+                    .admit(broker, facts, &own, restored.taken_at_ms)
+                    .await?
+                {
+                    return Ok(true);
+                }
+                self.hold_mark(RESTORED_EPOCH).await?;
+                restored.epoch
+            }
+            None if status.adopted && status.has_history() && !facts.started => {
+                if facts.founding && self.options.layout.is_some() {
+                    self.hold_mark(RESTORED_EPOCH).await?;
+                    require_everywhere(broker).await?;
+                }
+                Epoch(u128::from_be_bytes(generation_queue::draw()?.0))
+            }
+            None if status.adopted && !facts.started && facts.founding && !facts.replaced => {
+                // It waits for another store. This tells why; an empty one loses nothing.
+                let why = NOT_RESTORED.to_owned();
+                self.outbox.tell(Delivered::PossibleLoss { why }).await?;
+                return Ok(true);
+            }
+            None => return Ok(false),
+        };
+        self.hold_mark(epoch).await?;
+        require(broker, epoch, [&*self.options.prefix].into()).await?;
+        tracing::info!(counter = %self.name, "restored history has joined the cluster");
+        Ok(true)
+    }
+
+    async fn hold_mark(&self, epoch: Epoch) -> Result<(), End> {
+        let held = Arc::new(history_mark(epoch, Mark::Held));
+        Ok(self.outbox.tell(Delivered::Batches(vec![held])).await?)
+    }
+
+    /// Refuses the history of another service. Returns false if the broker takes no messages, and
+    /// the operator lets the counter empty its queue nevertheless; it is not complete then.
+    async fn admit(
+        &mut self,
+        broker: &mut Broker,
+        facts: Facts,
+        own: &ServiceClaim,
+        taken_at_ms: u64,
+    ) -> Result<bool, End> {
+        let (is_founder, is_forced) = (
+            facts.founding && !facts.started,
+            (self.store_status)().adopted,
+        );
+        if is_founder {
+            // First, so that a refusal does not leave an empty cluster with exact answers.
+            require_everywhere(broker).await?;
+        }
+        let listened = peer_wait::listen(&self.options, &self.name, &mut self.nodes);
+        if timeout(LISTEN_MAX, listened).await.is_err() {
+            let why = "this restored counter hears no node, so it can't check its service; \
+                       end the broker's alarm, or start with --adopt to empty the queue unchecked";
+            return if is_forced && facts.started {
+                Ok(false)
+            } else {
+                Err(BrokerError::undone(why).into())
+            };
+        }
+        let (nodes, may_join) = (Arc::clone(&self.nodes.borrow()), is_founder || is_forced);
+        if !may_join && !has_heard_cluster(&self.name, &nodes) {
+            return Err(BrokerError::undone(UNHEARD).into());
+        }
+        let heard: Vec<_> = claims(&nodes).cloned().collect();
+        let relation = relate(own, taken_at_ms, &heard);
+        if let Some(why) = refusal(own, &relation, may_join) {
+            return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
+        }
+        let lacks_history = match relation {
+            Relation::Precedes => true,
+            // A backup without a service may be this cluster's own, for one lost partition.
+            Relation::Beside(_) => own.backup_ms.is_some(),
+            _ => !is_forced && !has_complete(&nodes),
+        };
+        if lacks_history {
+            require_everywhere(broker).await?;
+        }
+        let others = other_backups(taken_at_ms, &heard);
+        if !others.is_empty() {
+            tracing::warn!(
+                counter = %self.name,
+                taken_at_ms,
+                others_ms = ?others,
+                "stores are restored from different backups; post again what was acknowledged \
+                 since the oldest"
+            );
+        }
+        Ok(true)
+    }
+}
+
+/// Why a history is not merged. One that `may_join` does so with a service that ran beside it.
+fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<String> {
+    let its = match own.backup_ms {
+        Some(_) => format!("is restored from the service {}", own.service),
+        None => "is restored from a backup that does not name its service".to_owned(),
+    };
+    match relation {
+        Relation::Contradicts(other) => Some(format!(
+            "its store {its}, but others from another service, {other}. Nothing was merged; \
+             restore all counters from the backup of one service"
+        )),
+        Relation::Beside(other) if !may_join => Some(format!(
+            "its store {its}, but this cluster is the service {other}. Nothing was merged. If it \
+             is the right backup, start with --adopt: its items then count here for good. While a \
+             peer is complete, an empty data directory is enough"
+        )),
+        _ => None,
+    }
+}
+
+/// Tells every partition that it is not whole until a restored store has joined it.
+async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
+    let options = Arc::clone(&broker.options);
+    let mut has_told_all = options.across_partitions.has_told_all.lock().await;
+    if !*has_told_all {
+        let replicas = options.layout.iter().flat_map(|it| it.replicas_now.iter());
+        let prefixes = replicas
+            .map(|it| &*it.prefix)
+            .chain([&*options.prefix])
+            .collect();
+        require(broker, RESTORED_EPOCH, prefixes).await?;
+        *has_told_all = true;
+    }
+    Ok(())
+}
+
+/// Publishes that a history is required to all queues of the partitions with these prefixes. Their
+/// exchanges also reach the counters that are down, whose names a counter does not know.
+async fn require(
+    broker: &mut Broker,
+    epoch: Epoch,
+    prefixes: BTreeSet<&str>,
+) -> Result<(), BrokerError> {
+    let all: Vec<Names> = prefixes.into_iter().map(Names::of_prefix).collect();
+    for names in &all {
+        while !broker.has_exchange(&names.marker(&Marker::Founded)).await? {
+            sleep(FOUNDED_INTERVAL).await;
+        }
+    }
+    // The connection that consumes never publishes: an alarm would block it.
+    let mut dialer = Dialer::new(Arc::clone(&broker.options), "restored history");
+    let dialed = dialer.dial_once_at(broker.address).await;
+    let link = dialed.map_err(|(_, error)| error)?;
+    let (connection, bytes) = (
+        Arc::clone(&link.connection),
+        wire::encode(&history_mark(epoch, Mark::Required)),
+    );
+    let published = async {
+        let channel = confirming_channel(&connection).await?;
+        for names in &all {
+            let exchange = names.items(Partition(0));
+            let confirmed =
+                timed(async { publish_to_all(&channel, &exchange, &bytes).await?.await });
+            if !matches!(confirmed.await?, Confirmation::Ack(_)) {
+                return Err(BrokerError::undone("the broker rejected the message"));
+            }
+        }
+        Ok(())
+    };
+    let published = published.await;
+    link.close().await;
+    published
+}

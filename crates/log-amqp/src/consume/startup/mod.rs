@@ -1,0 +1,290 @@
+//! The startup protocol: what a counter does at every connect, before it consumes.
+//!
+//! Invariant: a counter considers itself complete only if its queue must hold everything ever
+//! published. In every other case it reports a possible loss, and its store commits that before a
+//! fact on the broker changes. A queue is created only after that report, because a queue that a
+//! check has found may disappear a moment later.
+
+use crate::identity::generation::QueueContent;
+use crate::identity::sealing::OF_ANOTHER;
+use crate::peers::{Nodes, Role, Sighting};
+use headcount_log::StoreStatus;
+use headcount_model::{CounterName, Generation};
+
+/// What the broker stores about one counter, and what happened to its consumer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Facts {
+    pub founded: bool,
+    pub founding: bool,
+    pub started: bool,
+    pub lost: bool,
+    pub replaced: bool,
+    pub removed: bool,
+    /// Whether all of its queues exist.
+    pub queues: bool,
+    /// Whether the broker cancelled its consumer, and no commit records that yet.
+    pub cancelled: bool,
+    /// Whether a queue that a check had found was missing when it was to be consumed, and no commit
+    /// records that yet.
+    pub vanished: bool,
+    /// Whether it has not consumed yet in this incarnation.
+    pub first: bool,
+    /// Whether a coordinator names it neither as a present nor as a former one, and no commit of
+    /// this incarnation records that it may have missed batches while it was away.
+    pub unnamed: bool,
+    /// The content of its generation queue.
+    pub generation: QueueContent,
+    /// Whether the cluster is sealed with a secret that this node does not have.
+    pub is_of_another: bool,
+}
+
+/// What the announcements of the other counters show, after listening for long enough.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Peers {
+    /// A counter that holds a position but has no `started` marker: the broker is younger than its
+    /// items.
+    pub older_than_broker: Option<String>,
+    /// A counter that has not checked yet whether it has started.
+    pub unsure: Option<String>,
+}
+
+/// What to do next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// Wait, then check again: no coordinator has bootstrapped the cluster yet.
+    Wait {
+        /// Whether to declare the `replaced` marker first.
+        replaced: bool,
+    },
+    /// Listen to the other counters, then check everything again.
+    Listen,
+    /// Stop.
+    Refuse(String),
+    /// Consume.
+    Consume,
+    /// Declare the `replaced` marker, then consume. The store stays complete.
+    Adopt,
+    /// Report that the queue has everything from the beginning, then consume.
+    Begin,
+    /// Report a possible loss, then consume.
+    Lose {
+        why: String,
+        /// Whether to declare the `replaced` marker first.
+        replaced: bool,
+    },
+}
+
+impl Decision {
+    /// Whether the counter may create its queues before it consumes. Otherwise, if a queue is
+    /// missing by then, the counter checks everything again.
+    pub(crate) fn may_create(&self) -> bool {
+        match self {
+            Self::Lose { .. } => true,
+            Self::Consume | Self::Adopt | Self::Begin => false,
+            Self::Wait { .. } | Self::Listen | Self::Refuse(_) => false,
+        }
+    }
+
+    /// What the store must commit about its generation, after a loss and before it consumes.
+    pub(crate) fn keeps(&self, facts: &Facts) -> Keeps {
+        let found = facts.generation;
+        match self {
+            Self::Adopt => Keeps::New,
+            Self::Consume | Self::Begin if !found.queue => Keeps::New,
+            // Otherwise the next connect would report the same loss again, if this store cannot
+            // place a generation before that.
+            Self::Lose { .. } if !found.own => found.last.map_or(Keeps::New, Keeps::Present),
+            _ => Keeps::Own,
+        }
+    }
+}
+
+/// The generation that a store keeps while it consumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeps {
+    /// The one that it has, if it has one.
+    Own,
+    /// The one that the generation queue holds.
+    Present(Generation),
+    /// A new one, which is about to be placed.
+    New,
+}
+
+/// Decides what to do next; `peers` is none until the counter has listened to them.
+pub(super) fn decide(
+    name: &CounterName,
+    facts: Facts,
+    store_status: StoreStatus,
+    peers: Option<&Peers>,
+) -> Decision {
+    if facts.removed {
+        return Decision::Refuse(format!(
+            "counter {name} was removed from this cluster, and its name cannot be used again; \
+             start its successor under a new name with an empty data directory, or, if there are \
+             several partitions, set --counters as on the other nodes, and delete the \
+             directory of a partition that has moved"
+        ));
+    }
+    if facts.is_of_another {
+        return Decision::Refuse(OF_ANOTHER.to_owned());
+    }
+    if store_status.has_history() && !facts.started {
+        return decide_on_younger_broker(name, facts, store_status);
+    }
+    if !facts.founded {
+        return Decision::Wait { replaced: false };
+    }
+    if let Some(why) = loss(name, facts) {
+        return lose(why);
+    }
+    let is_empty = !store_status.has_history() && !store_status.complete;
+    if facts.started && is_empty && facts.first {
+        let why = format!("counter {name} has consumed before, but its store is empty");
+        return lose(why);
+    }
+    if let Some(why) = facts.generation.mismatch(store_status.generation) {
+        return Decision::Lose {
+            why: format!("counter {name}: {why}"),
+            // Then the broker is not the one that the store knew. The marker informs counters that
+            // never consumed from that broker and cannot detect this themselves.
+            replaced: store_status.generation.is_some_and(|kept| kept.is_placed),
+        };
+    }
+    if facts.started {
+        return Decision::Consume;
+    }
+    decide_first_start(name, facts, store_status.adopted, peers)
+}
+
+/// Decides for a store with items that came through another broker, or through none.
+fn decide_on_younger_broker(
+    name: &CounterName,
+    facts: Facts,
+    store_status: StoreStatus,
+) -> Decision {
+    if !store_status.adopted {
+        if !facts.founded {
+            return Decision::Wait { replaced: true };
+        }
+        return Decision::Lose {
+            why: format!(
+                "counter {name} has a history but has never consumed from this broker: the broker \
+                 was replaced, or the data directory comes from elsewhere"
+            ),
+            replaced: true,
+        };
+    }
+    if !facts.founded {
+        return Decision::Wait { replaced: true };
+    }
+    if let Some(why) = loss(name, facts) {
+        return Decision::Lose {
+            why,
+            replaced: true,
+        };
+    }
+    if !facts.founding {
+        let why = format!(
+            "counter {name} was not part of the bootstrap: items may have been posted before its \
+             queue existed"
+        );
+        return Decision::Lose {
+            why,
+            replaced: true,
+        };
+    }
+    Decision::Adopt
+}
+
+/// Decides for an empty store without a sign that it ever consumed.
+fn decide_first_start(
+    name: &CounterName,
+    facts: Facts,
+    is_restored: bool,
+    peers: Option<&Peers>,
+) -> Decision {
+    if !facts.founding {
+        return lose(format!(
+            "counter {name} joins a cluster that is already in operation"
+        ));
+    }
+    if facts.replaced {
+        return lose(format!(
+            "counter {name} is empty, and other counters have items that did not come through this \
+             broker"
+        ));
+    }
+    if is_restored {
+        // Another counter has the history, and until it connects, nothing else tells that.
+        return Decision::Wait { replaced: false };
+    }
+    let Some(peers) = peers.filter(|peers| peers.unsure.is_none()) else {
+        return Decision::Listen;
+    };
+    match &peers.older_than_broker {
+        Some(other) => lose(format!(
+            "counter {name} is empty, and counter {other} holds items that did not come through \
+             this broker"
+        )),
+        None => Decision::Begin,
+    }
+}
+
+/// Why the queue may have lost something; none if nothing shows a loss.
+fn loss(name: &CounterName, facts: Facts) -> Option<String> {
+    if !facts.queues {
+        Some(format!("the queue of counter {name} does not exist"))
+    } else if facts.lost {
+        Some(format!(
+            "the queue of counter {name} was missing and was declared again"
+        ))
+    } else if facts.vanished {
+        Some(format!(
+            "the queue of counter {name} disappeared before it could be consumed"
+        ))
+    } else if facts.cancelled {
+        Some(format!(
+            "the broker cancelled the consumer of counter {name}; its queue may have been deleted"
+        ))
+    } else if facts.unnamed {
+        Some(format!(
+            "a coordinator does not name counter {name}: its queue may lack batches that were \
+             appended while the counter was away. Name the counter in --counters of all \
+             coordinators, so that its queue receives every batch"
+        ))
+    } else {
+        None
+    }
+}
+
+fn lose(why: String) -> Decision {
+    Decision::Lose {
+        why,
+        replaced: false,
+    }
+}
+
+/// What recent announcements, those for which `is_fresh` is true, mean for counter `name`.
+pub(super) fn judge_peers(
+    name: &CounterName,
+    nodes: &Nodes,
+    is_fresh: impl Fn(&Sighting) -> bool,
+) -> Peers {
+    let mut peers = Peers::default();
+    let fresh = nodes.values().filter(|sighting| is_fresh(sighting));
+    for announcement in fresh.map(|sighting| &sighting.announcement) {
+        if announcement.role != Role::Counter || announcement.name == name.as_str() {
+            continue;
+        }
+        let slot = match announcement.started {
+            Some(false) if announcement.holds_position => &mut peers.older_than_broker,
+            Some(_) => continue,
+            None => &mut peers.unsure,
+        };
+        slot.get_or_insert_with(|| announcement.name.clone());
+    }
+    peers
+}
+
+#[cfg(test)]
+mod tests;

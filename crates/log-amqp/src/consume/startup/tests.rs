@@ -1,0 +1,679 @@
+//! Tests of the startup protocol, case by case.
+//!
+//! Invariant: each case is one of the design, or a schedule that broke an earlier draft.
+
+use tokio::time::Instant;
+
+use super::*;
+use crate::peers::Announcement;
+
+const EMPTY: StoreStatus = StoreStatus {
+    holds_position: false,
+    complete: false,
+    adopted: false,
+    generation: None,
+};
+const WHOLE: StoreStatus = StoreStatus {
+    holds_position: true,
+    complete: true,
+    adopted: false,
+    generation: None,
+};
+const ADOPTED: StoreStatus = StoreStatus {
+    adopted: true,
+    ..WHOLE
+};
+/// The facts right after the bootstrap.
+const FOUNDED: Facts = Facts {
+    founded: true,
+    founding: true,
+    queues: true,
+    first: true,
+    started: false,
+    lost: false,
+    replaced: false,
+    removed: false,
+    cancelled: false,
+    vanished: false,
+    unnamed: false,
+    generation: FOUNDING_LIES,
+    is_of_another: false,
+};
+/// The queue holds the message of the bootstrap.
+const FOUNDING_LIES: QueueContent = QueueContent {
+    queue: true,
+    own: false,
+    founding: true,
+    others: false,
+    last: None,
+};
+/// The facts of a counter that ran before.
+const RUNNING: Facts = Facts {
+    started: true,
+    ..FOUNDED
+};
+
+fn name() -> CounterName {
+    CounterName::new("c1").expect("valid")
+}
+
+/// The decision when no other counter is heard.
+fn alone(facts: Facts, store_status: StoreStatus) -> Decision {
+    decide(&name(), facts, store_status, Some(&Peers::default()))
+}
+
+fn loses(decision: &Decision) -> bool {
+    matches!(
+        decision,
+        Decision::Lose {
+            replaced: false,
+            ..
+        }
+    )
+}
+
+fn loses_to_a_younger_broker(decision: &Decision) -> bool {
+    matches!(decision, Decision::Lose { replaced: true, .. })
+}
+
+#[test]
+fn a_restart_just_goes_on() {
+    assert_eq!(alone(RUNNING, WHOLE), Decision::Consume);
+    let healing = StoreStatus {
+        complete: false,
+        ..WHOLE
+    };
+    assert_eq!(alone(RUNNING, healing), Decision::Consume);
+    let idle = StoreStatus {
+        complete: true,
+        ..EMPTY
+    };
+    assert_eq!(
+        alone(RUNNING, idle),
+        Decision::Consume,
+        "nothing was ever posted"
+    );
+}
+
+/// docs/testing/schedules.md, 3: one counter alone must not wait for a peer.
+#[test]
+fn a_founding_counter_begins_but_listens_first() {
+    assert_eq!(decide(&name(), FOUNDED, EMPTY, None), Decision::Listen);
+    assert_eq!(alone(FOUNDED, EMPTY), Decision::Begin);
+    let committed = StoreStatus {
+        complete: true,
+        ..EMPTY
+    };
+    assert_eq!(
+        alone(FOUNDED, committed),
+        Decision::Begin,
+        "killed before it declared `started`"
+    );
+}
+
+#[test]
+fn nothing_begins_before_the_founding() {
+    let unfounded = Facts {
+        founded: false,
+        founding: false,
+        queues: false,
+        ..FOUNDED
+    };
+    assert_eq!(alone(unfounded, EMPTY), Decision::Wait { replaced: false });
+    assert_eq!(alone(unfounded, WHOLE), Decision::Wait { replaced: true });
+}
+
+/// Of several partitions, each counter may have the history of some. If it began, it would answer
+/// exactly without the history until that connects.
+#[test]
+fn an_empty_store_waits_for_the_one_that_was_restored() {
+    let empty = StoreStatus {
+        adopted: true,
+        ..EMPTY
+    };
+    assert_eq!(alone(FOUNDED, empty), Decision::Wait { replaced: false });
+    let replaced = Facts {
+        replaced: true,
+        ..FOUNDED
+    };
+    assert!(loses(&alone(replaced, empty)));
+}
+
+/// docs/testing/schedules.md, 4: a counter that lost its disk must not serve zeros.
+#[test]
+fn an_empty_store_that_had_started_is_a_loss() {
+    assert!(loses(&alone(RUNNING, EMPTY)));
+    let later = Facts {
+        first: false,
+        ..RUNNING
+    };
+    assert_eq!(
+        alone(later, EMPTY),
+        Decision::Consume,
+        "a loss is reported once in an incarnation"
+    );
+}
+
+/// docs/testing/schedules.md, 19: the queue is deleted before the first start.
+#[test]
+fn a_founding_counter_without_its_queue_has_lost() {
+    let deleted = Facts {
+        queues: false,
+        ..FOUNDED
+    };
+    assert!(loses(&alone(deleted, EMPTY)));
+}
+
+/// docs/testing/schedules.md, 20: only a position without its own `started` marker disqualifies.
+#[test]
+fn a_peer_that_has_started_does_not_disqualify() {
+    let started = Announcement {
+        role: Role::Counter,
+        started: Some(true),
+        holds_position: true,
+        ..Announcement::default()
+    };
+    let heard = Sighting {
+        announcement: started.into(),
+        seen_at: Instant::now(),
+    };
+    let peers = judge_peers(&name(), &[("c2".to_owned(), heard)].into(), |_| true);
+    assert_eq!(
+        decide(&name(), FOUNDED, EMPTY, Some(&peers)),
+        Decision::Begin
+    );
+    let peers = Peers {
+        older_than_broker: Some("c2".to_owned()),
+        ..Peers::default()
+    };
+    assert!(loses(&decide(&name(), FOUNDED, EMPTY, Some(&peers))));
+    let peers = Peers {
+        unsure: Some("c2".to_owned()),
+        ..Peers::default()
+    };
+    assert_eq!(
+        decide(&name(), FOUNDED, EMPTY, Some(&peers)),
+        Decision::Listen
+    );
+}
+
+/// docs/testing/schedules.md, 21: a coordinator declared the queue again before the counter saw
+/// that it was missing.
+#[test]
+fn the_lost_marker_tells_of_a_queue_declared_again() {
+    for facts in [FOUNDED, RUNNING] {
+        for store_status in [EMPTY, WHOLE] {
+            let lost = Facts {
+                lost: true,
+                ..facts
+            };
+            assert!(matches!(alone(lost, store_status), Decision::Lose { .. }));
+        }
+    }
+}
+
+#[test]
+fn a_queue_or_a_consumer_that_is_gone_is_a_loss() {
+    for facts in [
+        Facts {
+            queues: false,
+            ..RUNNING
+        },
+        Facts {
+            cancelled: true,
+            ..RUNNING
+        },
+        Facts {
+            vanished: true,
+            ..RUNNING
+        },
+    ] {
+        assert!(loses(&alone(facts, WHOLE)));
+    }
+}
+
+/// docs/testing/schedules.md, 24: the broker is replaced, and coordinators declare first.
+#[test]
+fn a_position_without_the_started_marker_means_another_broker() {
+    assert!(loses_to_a_younger_broker(&alone(FOUNDED, WHOLE)));
+    let marked = Facts {
+        replaced: true,
+        ..FOUNDED
+    };
+    assert!(loses_to_a_younger_broker(&alone(marked, WHOLE)));
+    assert!(
+        loses(&alone(marked, EMPTY)),
+        "an empty store does not count as complete"
+    );
+}
+
+#[test]
+fn a_newcomer_is_not_whole() {
+    let unknown = Facts {
+        founding: false,
+        ..FOUNDED
+    };
+    assert!(loses(&alone(unknown, EMPTY)));
+}
+
+/// docs/testing/schedules.md, 18.
+#[test]
+fn a_removed_counter_stops() {
+    for facts in [FOUNDED, RUNNING] {
+        let removed = Facts {
+            removed: true,
+            ..facts
+        };
+        assert!(matches!(alone(removed, WHOLE), Decision::Refuse(_)));
+        let sealed = Facts {
+            is_of_another: true,
+            ..facts
+        };
+        assert!(matches!(alone(sealed, WHOLE), Decision::Refuse(why) if why.contains("sealed")));
+    }
+}
+
+#[test]
+fn an_adopted_store_stays_whole_whoever_has_started() {
+    assert_eq!(decide(&name(), FOUNDED, ADOPTED, None), Decision::Adopt);
+    assert_eq!(
+        alone(RUNNING, ADOPTED),
+        Decision::Consume,
+        "only the first start adopts"
+    );
+    for facts in [
+        Facts {
+            founding: false,
+            ..FOUNDED
+        },
+        Facts {
+            queues: false,
+            ..FOUNDED
+        },
+        Facts {
+            lost: true,
+            ..FOUNDED
+        },
+    ] {
+        assert!(
+            loses_to_a_younger_broker(&alone(facts, ADOPTED)),
+            "{facts:?}"
+        );
+    }
+    let empty = StoreStatus {
+        adopted: true,
+        ..EMPTY
+    };
+    assert!(
+        loses(&alone(RUNNING, empty)),
+        "an empty store has nothing to adopt"
+    );
+}
+
+#[test]
+fn only_fresh_counters_other_than_oneself_are_peers() {
+    let now = Instant::now();
+    let sighting = |name: &str, role, started, holds_position| Sighting {
+        announcement: Announcement {
+            role,
+            name: name.to_owned(),
+            started,
+            holds_position,
+            ..Announcement::default()
+        }
+        .into(),
+        seen_at: now,
+    };
+    let mut nodes = Nodes::default();
+    nodes.insert(
+        "1".to_owned(),
+        sighting("c1", Role::Counter, Some(false), true),
+    );
+    nodes.insert("2".to_owned(), sighting("k", Role::Coordinator, None, true));
+    nodes.insert(
+        "3".to_owned(),
+        sighting("c3", Role::Counter, Some(false), false),
+    );
+    assert_eq!(judge_peers(&name(), &nodes, |_| true), Peers::default());
+    nodes.insert(
+        "4".to_owned(),
+        sighting("c4", Role::Counter, Some(true), true),
+    );
+    nodes.insert(
+        "5".to_owned(),
+        sighting("c5", Role::Counter, Some(false), true),
+    );
+    nodes.insert("6".to_owned(), sighting("c6", Role::Counter, None, false));
+    let expected = Peers {
+        older_than_broker: Some("c5".to_owned()),
+        unsure: Some("c6".to_owned()),
+    };
+    assert_eq!(judge_peers(&name(), &nodes, |_| true), expected);
+    assert_eq!(judge_peers(&name(), &nodes, |_| false), Peers::default());
+}
+
+/// The counter was away while a coordinator that does not name it published.
+#[test]
+fn a_whole_store_that_a_coordinator_does_not_name_is_told_of_what_it_may_lack() {
+    let facts = Facts {
+        started: true,
+        unnamed: true,
+        generation: QueueContent {
+            own: true,
+            ..FOUNDING_LIES
+        },
+        ..FOUNDED
+    };
+    let name = CounterName::new("c4").expect("valid");
+    let decision = decide(&name, facts, WHOLE, None);
+    assert!(matches!(decision, Decision::Lose { why, .. } if why.contains("--counters")));
+}
+
+/// Every relation between a store and its generation queue.
+mod generation {
+    use super::super::*;
+    use headcount_model::{Generation, KeptGeneration};
+
+    const NONE: StoreStatus = StoreStatus {
+        holds_position: true,
+        complete: true,
+        adopted: false,
+        generation: None,
+    };
+    const ANNOUNCED: StoreStatus = StoreStatus {
+        generation: Some(KeptGeneration {
+            generation: Generation([7; _]),
+            is_placed: false,
+        }),
+        ..NONE
+    };
+    const PLACED: StoreStatus = StoreStatus {
+        generation: Some(KeptGeneration {
+            generation: Generation([7; _]),
+            is_placed: true,
+        }),
+        ..NONE
+    };
+    const NO_QUEUE: QueueContent = QueueContent {
+        queue: false,
+        own: false,
+        founding: false,
+        others: false,
+        last: None,
+    };
+    const NO_MESSAGES: QueueContent = QueueContent {
+        queue: true,
+        ..NO_QUEUE
+    };
+    const FOUNDING: QueueContent = QueueContent {
+        founding: true,
+        ..NO_MESSAGES
+    };
+    const OTHERS: QueueContent = QueueContent {
+        others: true,
+        ..NO_MESSAGES
+    };
+    const OWN: QueueContent = QueueContent {
+        own: true,
+        ..NO_MESSAGES
+    };
+
+    /// The facts of a counter that ran before, with this content of its generation queue.
+    fn running(generation: QueueContent) -> Facts {
+        Facts {
+            founded: true,
+            founding: true,
+            started: true,
+            queues: true,
+            first: true,
+            generation,
+            ..Facts::default()
+        }
+    }
+
+    fn decision(facts: Facts, store_status: StoreStatus) -> Decision {
+        let name = CounterName::new("c1").expect("valid");
+        decide(&name, facts, store_status, Some(&Peers::default()))
+    }
+
+    /// Whether the `replaced` marker is declared; none if nothing is lost.
+    fn loses(decision: &Decision) -> Option<bool> {
+        match decision {
+            Decision::Lose { replaced, why } => {
+                assert!(why.contains("counter c1: "), "{why}");
+                Some(*replaced)
+            }
+            Decision::Consume => None,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn what_does_not_go_together_may_have_lost() {
+        // For a store without a generation, one about to place its first, and one with a placed
+        // one.
+        let table = [
+            (NO_QUEUE, [None, None, Some(true)]),
+            (NO_MESSAGES, [Some(false), None, Some(true)]),
+            (FOUNDING, [None, None, Some(true)]),
+            (OTHERS, [Some(false), Some(false), Some(true)]),
+            (OWN, [Some(false), None, None]),
+        ];
+        for (found, expected) in table {
+            for (store_status, expected) in [NONE, ANNOUNCED, PLACED].into_iter().zip(expected) {
+                let found = QueueContent {
+                    // A store without a generation finds none of its own in the queue.
+                    own: found.own && store_status.generation.is_some(),
+                    others: found.others || found.own && store_status.generation.is_none(),
+                    ..found
+                };
+                for complete in [true, false] {
+                    let store_status = StoreStatus {
+                        complete,
+                        ..store_status
+                    };
+                    let decided = decision(running(found), store_status);
+                    assert_eq!(loses(&decided), expected, "{found:?} and {store_status:?}");
+                }
+            }
+        }
+    }
+
+    /// The store has committed that it may lack items, consumes, and has renewed its generation.
+    /// Then the broker is restored.
+    #[test]
+    fn a_store_that_is_still_empty_may_lose_again() {
+        let empty = StoreStatus {
+            holds_position: false,
+            complete: false,
+            ..PLACED
+        };
+        let later = |found| Facts {
+            first: false,
+            ..running(found)
+        };
+        assert_eq!(loses(&decision(later(NO_MESSAGES), empty)), Some(true));
+        assert_eq!(loses(&decision(later(OWN), empty)), None);
+    }
+
+    /// The broker was restored from definitions before this counter ever ran.
+    #[test]
+    fn a_first_start_needs_the_message_of_the_founding() {
+        let empty = StoreStatus {
+            holds_position: false,
+            complete: false,
+            ..NONE
+        };
+        let first = |found| Facts {
+            started: false,
+            ..running(found)
+        };
+        assert_eq!(decision(first(FOUNDING), empty), Decision::Begin);
+        assert_eq!(
+            decision(first(NO_QUEUE), empty),
+            Decision::Begin,
+            "bootstrapped by an earlier release"
+        );
+        for found in [NO_MESSAGES, OTHERS] {
+            assert_eq!(loses(&decision(first(found), empty)), Some(false));
+        }
+        let idle = StoreStatus {
+            holds_position: false,
+            ..PLACED
+        };
+        let another_broker = decision(first(FOUNDING), idle);
+        assert!(
+            matches!(
+                &another_broker,
+                Decision::Lose { replaced: true, why } if why.contains("never consumed from")
+            ),
+            "{another_broker:?}"
+        );
+    }
+
+    #[test]
+    fn an_adopted_store_may_come_from_anywhere() {
+        for found in [NO_QUEUE, NO_MESSAGES, FOUNDING, OTHERS] {
+            for store_status in [NONE, ANNOUNCED, PLACED] {
+                let facts = Facts {
+                    started: false,
+                    ..running(found)
+                };
+                let adopted = StoreStatus {
+                    adopted: true,
+                    ..store_status
+                };
+                let decided = decision(facts, adopted);
+                assert_eq!(decided, Decision::Adopt, "{found:?} and {store_status:?}");
+                assert_eq!(decided.keeps(&facts), Keeps::New);
+            }
+        }
+    }
+
+    /// Otherwise a crash between the declaration of the queue and its first message would look like
+    /// a loss. And announcing it where a loss was not reported yet would hide that loss.
+    #[test]
+    fn the_first_generation_is_announced_where_nothing_lies() {
+        for (found, keeps) in [(NO_QUEUE, Keeps::New), (FOUNDING, Keeps::Own)] {
+            let facts = running(found);
+            for decided in [decision(facts, NONE), Decision::Begin] {
+                assert_eq!(decided.keeps(&facts), keeps, "{decided:?}");
+            }
+        }
+    }
+
+    /// The broker may accept no messages for long, and connections end meanwhile.
+    #[test]
+    fn a_loss_is_not_reported_again_before_a_generation_is_placed() {
+        let last = Some(Generation([9; _]));
+        for found in [NO_QUEUE, NO_MESSAGES, FOUNDING, OTHERS] {
+            let found = QueueContent {
+                last: last.filter(|_| found.founding || found.others),
+                ..found
+            };
+            let facts = running(found);
+            let lost = decision(facts, PLACED);
+            assert_eq!(loses(&lost), Some(true));
+            let (store_status, again) = match lost.keeps(&facts) {
+                Keeps::Present(generation) => {
+                    assert_eq!(Some(generation), last);
+                    (PLACED, OWN)
+                }
+                Keeps::New => (ANNOUNCED, NO_MESSAGES),
+                Keeps::Own => panic!("{found:?}"),
+            };
+            assert_eq!(decision(running(again), store_status), Decision::Consume);
+        }
+    }
+
+    /// Their number has no divisor in common with the number of combinations of the other facts.
+    const FOUND: [QueueContent; 7] = [
+        NO_QUEUE,
+        NO_MESSAGES,
+        FOUNDING,
+        OTHERS,
+        OWN,
+        QueueContent {
+            own: true,
+            ..OTHERS
+        },
+        QueueContent {
+            founding: true,
+            ..OTHERS
+        },
+    ];
+
+    /// All combinations of facts, statuses of the store, and peers, each with one of the queues.
+    fn every_case() -> impl Iterator<Item = (Facts, StoreStatus, Option<Peers>)> {
+        let kept = |is_placed| KeptGeneration {
+            generation: Generation([7; _]),
+            is_placed,
+        };
+        let generations = [None, Some(kept(false)), Some(kept(true))];
+        fn bit(number: u32, at: u32) -> bool {
+            number >> at & 1 == 1
+        }
+        fn peers(number: u32) -> Peers {
+            Peers {
+                older_than_broker: bit(number, 0).then(|| "c2".to_owned()),
+                unsure: bit(number, 1).then(|| "c4".to_owned()),
+            }
+        }
+        (0..3 << 13).flat_map(move |number: u32| {
+            let facts = Facts {
+                founded: bit(number, 0),
+                founding: bit(number, 1),
+                started: bit(number, 2),
+                lost: bit(number, 3),
+                replaced: bit(number, 4),
+                removed: bit(number, 5),
+                queues: bit(number, 6),
+                cancelled: bit(number, 7),
+                vanished: bit(number, 8),
+                first: bit(number, 9),
+                unnamed: false,
+                generation: FOUND[number as usize % FOUND.len()],
+                is_of_another: false,
+            };
+            let store_status = StoreStatus {
+                holds_position: bit(number, 10),
+                complete: bit(number, 11),
+                adopted: bit(number, 12),
+                generation: generations[number as usize >> 13],
+            };
+            let heard = (0..4).map(peers).map(Some).chain([None]);
+            heard.map(move |peers| (facts, store_status, peers))
+        })
+    }
+
+    /// A queue that disappears after the check must not be created as if it had always existed.
+    #[test]
+    fn only_who_has_said_what_is_lost_creates_a_queue() {
+        let name = CounterName::new("c1").expect("valid");
+        for (facts, store_status, peers) in every_case() {
+            let decision = decide(&name, facts, store_status, peers.as_ref());
+            let case = format!("{decision:?} of {facts:?}, {store_status:?}, {peers:?}");
+            match &decision {
+                Decision::Lose { .. } => assert!(decision.may_create(), "{case}"),
+                Decision::Consume | Decision::Adopt | Decision::Begin => {
+                    assert!(facts.queues && !decision.may_create(), "{case}");
+                    assert!(!facts.lost && !facts.cancelled && !facts.vanished, "{case}");
+                    let mismatch = facts.generation.mismatch(store_status.generation);
+                    assert!(mismatch.is_none() || decision == Decision::Adopt, "{case}");
+                }
+                _ => assert!(!decision.may_create(), "{case}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_loss_of_the_item_queue_leaves_the_generation_as_it_is() {
+        let facts = Facts {
+            lost: true,
+            ..running(OWN)
+        };
+        let lost = decision(facts, PLACED);
+        assert!(matches!(lost, Decision::Lose { .. }), "{lost:?}");
+        assert_eq!(lost.keeps(&facts), Keeps::Own);
+    }
+}

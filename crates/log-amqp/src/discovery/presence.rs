@@ -1,0 +1,398 @@
+//! Presence: every node announces itself, and receives the announcements of all others.
+//!
+//! Invariant: the last announcements are kept while the broker is away, and no count depends on
+//! them.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use lapin::options::{BasicAckOptions, BasicPublishOptions};
+use lapin::types::ShortString;
+use lapin::{Channel, Consumer};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::signing::{scope, signature, signed};
+use super::subscription::{stay_bound, subscribe};
+use super::verification::Verifier;
+use crate::broker::{Broker, BrokerError, Dialer};
+use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
+use crate::identity::{layout, sealing};
+use crate::options::AmqpOptions;
+use crate::peers::announcement::{AnnouncementMessage, note};
+use crate::peers::conflicts::belongs;
+use crate::peers::{Announcement, Nodes, Role, Witnesses};
+use headcount_runtime::supervisor::Task;
+
+/// The number of announcement intervals to listen before silence counts.
+pub(crate) const LISTEN_INTERVALS: u32 = 3;
+/// How long an announcement to a new node waits for others that are new too.
+const INTRODUCTION_DELAY: Duration = Duration::from_millis(50);
+
+/// Announces this node and listens for announcements until it is dropped.
+pub struct Presence {
+    nodes: watch::Receiver<Arc<Nodes>>,
+    everybody: watch::Receiver<Arc<Nodes>>,
+    /// Since when it has been listening; none while it is not.
+    listening: watch::Receiver<Option<Instant>>,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Presence {
+    /// Announces this node as `node`, which must be a unique name, with what `announce` returns at
+    /// that moment. Must be called on a Tokio runtime, which runs its tasks.
+    #[must_use]
+    pub fn start(
+        options: AmqpOptions,
+        node: String,
+        announce: Arc<dyn Fn() -> Announcement + Send + Sync>,
+    ) -> Self {
+        let options = Arc::new(options);
+        let own = announce().life;
+        let (mut presence, heard_peers) = Self::listen(Arc::clone(&options), Some(own));
+        let supervisor = options.supervisor.clone();
+        let announcer = Announcer {
+            node,
+            announce,
+            heard_peers,
+        };
+        let announcing = announce_always(options, announcer);
+        let announcing = supervisor.spawn(Task::Announcer, announcing);
+        presence.tasks.push(announcing);
+        presence
+    }
+
+    /// Listens without announcing anything, for an operator's command.
+    pub(crate) fn listen_only(options: Arc<AmqpOptions>) -> Self {
+        Self::listen(options, None).0
+    }
+
+    /// Listens as the process with this life, if it announces itself.
+    fn listen(options: Arc<AmqpOptions>, life: Option<u64>) -> (Self, HeardPeers) {
+        let (own, nodes) = watch::channel(Arc::<Nodes>::default());
+        let (all, everybody) = watch::channel(Arc::<Nodes>::default());
+        let (ready, listening) = watch::channel(None);
+        let supervisor = options.supervisor.clone();
+        let (heard, whom) = watch::channel(Vec::new());
+        let heard_peers = HeardPeers {
+            heard: whom,
+            number: Arc::default(),
+        };
+        let recorder = Recorder {
+            cluster_id: options.cluster_id.clone(),
+            verifier: Verifier::new(options.secret.clone(), scope(&options), life),
+            life,
+            own_number: Arc::clone(&heard_peers.number),
+            has_dropped_unsigned: false,
+            witnesses: options.witnesses.clone(),
+            heard,
+            own,
+            all,
+        };
+        let tasks = vec![supervisor.spawn(Task::Listener, listen(options, recorder, ready))];
+        let presence = Self {
+            nodes,
+            everybody,
+            listening,
+            tasks,
+        };
+        (presence, heard_peers)
+    }
+
+    /// Waits until it listens.
+    pub(crate) async fn listening(&self) {
+        let mut listening = self.listening.clone();
+        // Does not fail: the task listens until this value is dropped.
+        let _ = listening.wait_for(Option::is_some).await;
+    }
+
+    /// Since when it has been listening without a break; none while it is not.
+    #[must_use]
+    pub fn listening_since(&self) -> watch::Receiver<Option<Instant>> {
+        self.listening.clone()
+    }
+
+    /// The nodes of this cluster that announced themselves, including this one.
+    #[must_use]
+    pub fn nodes(&self) -> watch::Receiver<Arc<Nodes>> {
+        self.nodes.clone()
+    }
+
+    /// The nodes of all clusters that announced themselves, for
+    /// [`ConflictDetector`](crate::peers::ConflictDetector) only.
+    #[must_use]
+    pub fn everybody(&self) -> watch::Receiver<Arc<Nodes>> {
+        self.everybody.clone()
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        for task in &self.tasks {
+            task.abort();
+        }
+    }
+}
+
+/// What the listener and the announcer of a node share.
+struct HeardPeers {
+    /// The lives that were heard, with the last number of each. It is marked as changed when there
+    /// is a new one.
+    heard: watch::Receiver<Vec<(u64, u64)>>,
+    /// The number of the last announcement.
+    number: Arc<AtomicU64>,
+}
+
+/// Announces a node.
+struct Announcer {
+    node: String,
+    announce: Arc<dyn Fn() -> Announcement + Send + Sync>,
+    heard_peers: HeardPeers,
+}
+
+async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) -> Infallible {
+    let mut dialer = Dialer::new(Arc::clone(&options), "announcing");
+    loop {
+        let link = dialer.dial().await;
+        let mut broker = Broker::new(Arc::clone(&options), &link);
+        let announced = async {
+            let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
+            // Other nodes would take it for one of them, and wait for its counters.
+            if let Some(why) = layout::check(&mut broker).await? {
+                return Err(BrokerError::undone(why));
+            }
+            let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+            tokio::select! {
+                announced = announcer.announce_until_lost(&mut broker, &mut dialer) => announced,
+                () = isolated => Ok(()),
+            }
+        };
+        if let Err(error) = announced.await {
+            dialer.note_failure(&error);
+        }
+        link.close().await;
+    }
+}
+
+impl Announcer {
+    async fn announce_until_lost(
+        &mut self,
+        broker: &mut Broker,
+        dialer: &mut Dialer,
+    ) -> Result<(), BrokerError> {
+        broker.declare_presence().await?;
+        let channel = broker.fresh_channel().await?;
+        let mut ticks = tokio::time::interval(broker.options.presence_interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.is_introduced() => {}
+            }
+            if let Some(bytes) = self.next_message(&broker.options) {
+                publish(broker, &channel, &bytes, dialer).await?;
+            }
+        }
+    }
+
+    /// Resolves when another node was heard for the first time. It learns that from the next
+    /// announcement, so that the two need not wait for an interval to meet.
+    async fn is_introduced(&mut self) {
+        if self.heard_peers.heard.changed().await.is_err() {
+            pending::<()>().await;
+        }
+        tokio::time::sleep(INTRODUCTION_DELAY).await;
+    }
+
+    /// The next announcement.
+    fn next_message(&mut self, options: &AmqpOptions) -> Option<Vec<u8>> {
+        let mut announcement = (self.announce)();
+        if let Some(secret) = &options.secret {
+            let number = &self.heard_peers.number;
+            announcement.number = number.fetch_add(1, Ordering::Relaxed) + 1;
+            announcement.heard = self.heard_peers.heard.borrow_and_update().clone();
+            announcement.sealed = secret.is_sealed();
+        }
+        let message = AnnouncementMessage {
+            node: self.node.clone(),
+            announcement,
+        };
+        serde_json::to_vec(&message).ok()
+    }
+}
+
+/// Publishes an announcement, signed if the cluster has a secret.
+pub(super) async fn publish(
+    broker: &Broker,
+    channel: &Channel,
+    bytes: &[u8],
+    dialer: &mut Dialer,
+) -> Result<(), BrokerError> {
+    let published = channel.basic_publish(
+        broker.names.presence().into(),
+        ShortString::default(),
+        BasicPublishOptions::default(),
+        bytes,
+        signed(&broker.options, bytes),
+    );
+    // A timeout only means that the broker is blocked, so the connection is kept.
+    if let Ok(published) = tokio::time::timeout(broker.options.confirm_timeout, published).await {
+        published?;
+        dialer.worked();
+    }
+    Ok(())
+}
+
+async fn listen(
+    options: Arc<AmqpOptions>,
+    mut recorder: Recorder,
+    ready: watch::Sender<Option<Instant>>,
+) -> Infallible {
+    let mut dialer = Dialer::new(Arc::clone(&options), "listening");
+    loop {
+        let link = dialer.dial().await;
+        let mut broker = Broker::new(Arc::clone(&options), &link);
+        let subscribed = async {
+            let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
+            if options.secret.is_some() {
+                // Before the first announcement is believed.
+                sealing::inspect(&mut broker).await?;
+            }
+            Ok::<_, BrokerError>((subscribe(&mut broker).await?, here))
+        };
+        match subscribed.await {
+            Ok((subscription, here)) => {
+                dialer.worked();
+                ready.send_replace(Some(Instant::now()));
+                let (mut bound, channel) = (broker.again(), subscription.channel);
+                // An operator's command concludes from silence, so it listens without a break.
+                let is_node = recorder.life.is_some();
+                let unheard = hears_no_coordinator(broker.again(), recorder.own.subscribe());
+                tokio::select! {
+                    () = record(subscription.consumer, &mut recorder) => {}
+                    error = stay_bound(&mut bound, &channel, subscription.queue) => {
+                        tracing::warn!(%error, "subscription to announcements lost; renewing it");
+                    }
+                    () = cluster_probe::found_elsewhere(broker.again(), here) => {}
+                    () = unheard, if is_node => {}
+                }
+                ready.send_replace(None);
+            }
+            Err(error) => dialer.note_failure(&error),
+        }
+        dialer.hang_up(link).await;
+    }
+}
+
+/// Where announcements are recorded.
+struct Recorder {
+    cluster_id: Option<String>,
+    verifier: Verifier,
+    /// The life of this process, if it announces itself.
+    life: Option<u64>,
+    own_number: Arc<AtomicU64>,
+    /// Whether the nodes that did not sign were forgotten, after the cluster was sealed.
+    has_dropped_unsigned: bool,
+    witnesses: Witnesses,
+    heard: watch::Sender<Vec<(u64, u64)>>,
+    own: watch::Sender<Arc<Nodes>>,
+    all: watch::Sender<Arc<Nodes>>,
+}
+
+/// Records announcements until the connection is lost.
+async fn record(mut consumer: Consumer, recorder: &mut Recorder) {
+    let since = Instant::now();
+    while let Some(Ok(delivery)) = consumer.next().await {
+        recorder.receive(&delivery.data, signature(&delivery.properties), since);
+        let taken = delivery.acker.ack(BasicAckOptions::default()).await;
+        if !taken.unwrap_or(false) {
+            return;
+        }
+    }
+}
+
+impl Recorder {
+    /// Records an announcement that is believed. It has listened since `since`.
+    fn receive(&mut self, bytes: &[u8], signature: Option<&[u8]>, since: Instant) {
+        let now = Instant::now();
+        let own_number = self.own_number.load(Ordering::Relaxed);
+        let verified = self.verifier.verify(bytes, signature, own_number, now);
+        if self.verifier.is_sealed() && !self.has_dropped_unsigned {
+            self.drop_unsigned();
+            self.has_dropped_unsigned = true;
+        }
+        let heard = self.verifier.heard(now);
+        self.heard.send_if_modified(|before| {
+            let is_new = |(life, _): &(u64, u64)| before.iter().all(|(known, _)| known != life);
+            let has_new = heard.iter().any(is_new);
+            *before = heard;
+            has_new
+        });
+        let message = match verified {
+            Ok(message) => message,
+            Err(why) => return self.verifier.warn(why, bytes, now),
+        };
+        if message.announcement.is_signed {
+            // A machine that was restored with its memory continues with numbers that were used.
+            for (life, number) in &message.announcement.heard {
+                if Some(*life) == self.life {
+                    self.own_number.fetch_max(*number, Ordering::Relaxed);
+                }
+            }
+        }
+        let belongs = belongs(self.cluster_id.as_deref(), &message.announcement.cluster);
+        if belongs {
+            self.witnesses.hear(&message.announcement);
+        }
+        let nodes = [Some(&self.all), belongs.then_some(&self.own)];
+        for nodes in nodes.into_iter().flatten() {
+            let said = message.clone();
+            nodes.send_modify(|nodes| note(Arc::make_mut(nodes), said, since, now));
+        }
+    }
+
+    /// Forgets the nodes that did not sign.
+    fn drop_unsigned(&self) {
+        for nodes in [&self.all, &self.own] {
+            nodes.send_modify(|nodes| {
+                Arc::make_mut(nodes).retain(|_, sighting| sighting.announcement.is_signed);
+            });
+        }
+    }
+}
+
+/// Waits until `found` accepts the nodes, or forever if nobody listens any more.
+pub(crate) async fn wait_for(
+    nodes: &mut watch::Receiver<Arc<Nodes>>,
+    found: impl FnMut(&Arc<Nodes>) -> bool,
+) {
+    if nodes.wait_for(found).await.is_err() {
+        pending::<()>().await;
+    }
+}
+
+pub(crate) fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
+    let mut heard = nodes.values();
+    heard.any(|node| node.announcement.role == Role::Coordinator)
+}
+
+/// Resolves if no coordinator is heard at a node of the broker that may not carry the cluster. Then
+/// the names that would prove where the cluster is may be announced at another address.
+pub(super) async fn hears_no_coordinator(mut broker: Broker, nodes: watch::Receiver<Arc<Nodes>>) {
+    tokio::time::sleep(broker.options.presence_interval * LISTEN_INTERVALS).await;
+    let stays = broker.options.urls.len() < 2
+        || has_coordinator(&nodes.borrow())
+        || cluster_probe::has_witness(&mut broker).await
+            && matches!(
+                cluster_probe::probe(&mut broker).await,
+                Ok(ProbeResult::Cluster)
+            );
+    if stays {
+        std::future::pending::<()>().await;
+    }
+}

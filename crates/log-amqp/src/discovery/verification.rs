@@ -1,0 +1,344 @@
+//! Which announcements a node believes.
+//!
+//! Invariant: in a sealed cluster, only a process that knows the cluster's secret changes what a
+//! node knows of others, and each of its announcements does so at most once.
+//!
+//! Whoever may publish on the broker can send announcements, and can repeat recorded ones. So an
+//! announcement is signed, and its number grows within a life. That alone would not tell a process
+//! that runs from the recorded messages of an earlier one, which may name an address that somebody
+//! else has now. Clocks jump, so no time helps. Instead, each announcement lists whom its node has
+//! heard: a process that has heard this one runs now, and the two have *met*.
+//!
+//! A node asks nothing of a counter that it has not met, and does not end because of a node that it
+//! has not met. Whatever could make an answer inexact if it is ignored is believed of all: a
+//! process that runs may fail to hear this one.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::signing::is_signed;
+use crate::peers::Announcement;
+use crate::peers::announcement::{AnnouncementMessage, LIVES_FOR, read};
+use headcount_auth::ClusterSecret;
+
+/// The most processes whose numbers are remembered. They are not forgotten earlier, so that a
+/// recorded announcement proves nothing to a node that heard its process.
+const LIVES_MAX: usize = 4_096;
+/// The most processes that an announcement lists.
+const HEARD_MAX: usize = 256;
+/// How many of this node's announcements ago a process must have heard it. A recorded announcement
+/// is older.
+const HEARD_AGO_MAX: u64 = 64;
+/// The time between two warnings of one kind.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Why an announcement is not believed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rejected {
+    /// It is not an announcement.
+    Unreadable,
+    /// It is not signed with the secret of this sealed cluster.
+    Unsigned,
+    /// It, or a later one of the same life, has arrived before.
+    Repeated,
+}
+
+/// What is remembered of a process that knows the secret.
+#[derive(Debug, Clone, Copy)]
+struct Life {
+    /// The highest number that it announced.
+    number: u64,
+    heard_at: Instant,
+    /// Whether it has heard this process.
+    is_met: bool,
+}
+
+/// Decides which announcements a node believes.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    secret: Option<ClusterSecret>,
+    scope: String,
+    /// The life of this process; none if it does not announce itself. Then it can't be heard.
+    own: Option<u64>,
+    lives: BTreeMap<u64, Life>,
+    warned: BTreeMap<Rejected, Instant>,
+}
+
+impl Verifier {
+    pub(crate) fn new(secret: Option<ClusterSecret>, scope: String, own: Option<u64>) -> Self {
+        Self {
+            secret,
+            scope,
+            own,
+            lives: BTreeMap::new(),
+            warned: BTreeMap::new(),
+        }
+    }
+
+    /// Decides about an announcement that arrives at `now` with the code `given`. `own_number` is
+    /// the number of this node's last announcement.
+    pub(crate) fn verify(
+        &mut self,
+        bytes: &[u8],
+        given: Option<&[u8]>,
+        own_number: u64,
+        now: Instant,
+    ) -> Result<AnnouncementMessage, Rejected> {
+        let Some(secret) = &self.secret else {
+            return read(bytes).ok_or(Rejected::Unreadable);
+        };
+        let is_signed = is_signed(secret, &self.scope, bytes, given);
+        if !is_signed && !secret.is_open() {
+            // Strangers cost no more than this.
+            return Err(Rejected::Unsigned);
+        }
+        let mut message = read(bytes).ok_or(Rejected::Unreadable)?;
+        let node = &mut message.announcement;
+        if !is_signed {
+            // A process that signs does not stop to do so.
+            return match self.lives.contains_key(&node.life) {
+                true => Err(Rejected::Unsigned),
+                false => Ok(message),
+            };
+        }
+        if node.sealed && secret.seal() {
+            tracing::info!("cluster is sealed: only what is signed with its secret is believed");
+        }
+        node.is_signed = true;
+        node.is_unmet = !self.meet(node, own_number, now)?;
+        Ok(message)
+    }
+
+    /// Whether only what is signed is believed.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.secret.as_ref().is_some_and(ClusterSecret::is_sealed)
+    }
+
+    /// Notes an announcement of a process that knows the secret. Returns whether the process has
+    /// heard this one.
+    fn meet(
+        &mut self,
+        node: &Announcement,
+        own_number: u64,
+        now: Instant,
+    ) -> Result<bool, Rejected> {
+        let life = match self.lives.entry(node.life) {
+            Entry::Occupied(known) if known.get().number >= node.number => {
+                return Err(Rejected::Repeated);
+            }
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => place.insert(Life {
+                number: 0,
+                heard_at: now,
+                is_met: false,
+            }),
+        };
+        (life.number, life.heard_at) = (node.number, now);
+        let has_heard = |&(whom, number): &(u64, u64)| {
+            Some(whom) == self.own && number.saturating_add(HEARD_AGO_MAX) >= own_number
+        };
+        // An operator's command announces nothing, so nobody can hear it.
+        life.is_met |= self.own.is_none_or(|own| own == node.life);
+        life.is_met |= node.heard.iter().any(has_heard);
+        let is_met = life.is_met;
+        if self.lives.len() > LIVES_MAX {
+            let oldest = self.lives.iter().min_by_key(|(_, life)| life.heard_at);
+            let oldest = oldest.map(|(life, _)| *life);
+            oldest.and_then(|oldest| self.lives.remove(&oldest));
+        }
+        Ok(is_met)
+    }
+
+    /// The lives that were heard, with their last numbers, for this node's announcements.
+    pub(crate) fn heard(&self, now: Instant) -> Vec<(u64, u64)> {
+        let lives = self.lives.iter();
+        let recent = lives.filter(|(_, life)| now.duration_since(life.heard_at) < LIVES_FOR);
+        let listed = recent.map(|(&of, life)| (of, life.number));
+        listed.take(HEARD_MAX).collect()
+    }
+
+    /// Warns of an announcement that is not believed, at most once a minute for each reason.
+    pub(crate) fn warn(&mut self, why: Rejected, bytes: &[u8], now: Instant) {
+        let what = match why {
+            Rejected::Unsigned => {
+                "announcement is not signed with this cluster's secret; ignoring it. If it is of a \
+                 node of this cluster, give that node the cluster's secret and this release"
+            }
+            Rejected::Repeated => "announcement was received before; ignoring it",
+            // Later releases may have other messages.
+            Rejected::Unreadable => return,
+        };
+        let last = self.warned.get(&why);
+        if last.is_some_and(|last| now.duration_since(*last) < WARNING_INTERVAL) {
+            return;
+        }
+        self.warned.insert(why, now);
+        let node = read(bytes).map(|message| message.announcement);
+        let node = node.unwrap_or_default();
+        tracing::warn!(
+            name = node.name,
+            url = node.url,
+            release = node.version,
+            "{what}"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::discovery::signing::scope;
+    use crate::options::AmqpOptions;
+    use crate::peers::{Announcement, Role};
+    use headcount_auth::Purpose;
+
+    const OWN: u64 = 1;
+
+    fn secret() -> ClusterSecret {
+        ClusterSecret::new("the-cluster-secret").expect("valid")
+    }
+
+    fn of_counter(life: u64, number: u64, heard: &[(u64, u64)]) -> AnnouncementMessage {
+        AnnouncementMessage {
+            node: format!("c1-{life}"),
+            announcement: Announcement {
+                role: Role::Counter,
+                name: "c1".to_owned(),
+                life,
+                number,
+                heard: heard.to_vec(),
+                ..Announcement::default()
+            },
+        }
+    }
+
+    fn written(message: &AnnouncementMessage) -> Vec<u8> {
+        serde_json::to_vec(message).expect("JSON")
+    }
+
+    const SCOPE: &str = "v1/headcount";
+
+    fn verifier(secret: &ClusterSecret, own: Option<u64>) -> Verifier {
+        Verifier::new(Some(secret.clone()), SCOPE.to_owned(), own)
+    }
+
+    /// Has `verifier` decide about a message that is signed with `by` in `scope`. Returns whether
+    /// the two processes have met.
+    fn signed(
+        verifier: &mut Verifier,
+        (by, scope): (&ClusterSecret, &str),
+        message: &AnnouncementMessage,
+    ) -> Result<bool, Rejected> {
+        let bytes = written(message);
+        let code = by
+            .key()
+            .mac(Purpose::Announcement, &[scope.as_bytes(), &bytes]);
+        let verified = verifier.verify(&bytes, Some(code.as_bytes()), 100, Instant::now())?;
+        assert!(verified.announcement.is_signed);
+        Ok(!verified.announcement.is_unmet)
+    }
+
+    #[test]
+    fn a_sealed_cluster_believes_only_what_is_signed() {
+        let secret = secret();
+        let mut verifier = verifier(&secret, Some(OWN));
+        secret.open();
+        let message = of_counter(2, 1, &[(OWN, 100)]);
+        let (bytes, now) = (written(&message), Instant::now());
+        let early = verifier.verify(&bytes, None, 0, now).expect("believed");
+        assert!(!verifier.is_sealed());
+        assert!(!early.announcement.is_signed, "of an earlier release");
+        secret.seal();
+        assert!(verifier.is_sealed());
+        for code in [None, Some(&[0; 32][..]), Some(b"short")] {
+            let denied = verifier.verify(&bytes, code, 0, now).err();
+            assert_eq!(denied, Some(Rejected::Unsigned));
+        }
+        let other = ClusterSecret::new("some-other-secret").expect("valid");
+        for by in [(&other, SCOPE), (&secret, "v2/headcount")] {
+            let denied = signed(&mut verifier, by, &message);
+            assert_eq!(denied, Err(Rejected::Unsigned));
+        }
+        assert!(verifier.lives.is_empty(), "strangers take no memory");
+    }
+
+    /// Clusters on one broker may have the same secret.
+    #[test]
+    fn a_signature_is_bound_to_the_virtual_host_and_the_prefix() {
+        let options = |url: &str, prefix: &str| AmqpOptions {
+            prefix: prefix.to_owned(),
+            ..AmqpOptions::new(vec![url.parse().expect("valid")])
+        };
+        let scope = |url, prefix| scope(&options(url, prefix));
+        let of_one = scope("amqp://a/v1", "headcount");
+        assert_eq!(of_one, SCOPE);
+        assert_eq!(of_one, scope("amqp://b/v1", "headcount"), "another node");
+        assert_ne!(of_one, scope("amqp://a/v2", "headcount"));
+        assert_ne!(of_one, scope("amqp://a/v1", "other"));
+    }
+
+    #[test]
+    fn a_process_that_signs_does_not_stop_to_do_so() {
+        let secret = secret();
+        let mut verifier = verifier(&secret, Some(OWN));
+        let by = (&secret, SCOPE);
+        assert_eq!(signed(&mut verifier, by, &of_counter(2, 1, &[])), Ok(false));
+        let unsigned = written(&of_counter(2, 2, &[]));
+        let denied = verifier.verify(&unsigned, None, 0, Instant::now()).err();
+        assert_eq!(denied, Some(Rejected::Unsigned));
+    }
+
+    #[test]
+    fn a_process_that_has_heard_this_one_runs_now() {
+        let secret = secret();
+        let mut verifier = verifier(&secret, Some(OWN));
+        let mut say = |life, number, heard| {
+            let message = of_counter(life, number, heard);
+            signed(&mut verifier, (&secret, SCOPE), &message)
+        };
+        assert_eq!(say(2, 1, &[]), Ok(false));
+        assert_eq!(say(2, 2, &[(7, 100)]), Ok(false));
+        assert_eq!(say(2, 3, &[(OWN, 99)]), Ok(true));
+        assert_eq!(say(2, 3, &[(OWN, 99)]), Err(Rejected::Repeated));
+        assert_eq!(say(2, 4, &[]), Ok(true), "it is known");
+        // What was recorded when this process had announced itself much less often.
+        let recorded = [(OWN, 100 - HEARD_AGO_MAX - 1)];
+        assert_eq!(say(3, 900, &recorded), Ok(false));
+        assert_eq!(say(OWN, 1, &[]), Ok(true), "itself");
+        let listed = verifier.heard(Instant::now());
+        assert_eq!(listed, [(OWN, 1), (2, 4), (3, 900)]);
+        assert!(verifier.heard(Instant::now() + LIVES_FOR).is_empty());
+        let mut operator = self::verifier(&secret, None);
+        let heard = signed(&mut operator, (&secret, SCOPE), &of_counter(2, 1, &[]));
+        assert_eq!(heard, Ok(true), "nobody hears an operator's command");
+    }
+
+    #[test]
+    fn a_signed_announcement_of_a_sealed_cluster_seals() {
+        let secret = secret();
+        let mut verifier = verifier(&secret, Some(OWN));
+        secret.open();
+        let mut message = of_counter(2, 1, &[]);
+        message.announcement.sealed = true;
+        let unsigned = verifier.verify(&written(&message), None, 0, Instant::now());
+        assert!(unsigned.is_ok() && !secret.is_sealed());
+        let by = self::secret();
+        signed(&mut verifier, (&by, SCOPE), &message).expect("believed");
+        assert!(secret.is_sealed());
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let secret = secret();
+        let mut verifier = verifier(&secret, Some(OWN));
+        for life in 2..LIVES_MAX as u64 + 50 {
+            let heard = signed(&mut verifier, (&secret, SCOPE), &of_counter(life, 1, &[]));
+            assert_eq!(heard, Ok(false));
+        }
+        assert_eq!(verifier.lives.len(), LIVES_MAX);
+        assert_eq!(verifier.heard(Instant::now()).len(), HEARD_MAX);
+    }
+}

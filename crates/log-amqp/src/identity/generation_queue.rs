@@ -1,0 +1,270 @@
+//! A counter's generation queue: declaring it, publishing to it and reading it.
+//!
+//! Invariant: reading leaves every message in the queue.
+//!
+//! While messages are read, the connection that reads holds them, under a lock that ends with that
+//! connection. So after a reader that hangs, the next reader waits until the broker gives up on the
+//! connection, and does not mistake the held messages for lost ones.
+//!
+//! Other processes inspect the queue only if it seems to be empty. They must not wait for each
+//! other, because each can wait for a queue without a majority. So they take no lock, but consume
+//! an empty queue meanwhile, which shows that somebody may hold the messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::message::BasicGetMessage;
+use lapin::options::{BasicAckOptions, BasicGetOptions, BasicNackOptions, QueueDeclareOptions};
+use lapin::protocol::constants::REPLY_SUCCESS;
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{Channel, Confirmation, Consumer};
+use tokio::time::Instant;
+
+use super::generation::{Author, GenerationMessage, QueueContent};
+use crate::broker::names::lasting_arguments;
+use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent, Missing, connection, timed};
+use crate::options::AmqpOptions;
+use headcount_model::{CounterName, Generation, KeptGeneration};
+
+/// How often the queue is read before a mismatch counts. Messages that a closed connection held
+/// return some moments later.
+const CHECKS: usize = 4;
+/// After this number of intervals of heartbeats, the broker has closed the connection of a process
+/// that hangs.
+const HEARTBEATS_MISSED_MAX: u32 = 4;
+/// The pause between two reads.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// After this time without an inspection, the broker deletes the queue that shows them.
+const INSPECTIONS_UNUSED_MS: i64 = 3_600_000;
+/// The most messages that are read. The queue holds more only if somebody adds them by hand.
+const MESSAGES_MAX: usize = 1_000;
+/// Why a message was returned.
+pub(crate) const NO_QUEUE: &str = "the generation queue does not exist";
+
+impl Broker {
+    /// Declares the counter's generation queue; an existing one stays.
+    pub(crate) async fn declare_generation(
+        &mut self,
+        counter: &CounterName,
+    ) -> Result<(), BrokerError> {
+        let queue = self.names.generation(counter);
+        let arguments = lasting_arguments(self.options.queue_type);
+        let options = QueueDeclareOptions::durable();
+        self.declare(&queue, options, arguments).await.map(|_| ())
+    }
+}
+
+/// Reads the counter's queue and classifies its messages for a store that remembers `kept`. The
+/// messages stay in the queue.
+///
+/// While another process inspects the queue, it may hold the messages, so a mismatch proves
+/// nothing. If it hangs, the broker gives up on it and the messages return.
+pub(crate) async fn inspect(
+    broker: &mut Broker,
+    counter: &CounterName,
+    kept: Option<KeptGeneration>,
+) -> Result<QueueContent, BrokerError> {
+    let (mut checks, begun) = (0, Instant::now());
+    let held_max = broker.options.heartbeat * HEARTBEATS_MISSED_MAX;
+    loop {
+        lock(broker, counter).await?;
+        let taken = take(broker, counter).await?;
+        let messages = taken.as_ref().map(TakenMessages::messages);
+        let found = QueueContent::of(messages.as_deref(), kept);
+        if let Some(taken) = taken {
+            taken.give_back().await?;
+        }
+        unlock(broker, counter).await?;
+        if found.mismatch(kept).is_none() || begun.elapsed() >= held_max {
+            return Ok(found);
+        }
+        if broker.consumers(&broker.names.inspections(counter)).await? == 0 {
+            checks += 1;
+        }
+        if checks == CHECKS {
+            return Ok(found);
+        }
+        tokio::time::sleep(CHECK_PAUSE).await;
+    }
+}
+
+/// Shows that this process may hold messages of the counter's queue, until its connection ends. The
+/// result must be kept until then.
+pub(super) async fn signal_inspection(
+    broker: &mut Broker,
+    counter: &CounterName,
+) -> Result<(Channel, Consumer), BrokerError> {
+    let queue = broker.names.inspections(counter);
+    let mut arguments = FieldTable::default();
+    let unused_ms = AMQPValue::LongLongInt(INSPECTIONS_UNUSED_MS);
+    arguments.insert("x-expires".into(), unused_ms);
+    let options = QueueDeclareOptions::durable();
+    broker.declare(&queue, options, arguments).await?;
+    broker.consume(&queue, "looking", 1).await
+}
+
+/// Takes a message from the counter's queue, which returns with the connection. Returns whether
+/// there was one.
+pub(super) async fn take_one(broker: &Broker, counter: &CounterName) -> Result<bool, BrokerError> {
+    let queue = broker.names.generation(counter);
+    let channel = broker.fresh_channel().await?;
+    let taken = timed(channel.basic_get(queue.into(), BasicGetOptions::default())).await?;
+    Ok(taken.is_some())
+}
+
+/// A new random generation.
+pub(crate) fn draw() -> Result<Generation, BrokerError> {
+    let mut generation = Generation([0; _]);
+    getrandom::fill(&mut generation.0)
+        .map_err(|error| BrokerError::Undone(format!("no random bytes available: {error}")))?;
+    Ok(generation)
+}
+
+/// Publishes a message of the bootstrap to the generation queue of each counter.
+pub(super) async fn publish_bootstrap(
+    broker: &Broker,
+    counters: &[CounterName],
+) -> Result<(), BrokerError> {
+    let options = Arc::clone(&broker.options);
+    let mut dialer = Dialer::new(options, "founding");
+    let dialed = dialer.dial_once_at(broker.address).await;
+    let mut link = dialed.map_err(|(url, error)| BrokerError::Undone(format!("{url}: {error}")))?;
+    let mut published = Ok(true);
+    for counter in counters {
+        let message = GenerationMessage {
+            author: Author::Founding,
+            generation: draw()?,
+        };
+        let queue = broker.names.generation(counter);
+        published = publish(&mut link, &broker.options, &queue, message).await;
+        if published != Ok(true) {
+            break;
+        }
+    }
+    link.close().await;
+    published?
+        .then_some(())
+        .ok_or_else(|| BrokerError::undone(NO_QUEUE))
+}
+
+/// Publishes a message and waits until the queue has confirmed it; false if there is no queue.
+pub(crate) async fn publish(
+    link: &mut Link,
+    options: &AmqpOptions,
+    queue: &str,
+    message: GenerationMessage,
+) -> Result<bool, BrokerError> {
+    let connection = Arc::clone(&link.connection);
+    let bytes = message.encode();
+    let confirmed = async {
+        let channel = connection::confirming_channel(&connection).await?;
+        let published = connection::publish(&channel, queue, &bytes, true);
+        let confirmation = timed(async { published.await?.await }).await?;
+        timed(channel.close(REPLY_SUCCESS, "OK".into())).await?;
+        Ok(confirmation)
+    };
+    let confirmation = tokio::select! {
+        confirmed = tokio::time::timeout(options.confirm_timeout, confirmed) => {
+            let wait = options.confirm_timeout;
+            confirmed.unwrap_or(Err(BrokerError::Timeout(wait)))?
+        }
+        refused = ended_or_blocked(link) => return Err(BrokerError::undone(refused)),
+    };
+    match confirmation {
+        Confirmation::Ack(None) => Ok(true),
+        Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_)) => Ok(false),
+        Confirmation::Nack(None) | Confirmation::NotRequested => {
+            Err(BrokerError::undone("the broker rejected the message"))
+        }
+    }
+}
+
+/// Waits until the broker accepts no more messages on a connection; returns the reason.
+async fn ended_or_blocked(link: &mut Link) -> &'static str {
+    loop {
+        match link.event().await {
+            LinkEvent::Blocked(_) => return "the broker blocks publishing",
+            LinkEvent::Gone => return "the connection was lost",
+            LinkEvent::Unblocked => {}
+        }
+    }
+}
+
+/// Acknowledges all messages in the counter's queue except those with `generation`.
+pub(crate) async fn keep_only(
+    broker: &mut Broker,
+    counter: &CounterName,
+    generation: Generation,
+) -> Result<(), BrokerError> {
+    lock(broker, counter).await?;
+    if let Some(taken) = take(broker, counter).await? {
+        for (message, taken) in taken.messages().iter().zip(&taken.taken) {
+            if message.is_none_or(|message| message.generation != generation) {
+                timed(taken.acker.ack(BasicAckOptions::default())).await?;
+            }
+        }
+        taken.give_back().await?;
+    }
+    unlock(broker, counter).await
+}
+
+/// Waits for the lock on reading the counter's generation queue. It ends with the connection of its
+/// holder.
+pub(crate) async fn lock(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
+    let lock = broker.names.generation_lock(counter);
+    broker.lock_by(lock).await
+}
+
+async fn unlock(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
+    let lock = broker.names.generation_lock(counter);
+    broker.unlock_by(lock).await
+}
+
+/// Messages taken from the queue and not acknowledged; no other connection can get them.
+struct TakenMessages {
+    channel: Channel,
+    taken: Vec<BasicGetMessage>,
+}
+
+/// Takes all messages; none if the queue does not exist.
+async fn take(
+    broker: &Broker,
+    counter: &CounterName,
+) -> Result<Option<TakenMessages>, BrokerError> {
+    let queue = broker.names.generation(counter);
+    let channel = broker.fresh_channel().await?;
+    let mut taken = Vec::new();
+    while taken.len() < MESSAGES_MAX {
+        let options = BasicGetOptions { no_ack: false };
+        match timed(channel.basic_get(queue.as_str().into(), options)).await {
+            Ok(Some(message)) => taken.push(message),
+            Ok(None) => break,
+            Err(error) if error.missing() == Some(Missing::Queue) => return Ok(None),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Some(TakenMessages { channel, taken }))
+}
+
+impl TakenMessages {
+    fn messages(&self) -> Vec<Option<GenerationMessage>> {
+        let messages = self
+            .taken
+            .iter()
+            .map(|it| GenerationMessage::decode(&it.data));
+        messages.collect()
+    }
+
+    /// Returns all unacknowledged messages to the queue.
+    async fn give_back(self) -> Result<(), BrokerError> {
+        const ALL: u64 = 0;
+        let options = BasicNackOptions {
+            multiple: true,
+            requeue: true,
+        };
+        if !self.taken.is_empty() {
+            timed(self.channel.basic_nack(ALL, options)).await?;
+        }
+        timed(self.channel.close(REPLY_SUCCESS, "OK".into())).await
+    }
+}

@@ -1,0 +1,200 @@
+//! The layout of a cluster with several partitions, as the broker keeps it.
+//!
+//! Each partition is a cluster of its own, with a prefix of its own. So nodes with other settings
+//! would not meet: they would keep items in queues that nobody reads, and count them again.
+//!
+//! Invariant: nothing is published before the broker has the layout of this node's settings. One
+//! prefix has one layout, or one partition and none.
+//!
+//! The layout is the alternate exchange of the exchange for items that a cluster with one partition
+//! declares first: RabbitMQ compares this argument, and no other, when an exchange is declared
+//! again (`assert_args_equivalence` in `rabbit_exchange`). So of two nodes that disagree, one is
+//! refused, whatever their releases. Nothing is published to the exchange, so the alternate one
+//! need not exist.
+
+use std::collections::BTreeSet;
+
+use lapin::types::{AMQPValue, FieldTable};
+
+use crate::broker::{Broker, BrokerError, Marker, Names};
+use crate::options::Layout;
+use headcount_model::{FirstPlacement, ItemHash, Partition};
+
+const SEVERAL: &str = "this cluster has several partitions: set --partitions, --replicas and \
+                       --counters as on its other nodes, or none of them to follow its \
+                       coordinators, for which a counter needs an empty data directory";
+const OTHER: &str = "this cluster has one partition, or was founded with other settings of \
+                     --partitions, --replicas, --placement and --counters, which cannot change: \
+                     set them as on its other nodes";
+
+const ANOTHER: &str = "in --counters, let a counter with a new name join instead, or append \
+                       +NEW,-NEW before the change";
+
+const NOT_BEGUN: &str = "no counter has started with the last change of --counters: start the \
+                         counters that get partitions by it, or those that give them up. If it is \
+                         wrong, append its opposite (headcount placement revert), because nodes \
+                         that follow may have it already";
+
+const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
+                     --counters or to the --counters-file, as on its other nodes";
+
+impl Layout {
+    /// The layout after the first `changes`, as the broker keeps it: a name below the prefix, which
+    /// every node may use.
+    fn text(&self, changes: usize) -> String {
+        let (prefix, division) = (&self.prefix, &self.division);
+        let first = match division.placement {
+            FirstPlacement::Balanced => division.counters.founding(),
+            FirstPlacement::Neighbours => format!("neighbours {}", division.counters.founding()),
+        };
+        let changes = division.counters.changes().iter().take(changes);
+        let counters = changes.fold(first, |all, change| format!("{all},{change}"));
+        let counters = ItemHash::of_id(&counters);
+        let (partitions, replicas) = (division.partitioning.count(), division.replicas);
+        format!("{prefix}.partitions.{partitions}.{replicas}.{counters:?}")
+    }
+
+    /// The number of changes of the counters.
+    fn changes(&self) -> usize {
+        self.division.counters.changes().len()
+    }
+
+    /// The exchange that keeps the layout after the first `changes`.
+    fn exchange(&self, changes: usize) -> String {
+        match changes {
+            0 => Names::of_prefix(&self.prefix).items(Partition(0)),
+            _ => format!("{}.partitions.change-{changes}", self.prefix),
+        }
+    }
+}
+
+/// Returns why the settings of this node are not those of its cluster, if they are not. They may
+/// lack the last changes.
+pub(crate) async fn check(broker: &mut Broker) -> Result<Option<String>, BrokerError> {
+    let Some(layout) = broker.options.layout.clone() else {
+        let has_several = broker.has(&Marker::Partitions).await?;
+        return Ok(has_several.then(|| SEVERAL.to_owned()));
+    };
+    for changes in 0..=layout.changes() {
+        if !broker.has_exchange(&layout.exchange(changes)).await? {
+            return Ok(None);
+        }
+        if let Some(why) = declare(broker, &layout, changes).await? {
+            return Ok(Some(why));
+        }
+    }
+    Ok(None)
+}
+
+/// The same for a coordinator, which must know all changes: it would acknowledge items without a
+/// copy for the counters that hold them now.
+pub(crate) async fn check_all(broker: &mut Broker) -> Result<Option<String>, BrokerError> {
+    if let Some(why) = check(broker).await? {
+        return Ok(Some(why));
+    }
+    Ok(lacks_change(broker).await?.then(|| OLDER.to_owned()))
+}
+
+/// Whether the broker has more changes than the settings of this node.
+pub(crate) async fn lacks_change(broker: &mut Broker) -> Result<bool, BrokerError> {
+    let layout = broker.options.layout.as_ref();
+    match layout.map(|layout| layout.exchange(layout.changes() + 1)) {
+        Some(next) => broker.has_exchange(&next).await,
+        None => Ok(false),
+    }
+}
+
+/// Whether [`store`] failed because no counter has started with a change.
+pub(crate) fn is_not_begun(error: &BrokerError) -> bool {
+    matches!(error, BrokerError::Undone(why) if why == NOT_BEGUN)
+}
+
+/// Checks the settings of a coordinator that declares, as [`check_all`] does. It stores what the
+/// broker lacks.
+pub(super) async fn store(
+    broker: &mut Broker,
+    is_founded: bool,
+) -> Result<Option<String>, BrokerError> {
+    if let Some(why) = check_all(broker).await? {
+        return Ok(Some(why));
+    }
+    let Some(layout) = broker.options.layout.clone() else {
+        return Ok(None);
+    };
+    let known = layout.changes();
+    if is_founded
+        && !broker.has_exchange(&layout.exchange(known)).await?
+        && let Some(why) = check_new(broker, &layout).await?
+    {
+        return Ok(Some(why));
+    }
+    for changes in 0..=known {
+        if let Some(why) = declare(broker, &layout, changes).await? {
+            return Ok(Some(why));
+        }
+    }
+    // For nodes and commands without a layout, whether they use the prefix of the cluster or that
+    // of the partition.
+    let whole = Names::of_prefix(&layout.prefix).marker(&Marker::Partitions);
+    broker.declare_with(&whole, FieldTable::default()).await?;
+    broker.mark(&Marker::Partitions).await?;
+    Ok(None)
+}
+
+/// How many changes of `layout` the broker has.
+pub(crate) async fn stored_changes(
+    broker: &mut Broker,
+    layout: &Layout,
+) -> Result<usize, BrokerError> {
+    let mut stored = 0;
+    while stored < layout.changes() && broker.has_exchange(&layout.exchange(stored + 1)).await? {
+        stored += 1;
+    }
+    Ok(stored)
+}
+
+/// Checks changes that the broker does not have yet, before any partition stores them: they can't
+/// be taken back. Returns why they are not possible. If no counter has started with one of them,
+/// which a wrong name looks like, it is an error, and may change.
+async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
+    let stored = stored_changes(broker, layout).await?;
+    let new = layout.replicas_now.iter().filter(|it| it.since > stored);
+    let mut not_begun: BTreeSet<usize> = new.clone().map(|it| it.since).collect();
+    for replica in new {
+        let (names, name) = (Names::of_prefix(&replica.prefix), &replica.name);
+        let removed = names.marker(&Marker::Removed(name.clone()));
+        if broker.has_exchange(&removed).await? {
+            return Ok(Some(format!(
+                "{name} was removed from this cluster, and its name cannot be used again: {ANOTHER}"
+            )));
+        }
+        let started = names.marker(&Marker::Started(name.clone()));
+        if not_begun.contains(&replica.since) && broker.has_exchange(&started).await? {
+            not_begun.remove(&replica.since);
+        }
+    }
+    match not_begun.is_empty() {
+        true => Ok(None),
+        false => Err(BrokerError::undone(NOT_BEGUN)),
+    }
+}
+
+/// Declares the exchange that keeps the layout after the first `changes`. Returns why it is another
+/// one, if there is one already.
+async fn declare(
+    broker: &mut Broker,
+    layout: &Layout,
+    changes: usize,
+) -> Result<Option<String>, BrokerError> {
+    let mut arguments = FieldTable::default();
+    let text = AMQPValue::LongString(layout.text(changes).into());
+    arguments.insert("alternate-exchange".into(), text);
+    match broker
+        .declare_with(&layout.exchange(changes), arguments)
+        .await
+    {
+        Ok(()) => Ok(None),
+        Err(error) if error.is_of_other_arguments() => Ok(Some(format!("{OTHER} ({error})"))),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,97 @@
+//! The broker's credentials and certificates, which can change while a node runs.
+//!
+//! Invariant: every connection is opened with what the settings' files have at that moment. A file
+//! that became invalid changes nothing.
+
+use std::fmt;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::url::AmqpUrl;
+
+/// How to reach the broker.
+#[derive(Debug, Clone)]
+pub struct BrokerAccess {
+    /// The broker's addresses, with their credentials.
+    pub urls: Vec<AmqpUrl>,
+    /// Certificates in PEM that are trusted for `amqps://` in addition to the system's.
+    pub authorities: Option<String>,
+}
+
+/// Reads the present credentials and certificates. The error says what is wrong with them.
+type ReadAccess = Arc<dyn Fn() -> Result<BrokerAccess, String> + Send + Sync>;
+
+/// Where the present credentials and certificates are; nowhere by default.
+#[derive(Clone, Default)]
+pub struct AccessSource {
+    read: Option<ReadAccess>,
+    /// What was read last.
+    last: Arc<Mutex<Option<BrokerAccess>>>,
+}
+
+impl AccessSource {
+    /// Credentials and certificates that `read` returns.
+    #[must_use]
+    pub fn new(read: impl Fn() -> Result<BrokerAccess, String> + Send + Sync + 'static) -> Self {
+        Self {
+            read: Some(Arc::new(read)),
+            last: Arc::default(),
+        }
+    }
+
+    /// The present credentials and certificates, or else the last valid ones.
+    pub(crate) fn current(&self) -> Option<BrokerAccess> {
+        let read = self.read.as_ref()?;
+        let mut last = self.last.lock();
+        match read() {
+            Ok(access) => *last = Some(access),
+            Err(error) => tracing::warn!(
+                error,
+                "reading the broker's credentials again failed; using the previous ones"
+            ),
+        }
+        last.clone()
+    }
+}
+
+impl fmt::Debug for AccessSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.read.is_some() { "files" } else { "none" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::AmqpOptions;
+
+    #[test]
+    fn credentials_are_those_of_the_moment_and_hosts_those_of_the_start() {
+        let url = |text: &str| text.parse::<AmqpUrl>().expect("a URL");
+        let old = url("amqp://user:old@a:5672/v");
+        let mut options = AmqpOptions::new(vec![old.clone()]);
+        let password = |options: &AmqpOptions| {
+            let (now, _) = options.credentials_now(&old);
+            now.uri().authority.userinfo.password.clone()
+        };
+        assert_eq!(password(&options), "old");
+        let found = vec![
+            url("amqp://user:other@b:5672/v"),
+            url("amqp://user:new@a:5672/v"),
+        ];
+        let access = BrokerAccess {
+            urls: found,
+            authorities: None,
+        };
+        let (sender, reads) = std::sync::mpsc::channel();
+        let reads = Mutex::new(reads);
+        options.access = AccessSource::new(move || reads.lock().recv().expect("a read"));
+        sender.send(Ok(access)).expect("read later");
+        assert_eq!(password(&options), "new");
+        sender
+            .send(Err("it is not UTF-8".to_owned()))
+            .expect("read later");
+        assert_eq!(password(&options), "new", "a damaged file changes nothing");
+    }
+}

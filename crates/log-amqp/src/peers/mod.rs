@@ -1,0 +1,13 @@
+//! What nodes announce about themselves, and what a node concludes from that.
+//!
+//! Invariant: nothing here uses the broker; `discovery` carries the announcements.
+
+pub(crate) mod announcement;
+pub(crate) mod conflicts;
+pub(crate) mod service;
+mod witnesses;
+
+pub use announcement::{Announcement, Nodes, Role, ServiceClaim, Sighting, not_reached};
+pub use conflicts::ConflictDetector;
+pub use service::{AcrossPartitions, claims};
+pub use witnesses::Witnesses;

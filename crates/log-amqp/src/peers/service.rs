@@ -1,0 +1,175 @@
+//! Which service the counters belong to, and whether restored history may join them.
+//!
+//! Invariant: history is refused only if it can't be the past of this cluster. A merge can't be
+//! undone, so a store that arrives teaches nobody its service before it is admitted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::announcement::{Announcement, Nodes, Role, ServiceClaim};
+use headcount_model::{CounterName, Service};
+
+/// How long a claim is believed without being repeated.
+const CLAIM_AGE_MAX: Duration = Duration::from_secs(3);
+/// The most claims that a coordinator passes on. One service has few.
+const RELAYED_MAX: usize = 16;
+
+fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
+    let fresh = nodes
+        .values()
+        .filter(|it| it.seen_at.elapsed() < CLAIM_AGE_MAX);
+    fresh.map(|it| &*it.announcement).filter(|it| !it.is_unmet)
+}
+
+/// The present claims among `nodes`: of counters, and of those that coordinators hear.
+pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
+    present(nodes).flat_map(|node| &node.services)
+}
+
+/// Whether counter `own` hears a peer, or a coordinator by which it has none.
+pub(crate) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
+    present(nodes).any(|node| match node.role {
+        Role::Counter => node.name != own.as_str(),
+        _ => node.named == [own.as_str()],
+    })
+}
+
+/// Whether an admitted counter of any partition is complete. Earlier releases make no claims.
+pub(crate) fn has_complete(nodes: &Nodes) -> bool {
+    claims(nodes).any(|claim| claim.complete && !claim.arriving)
+        || present(nodes).any(|node| node.complete && node.services.is_empty())
+}
+
+/// What the partitions of one node share; they do not hear each other on the broker.
+#[derive(Debug, Clone, Default)]
+pub struct AcrossPartitions {
+    /// The claims that a coordinator has heard from counters, and when.
+    heard: Arc<Mutex<BTreeMap<ServiceClaim, Instant>>>,
+    /// Whether a counter has told all partitions that the cluster is restored.
+    pub(crate) has_told_all: Arc<tokio::sync::Mutex<bool>>,
+}
+
+impl AcrossPartitions {
+    /// Notes the claims of the counters among `nodes`.
+    pub fn note(&self, nodes: &Nodes) {
+        let mut heard = self.heard.lock();
+        for node in nodes
+            .values()
+            .filter(|it| it.announcement.role == Role::Counter)
+        {
+            let claim = node.announcement.services.first();
+            if let Some(claim) = claim.filter(|_| !node.announcement.is_unmet) {
+                let mut claim = claim.clone();
+                // Each counter has an id of its own too, which would make all claims differ.
+                if claim.backup_ms.is_none() {
+                    claim.service = Vec::from_iter(claim.service.name()).into();
+                }
+                let at = heard.entry(claim).or_insert(node.seen_at);
+                *at = node.seen_at.max(*at);
+            }
+        }
+        heard.retain(|_, at| at.elapsed() < CLAIM_AGE_MAX);
+    }
+
+    /// The claims to pass on, the oldest service first.
+    #[must_use]
+    pub fn relayed(&self) -> Vec<ServiceClaim> {
+        self.heard
+            .lock()
+            .keys()
+            .take(RELAYED_MAX)
+            .cloned()
+            .collect()
+    }
+}
+
+/// How restored history relates to the cluster at which it arrives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Relation {
+    /// It is of this service, or nothing tells.
+    Fits,
+    /// The cluster began without it, after the backup: somebody started it too early.
+    Precedes,
+    /// The cluster ran at the time of the backup, as this other service.
+    Beside(Service),
+    /// Other stores are restored from this other service.
+    Contradicts(Service),
+}
+
+/// Judges a store whose backup is of `taken_at_ms`, by the claims that it has heard.
+pub(crate) fn relate(own: &ServiceClaim, taken_at_ms: u64, heard: &[ServiceClaim]) -> Relation {
+    let is_own = |claim: &ServiceClaim| claim.service.is_same(&own.service);
+    let admitted = heard.iter().filter(|claim| !claim.arriving);
+    if admitted.clone().any(is_own) {
+        return Relation::Fits;
+    }
+    let restored = heard
+        .iter()
+        .find(|it| it.backup_ms.is_some() && !is_own(it));
+    if let Some(other) = restored.filter(|_| own.backup_ms.is_some()) {
+        return Relation::Contradicts(other.service.clone());
+    }
+    // A counter that lost its disk has drawn an id that means nothing.
+    let running = admitted.filter(|claim| claim.complete);
+    match running.filter_map(|claim| claim.service.name()).min() {
+        None => Relation::Fits,
+        Some(name) if name.began_at_ms() > taken_at_ms => Relation::Precedes,
+        Some(name) => Relation::Beside(vec![name].into()),
+    }
+}
+
+/// The times of the other backups that stores were restored from.
+pub(crate) fn other_backups(taken_at_ms: u64, heard: &[ServiceClaim]) -> BTreeSet<u64> {
+    let times = heard.iter().filter_map(|claim| claim.backup_ms);
+    times.filter(|at| *at != taken_at_ms).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_model::ServiceId;
+
+    /// The claim of a service that began at a time, with the traits that `words` name.
+    fn claim(began_at_ms: u64, words: &str) -> ServiceClaim {
+        ServiceClaim {
+            service: vec![ServiceId::new(began_at_ms, 0)].into(),
+            backup_ms: words.contains("restored").then_some(50),
+            arriving: words.contains("arriving"),
+            complete: !words.contains("empty"),
+        }
+    }
+
+    #[test]
+    fn history_is_refused_only_if_it_can_not_be_the_past_of_the_cluster() {
+        let (own, other) = (claim(10, "restored arriving"), claim(20, "").service);
+        for (heard, relation) in [
+            (vec![], Relation::Fits),
+            (
+                vec![claim(10, ""), claim(20, "restored arriving")],
+                Relation::Fits,
+            ),
+            (vec![claim(20, "empty")], Relation::Fits),
+            (vec![claim(60, "")], Relation::Precedes),
+            (
+                vec![claim(60, ""), claim(20, "")],
+                Relation::Beside(other.clone()),
+            ),
+            (
+                vec![claim(20, "restored")],
+                Relation::Contradicts(other.clone()),
+            ),
+            (
+                vec![claim(20, "restored arriving")],
+                Relation::Contradicts(other),
+            ),
+        ] {
+            let heard = [vec![own.clone()], heard].concat();
+            assert_eq!(relate(&own, 50, &heard), relation, "{heard:?}");
+        }
+        assert_eq!(relate(&claim(70, "arriving"), 50, &[own]), Relation::Fits);
+    }
+}

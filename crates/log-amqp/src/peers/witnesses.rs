@@ -1,0 +1,46 @@
+//! The counters whose generation queues show which nodes of the broker carry the cluster.
+//!
+//! Invariant: a name that no counter has changes nothing, because its queue does not exist.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::announcement::{Announcement, Role};
+use headcount_model::CounterName;
+
+/// The most names. Without a secret, anybody who may publish on the broker can announce some.
+const WITNESSES_MAX: usize = 64;
+
+/// The names that a node knows from its settings, and those that it has heard. Clones share them.
+///
+/// One queue with a message proves that a node of the broker carries the cluster. That of a counter
+/// that has just joined is still empty.
+#[derive(Debug, Clone, Default)]
+pub struct Witnesses(Arc<Mutex<Vec<CounterName>>>);
+
+impl From<Vec<CounterName>> for Witnesses {
+    fn from(named: Vec<CounterName>) -> Self {
+        Self(Arc::new(Mutex::new(named)))
+    }
+}
+
+impl Witnesses {
+    /// All names; those from the settings come first.
+    pub(crate) fn all(&self) -> Vec<CounterName> {
+        self.0.lock().clone()
+    }
+
+    /// Adds the counters that a node announces.
+    pub(crate) fn hear(&self, announcement: &Announcement) {
+        let own = Some(&announcement.name).filter(|_| announcement.role == Role::Counter);
+        let mut known = self.0.lock();
+        let known_there = announcement.named.iter().chain(&announcement.former);
+        for name in own.into_iter().chain(known_there) {
+            let is_known = known.iter().any(|known| known.as_str() == name);
+            if !is_known && known.len() < WITNESSES_MAX {
+                known.extend(CounterName::new(name));
+            }
+        }
+    }
+}

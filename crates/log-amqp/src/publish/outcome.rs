@@ -1,0 +1,326 @@
+//! How an attempt to publish a batch ended, and what to do next. Decisions only.
+//!
+//! Invariant: an attempt succeeded only if every copy was acknowledged and none returned, and a
+//! batch is given up only if no retry can succeed.
+
+use lapin::Confirmation;
+use lapin::protocol::AMQPSoftError;
+
+use crate::broker::{BrokerError, Missing};
+use headcount_log::wire::OVERHEAD_BYTES;
+use headcount_model::{ITEM_HASH_BYTES, TENANT_CHARS_MAX};
+
+/// Confirms that may time out in a row before the connection is replaced, not only the channel.
+const CONFIRMS_LOST_MAX: u32 = 2;
+/// Attempts in a row that may be returned although everything was declared. After them another
+/// connection is used: this connection's broker node may not know what another node has.
+const RETURNS_MAX: u32 = 2;
+/// Refusals that no retry cures: a message too large, an exceeded limit of the broker, and a
+/// missing permission. Publishing requires the right to write to `amq.default`.
+const PERMANENT: [AMQPSoftError; 3] = [
+    AMQPSoftError::CONTENTTOOLARGE,
+    AMQPSoftError::PRECONDITIONFAILED,
+    AMQPSoftError::ACCESSREFUSED,
+];
+/// The least `max_message_size` that works: more than an announcement usually has, and more than a
+/// batch of one item, which cannot be split.
+const MESSAGE_BYTES_MIN: usize = 16 * 1024;
+const _: () = {
+    const CHAR_BYTES_MAX: usize = 4;
+    let tenant_bytes = CHAR_BYTES_MAX * TENANT_CHARS_MAX + size_of::<u64>();
+    assert!(OVERHEAD_BYTES + tenant_bytes + ITEM_HASH_BYTES < MESSAGE_BYTES_MIN);
+};
+
+/// How an attempt ended.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Outcome {
+    /// Every copy was acknowledged, and none returned.
+    Confirmed,
+    /// A copy was returned: no queue received it.
+    Returned,
+    /// The broker could not store a copy.
+    Nacked,
+    /// The channel is not in confirm mode.
+    NotRequested,
+    /// No confirm came in time.
+    TimedOut,
+    /// The broker accepts no message of more than `bytes_max` bytes. The channel accepted none of
+    /// the copies, because they have the same size.
+    TooLarge { bytes_max: usize },
+    /// The broker closed the channel, or the connection was lost.
+    Failed(BrokerError),
+}
+
+/// What to do after an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// Report success: the batch is in every queue that it is for.
+    Durable,
+    /// Publish the same batch again, on a new channel.
+    FreshChannel,
+    /// Publish the same batch again, on another connection.
+    FreshConnection,
+    /// Publish the same batch again, after everything is declared again.
+    DeclareAgain,
+    /// Report that no queue has any of it or ever will, so that it is appended in smaller batches.
+    TooLarge { bytes_max: usize },
+    /// Report that the batch can never be appended.
+    Refused(String),
+}
+
+/// The earlier attempts of one batch.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct History {
+    /// Whether the batch was published before, so that some queues may have it.
+    pub tried: bool,
+    pub confirms_lost: u32,
+    pub returns: u32,
+    pub declared_again: bool,
+}
+
+/// Decides what to do after an attempt.
+pub(super) fn next_step(outcome: &Outcome, is_coordinator: bool, history: History) -> NextStep {
+    match outcome {
+        Outcome::Confirmed => NextStep::Durable,
+        Outcome::Returned if is_coordinator && history.returns + 1 >= RETURNS_MAX => {
+            NextStep::FreshConnection
+        }
+        Outcome::Returned if is_coordinator => NextStep::DeclareAgain,
+        Outcome::Returned | Outcome::Nacked | Outcome::NotRequested => NextStep::FreshChannel,
+        Outcome::TimedOut if history.confirms_lost + 1 >= CONFIRMS_LOST_MAX => {
+            NextStep::FreshConnection
+        }
+        Outcome::TimedOut => NextStep::FreshChannel,
+        // After an earlier attempt, over another connection to a broker node with another limit,
+        // some queues may have the batch.
+        &Outcome::TooLarge { bytes_max } if !history.tried && bytes_max >= MESSAGE_BYTES_MIN => {
+            NextStep::TooLarge { bytes_max }
+        }
+        Outcome::TooLarge { bytes_max } => NextStep::Refused(format!(
+            "the batch is larger than the broker's max_message_size of {bytes_max} bytes, which \
+             must be at least {MESSAGE_BYTES_MIN} bytes and the same on all broker nodes"
+        )),
+        Outcome::Failed(error) => {
+            let lacks_exchange = is_coordinator && error.missing() == Some(Missing::Exchange);
+            if lacks_exchange && !history.declared_again {
+                NextStep::DeclareAgain
+            } else if lacks_exchange || PERMANENT.iter().any(|code| error.is(code.clone())) {
+                NextStep::Refused(error.to_string())
+            } else {
+                NextStep::FreshChannel
+            }
+        }
+    }
+}
+
+/// How an attempt ended, given the results of its copies: the worst of them.
+pub(super) fn outcome(confirmations: Vec<lapin::Result<Confirmation>>) -> Outcome {
+    let mut failed: Option<BrokerError> = None;
+    let mut confirmed = Vec::with_capacity(confirmations.len());
+    for confirmation in confirmations {
+        match confirmation.map_err(BrokerError::from) {
+            Ok(confirmation) => confirmed.push(confirmation),
+            // The broker's refusal is more specific than the error that the channel is closed.
+            Err(error) if failed.is_none() || error.refusal().is_some() => failed = Some(error),
+            Err(_) => {}
+        }
+    }
+    if let Some(error) = failed {
+        return match error.message_bytes_max() {
+            Some(bytes_max) => Outcome::TooLarge { bytes_max },
+            None => Outcome::Failed(error),
+        };
+    }
+    let mut worst = Outcome::Confirmed;
+    for confirmation in confirmed {
+        match confirmation {
+            Confirmation::Ack(None) => {}
+            Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_)) => return Outcome::Returned,
+            Confirmation::Nack(None) => worst = Outcome::Nacked,
+            Confirmation::NotRequested => worst = Outcome::NotRequested,
+        }
+    }
+    worst
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::error::refusal;
+
+    /// A refusal; of a missing exchange if the code is 404.
+    fn failed(code: u16) -> Outcome {
+        Outcome::Failed(refusal(code, "NOT_FOUND - no exchange 'x' in vhost '/'"))
+    }
+
+    fn step(outcome: &Outcome) -> NextStep {
+        next_step(outcome, true, History::default())
+    }
+
+    #[test]
+    fn only_an_acknowledgement_without_a_return_is_success() {
+        let of = |copies: Vec<Confirmation>| outcome(copies.into_iter().map(Ok).collect());
+        let (yes, no) = (|| Confirmation::Ack(None), || Confirmation::Nack(None));
+        assert_eq!(of(vec![yes(), yes()]), Outcome::Confirmed);
+        for copies in [vec![no(), yes()], vec![yes(), no()]] {
+            assert_eq!(of(copies), Outcome::Nacked);
+        }
+        assert_eq!(
+            of(vec![yes(), Confirmation::NotRequested]),
+            Outcome::NotRequested
+        );
+        assert_eq!(step(&Outcome::Confirmed), NextStep::Durable);
+        for other in [
+            Outcome::Returned,
+            Outcome::Nacked,
+            Outcome::NotRequested,
+            Outcome::TimedOut,
+            failed(404),
+            failed(320),
+        ] {
+            let step = step(&other);
+            assert_ne!(step, NextStep::Durable, "{other:?}");
+            assert!(
+                !matches!(step, NextStep::Refused(_)),
+                "{other:?} is never abandoned"
+            );
+        }
+    }
+
+    /// RabbitMQ returns a message that no queue receives, and acknowledges it afterwards.
+    #[test]
+    fn a_copy_that_was_returned_is_not_an_acknowledgement() {
+        let returned = lapin::message::BasicReturnMessage {
+            delivery: lapin::message::Delivery::mock(0, "".into(), "c1".into(), false, Vec::new()),
+            reply_code: 312,
+            reply_text: "NO_ROUTE".into(),
+        };
+        let copies = vec![
+            Ok(Confirmation::Ack(None)),
+            Ok(Confirmation::Ack(Some(returned))),
+            Ok(Confirmation::Ack(None)),
+        ];
+        assert_eq!(outcome(copies), Outcome::Returned);
+    }
+
+    #[test]
+    fn a_returned_message_is_declared_for_but_only_by_a_coordinator() {
+        assert_eq!(step(&Outcome::Returned), NextStep::DeclareAgain);
+        assert_eq!(step(&failed(404)), NextStep::DeclareAgain);
+        for outcome in [Outcome::Returned, failed(404)] {
+            let step = next_step(&outcome, false, History::default());
+            assert_eq!(step, NextStep::FreshChannel);
+        }
+    }
+
+    /// A queue that is temporarily unavailable must neither be declared again nor end the epoch.
+    #[test]
+    fn not_found_without_a_missing_exchange_is_tried_again() {
+        let transient = Outcome::Failed(refusal(404, "NOT_FOUND - due to timeout"));
+        let again = History {
+            declared_again: true,
+            ..History::default()
+        };
+        for history in [History::default(), again] {
+            let step = next_step(&transient, true, history);
+            assert_eq!(step, NextStep::FreshChannel);
+        }
+    }
+
+    /// docs/testing/schedules.md, 17: a batch over a limit closes the channel, and "the same batch
+    /// again" would be repeated forever.
+    #[test]
+    fn a_permanent_refusal_ends_the_epoch() {
+        assert!(matches!(step(&failed(406)), NextStep::Refused(_)));
+        assert!(matches!(step(&failed(311)), NextStep::Refused(_)));
+        assert!(matches!(step(&failed(403)), NextStep::Refused(_)));
+        let again = History {
+            declared_again: true,
+            ..History::default()
+        };
+        assert!(matches!(
+            next_step(&failed(404), true, again),
+            NextStep::Refused(_)
+        ));
+        assert_eq!(
+            next_step(&Outcome::Returned, true, again),
+            NextStep::DeclareAgain
+        );
+    }
+
+    /// One copy is still being written when the refusal of another closes the channel.
+    #[test]
+    fn the_word_of_the_broker_is_heard_among_failures_of_a_closed_channel() {
+        let text =
+            "PRECONDITION_FAILED - message size 70000 is larger than configured max size 65536";
+        let refusal = || match refusal(406, text) {
+            BrokerError::Lapin(error) => error,
+            other => panic!("{other}"),
+        };
+        let other = || lapin::Error::from(std::io::Error::other("closed"));
+        let too_large = Outcome::TooLarge { bytes_max: 65_536 };
+        assert_eq!(outcome(vec![Err(refusal()), Err(other())]), too_large);
+        assert_eq!(
+            outcome(vec![
+                Err(other()),
+                Ok(Confirmation::Ack(None)),
+                Err(refusal())
+            ]),
+            too_large
+        );
+        assert!(matches!(
+            outcome(vec![Err(other())]),
+            Outcome::Failed(error) if error.refusal().is_none()
+        ));
+    }
+
+    #[test]
+    fn what_is_too_large_may_be_split_while_no_queue_can_have_it() {
+        let too_large = |bytes_max| Outcome::TooLarge { bytes_max };
+        let bytes_max = 65_536;
+        assert_eq!(
+            step(&too_large(bytes_max)),
+            NextStep::TooLarge { bytes_max }
+        );
+        let tried = History {
+            tried: true,
+            ..History::default()
+        };
+        assert!(matches!(
+            next_step(&too_large(bytes_max), true, tried),
+            NextStep::Refused(_)
+        ));
+        assert!(matches!(step(&too_large(1_000)), NextStep::Refused(_)));
+    }
+
+    /// A broker node with outdated metadata does not know queues that were declared at other nodes.
+    #[test]
+    fn what_comes_back_again_and_again_is_tried_at_another_node() {
+        let again = History {
+            returns: 1,
+            declared_again: true,
+            ..History::default()
+        };
+        assert_eq!(
+            next_step(&Outcome::Returned, true, again),
+            NextStep::FreshConnection
+        );
+        assert_eq!(
+            next_step(&Outcome::Returned, false, again),
+            NextStep::FreshChannel
+        );
+    }
+
+    #[test]
+    fn confirms_that_never_come_take_a_channel_then_the_connection() {
+        assert_eq!(step(&Outcome::TimedOut), NextStep::FreshChannel);
+        let again = History {
+            confirms_lost: 1,
+            ..History::default()
+        };
+        assert_eq!(
+            next_step(&Outcome::TimedOut, true, again),
+            NextStep::FreshConnection
+        );
+    }
+}

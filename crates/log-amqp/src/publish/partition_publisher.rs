@@ -1,0 +1,307 @@
+//! Publishing the batches of one partition: one at a time, with retries until it is confirmed.
+//!
+//! Invariant: a coordinator's batch is confirmed once each counter that it publishes to has a copy
+//! in its queue. Every copy must be acknowledged and none returned: the broker also acknowledges a
+//! message that no queue received, but returns it first. A failed attempt is repeated on a new
+//! channel, so that a late confirm is not attributed to another attempt.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lapin::protocol::AMQPHardError;
+use lapin::{Channel, Confirmation};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::outcome::{History, NextStep, Outcome, next_step, outcome};
+use super::state::{Append, Publishing};
+use crate::broker::connection::{confirming_channel, publish as publish_to, wait_before};
+use crate::broker::failure_log::remake_advice;
+use crate::broker::{BrokerError, FailureLog, Names, Report};
+use headcount_log::{AppendError, wire};
+use headcount_model::{Batch, BatchId, CounterName, Partition};
+use headcount_telemetry::{self as telemetry, traced};
+
+/// The longest wait for a new declaration before the batch is published anyway.
+const DECLARATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The purpose of its channels, in errors of the broker.
+const PURPOSE: &str = "a channel for publishing";
+
+/// State of the task of a partition.
+pub(super) struct PartitionPublisher {
+    publishing: Arc<Publishing>,
+    partition: Partition,
+    channel: Option<Channel>,
+    targets: watch::Receiver<BTreeSet<CounterName>>,
+    /// The counters that receive a copy, with their queues.
+    queues: Vec<(CounterName, String)>,
+}
+
+impl PartitionPublisher {
+    pub(crate) fn new(publishing: Arc<Publishing>, partition: Partition) -> Self {
+        let targets = publishing.targets.subscribe();
+        let mut publisher = Self {
+            publishing,
+            partition,
+            channel: None,
+            targets,
+            queues: Vec::new(),
+        };
+        publisher.adopt();
+        publisher
+    }
+
+    /// Publishes to the present targets from now on. Call this only while everything published is
+    /// confirmed or will be published again: the announcement that a counter is reached relies on
+    /// it.
+    fn adopt(&mut self) {
+        let targets = self.targets.borrow_and_update().clone();
+        let names = Names::new(&self.publishing.options);
+        let queue = |counter: &CounterName| (counter.clone(), names.queue(self.partition, counter));
+        self.queues = targets.iter().map(queue).collect();
+        self.publishing.note_reached(self.partition, &targets);
+    }
+
+    /// A channel in confirm mode, once everything is declared and a connection is open.
+    async fn channel(&mut self) -> Channel {
+        let mut failures = 0;
+        loop {
+            if let Some(channel) = self.channel.as_ref().filter(|it| it.status().connected()) {
+                return channel.clone();
+            }
+            wait_before(failures).await;
+            failures += 1;
+            match self.open().await {
+                Ok(channel) => {
+                    self.publishing.options.health.clear(PURPOSE);
+                    self.channel = Some(channel);
+                }
+                Err(error) => {
+                    let health = &self.publishing.options.health;
+                    health.note(PURPOSE, error.to_string());
+                    tracing::warn!(%error, "opening a channel for publishing failed; retrying");
+                    // A blocked broker opens no channel, on no other connection either.
+                    if !self.publishing.is_blocked() {
+                        self.publishing.reconnect.notify_one();
+                    }
+                }
+            }
+        }
+    }
+
+    async fn open(&self) -> Result<Channel, BrokerError> {
+        // Does not fail: the sender lives as long as the publishers.
+        let _ = self
+            .publishing
+            .declared
+            .subscribe()
+            .wait_for(|it| *it)
+            .await;
+        let mut connection = self.publishing.connection.clone();
+        let connected = connection.wait_for(Option::is_some).await;
+        let connected = connected.ok().and_then(|connected| connected.clone());
+        let Some(connection) = connected else {
+            // The task that connects has ended, and this publisher ends soon.
+            return std::future::pending().await;
+        };
+        let wait = self.publishing.options.confirm_timeout;
+        let opened = tokio::time::timeout(wait, confirming_channel(&connection)).await;
+        opened.unwrap_or(Err(BrokerError::Timeout(wait)))
+    }
+
+    async fn attempt(&self, channel: &Channel, bytes: &[u8], noted: &Copies) -> Outcome {
+        if self.queues.is_empty() {
+            return Outcome::Returned;
+        }
+        // All copies are published concurrently: each is written to the connection at its first
+        // poll, then waits for its confirm. Each confirm may carry the return of another copy, so
+        // only all of them together show that none was returned.
+        let mandatory = self.publishing.is_coordinator;
+        let copies = self.queues.iter().enumerate();
+        let copies = copies.map(async |(at, (_, queue))| {
+            let confirmation = publish_to(channel, queue, bytes, mandatory).await?.await?;
+            noted.note(at, &confirmation);
+            Ok(confirmation)
+        });
+        // The broker may refuse one copy while another is still being written; that one then fails
+        // without the broker's reply.
+        let confirmed = futures_util::future::join_all(copies);
+        let mut confirmed = std::pin::pin!(confirmed);
+        loop {
+            let was_blocked = self.publishing.is_blocked();
+            let wait = self.publishing.options.confirm_timeout;
+            match tokio::time::timeout(wait, &mut confirmed).await {
+                Ok(confirmations) => return outcome(confirmations),
+                // A blocked broker has not read the batch: another attempt would only add to what
+                // it must read.
+                Err(_) if was_blocked || self.publishing.is_blocked() => {}
+                Err(_) => return Outcome::TimedOut,
+            }
+        }
+    }
+
+    /// Has everything declared again; returns whether that was done.
+    async fn declare_again(&self) -> bool {
+        let (done, declared) = oneshot::channel();
+        if self.publishing.declare_again.send(done).await.is_err() {
+            return false;
+        }
+        let declared = tokio::time::timeout(DECLARATION_TIMEOUT, declared).await;
+        matches!(declared, Ok(Ok(())))
+    }
+}
+
+/// Publishes one batch after the other until nobody can append any more.
+pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
+    let mut status = publisher.publishing.status.subscribe();
+    loop {
+        let append = tokio::select! {
+            biased;
+            // Does not fail: the sender lives as long as the publishers.
+            Ok(()) = publisher.targets.changed() => {
+                publisher.adopt();
+                continue;
+            }
+            append = appends.recv() => append,
+        };
+        let Some(Append { batch, done }) = append else {
+            return;
+        };
+        let (partition, epoch, sequence) =
+            (batch.id().partition, batch.id().epoch, batch.id().sequence);
+        let span = tracing::debug_span!("publish", %partition, %epoch, sequence);
+        let result = tokio::select! {
+            biased;
+            result = traced(span, || publish(&mut publisher, &batch)) => result,
+            refused = status.wait_for(|status| status.fatal.is_some()) => {
+                let why = refused.ok().and_then(|status| status.fatal.clone());
+                Err(AppendError::Refused(why.unwrap_or_default()))
+            }
+        };
+        // Fails if the caller no longer waits, which does not matter.
+        let _ = done.send(result);
+    }
+}
+
+async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<(), AppendError> {
+    let bytes = wire::encode(batch);
+    let mut history = History::default();
+    let mut failures = 0;
+    let mut failure_log = FailureLog::default();
+    loop {
+        let channel = publisher.channel().await;
+        if publisher.targets.has_changed().unwrap_or(false) {
+            publisher.adopt();
+        }
+        let copies = Copies::default();
+        let outcome = publisher.attempt(&channel, &bytes, &copies).await;
+        let step = next_step(&outcome, publisher.publishing.is_coordinator, history);
+        if step == NextStep::Durable {
+            tracing::debug!(copies = publisher.queues.len(), "batch confirmed");
+            return Ok(());
+        }
+        publisher.channel = None;
+        let lacking = copies.lacking(&publisher.queues);
+        let prefix = &publisher.publishing.options.prefix;
+        log_unconfirmed(
+            &mut failure_log,
+            &outcome,
+            &step,
+            batch.id(),
+            (&lacking, prefix),
+        );
+        note(&outcome, &mut history);
+        match step {
+            NextStep::Durable => return Ok(()),
+            NextStep::FreshChannel => {}
+            NextStep::FreshConnection => {
+                (history.confirms_lost, history.returns) = (0, 0);
+                publisher.publishing.reconnect.notify_one();
+            }
+            NextStep::DeclareAgain => {
+                history.declared_again |= publisher.declare_again().await;
+            }
+            NextStep::TooLarge { bytes_max } => return Err(AppendError::TooLarge { bytes_max }),
+            NextStep::Refused(why) => return Err(AppendError::Refused(why)),
+        }
+        failures += 1;
+        telemetry::count(telemetry::PUBLISHES_RETRIED, 1);
+        wait_before(failures).await;
+    }
+}
+
+fn note(outcome: &Outcome, history: &mut History) {
+    history.tried = true;
+    match outcome {
+        Outcome::TimedOut => {
+            history.confirms_lost += 1;
+            telemetry::count(telemetry::CONFIRMS_TIMED_OUT, 1);
+        }
+        Outcome::Returned => {
+            history.returns += 1;
+            telemetry::count(telemetry::PUBLISHES_RETURNED, 1);
+        }
+        _ => {}
+    }
+}
+
+/// Counts an attempt after which some queues have not confirmed a batch, and logs it.
+/// `failure` is how the attempt ended, and `step` what follows.
+fn log_unconfirmed(
+    failure_log: &mut FailureLog,
+    failure: &Outcome,
+    step: &NextStep,
+    id: BatchId,
+    (counters, prefix): (&[&CounterName], &str),
+) {
+    match failure_log.note(Instant::now()) {
+        Report::Nothing => {}
+        Report::Stuck if unconfirmed_for_lost_members(failure) && !counters.is_empty() => {
+            let advice = remake_advice(counters.iter().copied(), prefix);
+            tracing::error!(
+                ?failure,
+                ?id,
+                ?counters,
+                advice,
+                "queues do not confirm batches"
+            );
+        }
+        Report::Failure | Report::Stuck => {
+            tracing::warn!(?failure, ?step, ?id, ?counters, "batch not confirmed");
+        }
+    }
+}
+
+/// Whether a batch may be unconfirmed because a queue has lost its members.
+fn unconfirmed_for_lost_members(failure: &Outcome) -> bool {
+    match failure {
+        Outcome::Nacked | Outcome::TimedOut => true,
+        Outcome::Failed(error) => error.is(AMQPHardError::INTERNALERROR),
+        _ => false,
+    }
+}
+
+/// Which copies of a batch are confirmed: one bit for each of the first 64 queues.
+#[derive(Default)]
+struct Copies(AtomicU64);
+
+impl Copies {
+    fn note(&self, at: usize, confirmation: &Confirmation) {
+        if matches!(confirmation, Confirmation::Ack(None)) && at < u64::BITS as usize {
+            self.0.fetch_or(1 << at, Ordering::Relaxed);
+        }
+    }
+
+    /// The counters whose queues have not confirmed.
+    fn lacking<'a>(&self, queues: &'a [(CounterName, String)]) -> Vec<&'a CounterName> {
+        let confirmed = self.0.load(Ordering::Relaxed);
+        let first = queues.iter().take(u64::BITS as usize).enumerate();
+        first
+            .filter(|(at, _)| confirmed & (1 << at) == 0)
+            .map(|(_, (counter, _))| counter)
+            .collect()
+    }
+}

@@ -1,0 +1,590 @@
+//! Monitoring of queues by the appending end: it declares what publishing needs, and watches the
+//! queues. It has its own connection, because a blocked broker stops to read from a connection that
+//! publishes.
+//!
+//! Invariant: a coordinator declares after its start, when a message was returned, and when it
+//! finds a queue or an exchange missing.
+//!
+//! A running coordinator takes other counters from its settings, because partitions move. It
+//! declares for them as a coordinator that starts would, and its layout changes with its names,
+//! never before. It reports names only once every batch has a copy for each of them, and for each
+//! former counter that has a queue.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+
+use super::state::{AmqpRole, LogStatus, Publishing, Rename, set};
+use crate::broker::{Broker, BrokerError, Dialer, Marker};
+use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
+use crate::identity::sealing::{self, SealKeeper, Sealing};
+use crate::identity::{bootstrap, layout};
+use crate::options::{AmqpOptions, NamedCounters};
+use crate::peers::announcement::known_counters;
+use crate::peers::{Nodes, Role};
+use headcount_model::CounterName;
+
+/// How long a coordinator may be without a connection in which no partition moves away: its former
+/// counter waits for a minute in which it hears no coordinator with earlier settings.
+const AWAY_MAX: Duration = Duration::from_secs(40);
+
+/// Interval at which a coordinator with names that are not due checks whether another one has
+/// stored them. Each check in vain costs a channel and a line in the broker's log.
+const STORED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a coordinator that starts listens for the replicas that a change would replace. They
+/// announce themselves each second.
+const REPLACED_WAIT: Duration = Duration::from_secs(5);
+
+/// State of the task.
+pub(super) struct QueueMonitor {
+    publishing: Arc<Publishing>,
+    role: AmqpRole,
+    declarations: mpsc::Receiver<oneshot::Sender<()>>,
+    /// The counters without a queue that the log has named.
+    logged_missing: Mutex<Vec<CounterName>>,
+    /// Since when there is no connection; `None` while there is one.
+    lost_at: Option<Instant>,
+    /// With the layout of the names in `role`.
+    options: Arc<AmqpOptions>,
+    renaming: Renaming,
+}
+
+impl QueueMonitor {
+    pub(crate) fn new(
+        publishing: Arc<Publishing>,
+        role: AmqpRole,
+        declarations: mpsc::Receiver<oneshot::Sender<()>>,
+        renames: watch::Receiver<Option<(NamedCounters, Rename)>>,
+    ) -> Self {
+        Self {
+            options: Arc::clone(&publishing.options),
+            renaming: Renaming {
+                asked: renames,
+                checked_at: None,
+                logged_refusal: None,
+            },
+            publishing,
+            role,
+            declarations,
+            logged_missing: Mutex::default(),
+            lost_at: None,
+        }
+    }
+
+    /// Logs which counters still have no queue. One that has just joined declares it itself.
+    fn log_missing(&self, before: &[CounterName], missing: &[CounterName]) {
+        let lasting = missing.iter().filter(|counter| before.contains(counter));
+        let lasting: Vec<CounterName> = lasting.cloned().collect();
+        let told = std::mem::replace(&mut *self.logged_missing.lock(), lasting.clone());
+        if lasting.iter().any(|counter| !told.contains(counter)) {
+            tracing::error!(
+                missing = ?lasting,
+                "counters have no queue; batches do not reach them"
+            );
+        }
+    }
+
+    /// The removed counters that have announced themselves since their removal.
+    fn removed_that_announced(&self) -> Vec<CounterName> {
+        let AmqpRole::Coordinator { nodes, .. } = &self.role else {
+            return Vec::new();
+        };
+        let (nodes, status) = (nodes.borrow(), self.publishing.status.borrow());
+        let is_back = |name: &str, removed_at: Instant| {
+            let mut nodes = nodes.values();
+            nodes.any(|node| node.announcement.name == name && node.seen_at > removed_at)
+        };
+        let removed = status.removed.iter();
+        let back = removed.filter(|(name, at)| is_back(name.as_str(), **at));
+        back.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether a partition may have moved while this coordinator could not be heard. It would
+    /// publish to the former counters alone until it hears the others.
+    fn may_have_missed_a_move(&self) -> bool {
+        let was_away = self.lost_at.is_some_and(|at| at.elapsed() > AWAY_MAX);
+        was_away && matches!(self.role, AmqpRole::Coordinator { .. })
+    }
+
+    fn is_declared(&self) -> bool {
+        *self.publishing.declared.borrow()
+    }
+
+    /// Declares the `replaced` marker if this broker replaced another one: the cluster was
+    /// bootstrapped when this node declared, and is not any more.
+    async fn mark_if_replaced(&self, broker: &mut Broker) -> Result<(), BrokerError> {
+        if self.is_declared() && !broker.has(&Marker::Founded).await? {
+            // Otherwise this broker node may be about to join the others, which carry the cluster.
+            cluster_probe::check_founding(broker).await?;
+            broker.mark(&Marker::Replaced).await?;
+        }
+        Ok(())
+    }
+
+    fn refuse(&self, why: String) {
+        tracing::error!(why, "publishing stopped: no batch can be appended");
+        self.publishing
+            .status
+            .send_modify(|status| status.fatal = Some(why));
+    }
+
+    /// The names in use; `None` for a counter.
+    fn named(&self) -> Option<NamedCounters> {
+        match &self.role {
+            AmqpRole::Coordinator {
+                counters, former, ..
+            } => Some(NamedCounters {
+                counters: counters.clone(),
+                former: former.clone(),
+                layout: self.options.layout.clone(),
+            }),
+            AmqpRole::Counter { .. } => None,
+        }
+    }
+
+    /// The names that were asked for, unless they are in use.
+    fn next_named(&self) -> Option<(NamedCounters, Rename)> {
+        let asked = self.renaming.asked.borrow().clone();
+        asked.filter(|(asked, _)| self.named().is_some_and(|named| named != *asked))
+    }
+
+    fn options_for(&self, named: &NamedCounters) -> Arc<AmqpOptions> {
+        Arc::new(AmqpOptions {
+            layout: named.layout.clone(),
+            ..AmqpOptions::clone(&self.options)
+        })
+    }
+
+    fn take(&mut self, next: NamedCounters, broker: &mut Broker) {
+        self.options = self.options_for(&next);
+        broker.options = Arc::clone(&self.options);
+        if let AmqpRole::Coordinator {
+            counters, former, ..
+        } = &mut self.role
+        {
+            (*counters, *former) = (next.counters, next.former);
+        }
+    }
+
+    /// Before anything is declared: begins with the names that were asked for last, as after a
+    /// restart. The present ones may be why it can't declare.
+    fn begin_renamed(&mut self, broker: &mut Broker) {
+        if let Some((next, _)) = self.next_named() {
+            self.take(next, broker);
+        }
+    }
+
+    /// Starts with the names that the broker has, because no counter has begun with a later change.
+    /// It is then a coordinator that read that change while it ran. Fails with `why` if it can't.
+    ///
+    /// The replicas that the change replaces must be heard. A broker that was restored from a copy
+    /// also lacks changes that were finished, and nobody reads the queues of their former replicas.
+    async fn postpone(&mut self, broker: &mut Broker, why: BrokerError) -> Result<(), BrokerError> {
+        let (
+            AmqpRole::Coordinator {
+                counters, nodes, ..
+            },
+            Some(layout),
+        ) = (&self.role, &self.options.layout)
+        else {
+            return Err(why);
+        };
+        let changes = layout::stored_changes(broker, layout).await?;
+        let Some(stored) = layout.named_after(changes, &self.options.prefix) else {
+            return Err(why);
+        };
+        let (mut nodes, since) = (nodes.clone(), Instant::now());
+        let replaced = || stored.counters.iter().filter(|it| !counters.contains(it));
+        let heard = nodes.wait_for(|nodes| replaced().all(|it| is_heard(nodes, it, since)));
+        let are_heard = matches!(timeout(REPLACED_WAIT, heard).await, Ok(Ok(_)));
+        // A refusal is not final: another coordinator may just have stored the change.
+        if !are_heard || self.declare_for(&stored, broker).await?.is_err() {
+            return Err(why);
+        }
+        if replaced().next().is_some() {
+            tracing::warn!(
+                ?counters,
+                "no counter has started with the last change of the counters; the previous ones \
+                 stay in use until these are complete. If a name is wrong, run headcount \
+                 placement revert"
+            );
+        }
+        self.take(stored, broker);
+        // Before the first batch, because reads must count on the counters that get it.
+        set(&self.publishing.status, |it| &mut it.named, self.named());
+        self.publishing.declared.send_replace(true);
+        Ok(())
+    }
+
+    /// After a long absence: takes the names that were asked for, if the broker has moved on.
+    async fn catch_up(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
+        self.renaming.checked_at = None;
+        self.rename(broker).await
+    }
+
+    /// Takes the names that were asked for if it is time, and reports those in use.
+    async fn rename(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
+        if let Some((next, when)) = self.next_named()
+            && (when == Rename::Now || self.renaming.is_overtaken(broker).await?)
+        {
+            match self.declare_for(&next, broker).await {
+                Ok(Ok(())) => self.take(next, broker),
+                Ok(Err(why)) => self.renaming.log_refusal(why),
+                Err(error) if layout::is_not_begun(&error) => {
+                    self.renaming.log_refusal(error.to_string());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let (status, targets) = (&self.publishing.status, &self.publishing.targets);
+        let reached = status.borrow().reached.clone();
+        if targets.borrow().is_subset(&reached) {
+            set(status, |status| &mut status.named, self.named());
+        }
+        Ok(())
+    }
+
+    /// Declares for other names, and publishes to them from the next attempt on. The inner error
+    /// says why the broker refuses them.
+    async fn declare_for(
+        &self,
+        next: &NamedCounters,
+        broker: &Broker,
+    ) -> Result<Result<(), String>, BrokerError> {
+        let (AmqpRole::Coordinator { nodes, .. } | AmqpRole::Counter { nodes, .. }) = &self.role;
+        let mut known = known_counters(&nodes.borrow());
+        let status = &self.publishing.status;
+        known.retain(|counter| !status.borrow().removed.contains_key(counter));
+        let mut broker = broker.again();
+        broker.options = self.options_for(next);
+        self.mark_if_replaced(&mut broker).await?;
+        if let Err(why) = bootstrap::declare(&mut broker, &next.counters, &known).await? {
+            return Ok(Err(why));
+        }
+        let former = inspect_queues(&mut broker, &next.former.iter().cloned().collect()).await?;
+        let mut targets = self.publishing.targets.borrow().clone();
+        targets.extend(next.counters.iter().cloned().chain(former.existing()));
+        self.publishing.set_targets(targets);
+        Ok(Ok(()))
+    }
+}
+
+/// Declares, then watches the queues; reconnects whenever the connection is lost.
+pub(super) async fn run(mut monitor: QueueMonitor) {
+    let mut dialer = Dialer::new(Arc::clone(&monitor.options), "control");
+    while monitor.publishing.status.borrow().fatal.is_none() {
+        let link = dialer.dial().await;
+        let mut broker = Broker::new(Arc::clone(&monitor.options), &link);
+        match work(&mut monitor, &mut broker, &mut dialer).await {
+            Ok(()) => return,
+            Err(error) if error.is_of_other_arguments() => {
+                monitor.refuse(error.against_settings());
+            }
+            Err(error) => dialer.note_failure(&error),
+        }
+        monitor.lost_at.get_or_insert_with(Instant::now);
+        link.close().await;
+    }
+}
+
+async fn work(
+    monitor: &mut QueueMonitor,
+    broker: &mut Broker,
+    dialer: &mut Dialer,
+) -> Result<(), BrokerError> {
+    match monitor.is_declared() {
+        false => prepare(monitor, broker).await?,
+        true => {
+            cluster_probe::check(broker, OnSilence::Refuse).await?;
+            // The broker may have been replaced, and others may have bootstrapped it.
+            let why = match monitor.may_have_missed_a_move() {
+                true => {
+                    monitor.catch_up(broker).await?;
+                    layout::check_all(broker).await?
+                }
+                false => layout::check(broker).await?,
+            };
+            if let Some(why) = why {
+                monitor.refuse(why);
+            }
+        }
+    }
+    monitor.lost_at = None;
+    let removed = monitor.publishing.status.borrow().removed.clone();
+    let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;
+    recheck_removed(monitor, broker, queues.existing()).await?;
+    let mut seal = SealKeeper::default();
+    let mut ticks = tokio::time::interval(broker.options.depth_interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while monitor.publishing.status.borrow().fatal.is_none() {
+        tokio::select! {
+            asked = monitor.declarations.recv() => {
+                let Some(asked) = asked else { return Ok(()) };
+                let mut all = vec![asked];
+                while let Ok(another) = monitor.declarations.try_recv() {
+                    all.push(another);
+                }
+                watch_queues(monitor, broker, Declaring::Now).await?;
+                for asked in all {
+                    let _ = asked.send(());
+                }
+            }
+            _ = ticks.tick() => {
+                let back = monitor.removed_that_announced();
+                recheck_removed(monitor, broker, back).await?;
+                watch_queues(monitor, broker, Declaring::WhenMissing).await?;
+                monitor.rename(broker).await?;
+                if seal.keep(broker).await? == Sealing::ByAnother {
+                    monitor.refuse(sealing::OF_ANOTHER.to_owned());
+                }
+                // Only after the check, because a temporarily unavailable queue fails each check.
+                dialer.worked();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Declares as a coordinator; waits for the bootstrap as a counter.
+async fn prepare(monitor: &mut QueueMonitor, broker: &mut Broker) -> Result<(), BrokerError> {
+    monitor.begin_renamed(broker);
+    match &monitor.role {
+        AmqpRole::Coordinator {
+            counters,
+            former,
+            nodes,
+        } => {
+            let known = known_counters(&nodes.borrow());
+            let declared = match bootstrap::declare(broker, counters, &known).await {
+                Err(why) if layout::is_not_begun(&why) => {
+                    return monitor.postpone(broker, why).await;
+                }
+                declared => declared?,
+            };
+            if let Err(why) = declared {
+                monitor.refuse(why);
+                return Ok(());
+            }
+            // Without a queue, a former counter was removed, perhaps from an earlier broker.
+            let queues = inspect_queues(broker, &former.iter().cloned().collect()).await?;
+            let targets = counters.iter().cloned().chain(queues.existing());
+            monitor.publishing.set_targets(targets.collect());
+        }
+        AmqpRole::Counter { .. } => {
+            while cluster_probe::check(broker, OnSilence::Ignore).await? == ProbeResult::Nothing {
+                cluster_probe::wait_or_move_on(&broker.options).await?;
+            }
+        }
+    }
+    monitor.publishing.declared.send_replace(true);
+    Ok(())
+}
+
+/// When a check of the queues declares missing ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Declaring {
+    /// At once, because a message was returned.
+    Now,
+    /// If they were missing in the check before too, because RabbitMQ may still be deleting them.
+    WhenMissing,
+}
+
+/// The state of the counters' queues.
+#[derive(Debug, Default)]
+struct Queues {
+    depths: Vec<(CounterName, u64)>,
+    missing: Vec<CounterName>,
+    out_of_reach: Vec<CounterName>,
+}
+
+impl Queues {
+    /// The counters that have a queue.
+    fn existing(&self) -> Vec<CounterName> {
+        let there = self.depths.iter().map(|(counter, _)| counter);
+        there.chain(&self.out_of_reach).cloned().collect()
+    }
+}
+
+/// Reads the lengths of the queues and declares the missing ones of named counters, because those
+/// may wait for it, as they wait for the bootstrap of a broker that was replaced. A missing
+/// exchange that counters wait for is declared too, with all bindings. From then on, batches are
+/// published to the named counters and to the others that have queues.
+async fn watch_queues(
+    monitor: &QueueMonitor,
+    broker: &mut Broker,
+    declaring: Declaring,
+) -> Result<(), BrokerError> {
+    let (counters, nodes) = match &monitor.role {
+        AmqpRole::Coordinator {
+            counters, nodes, ..
+        } => (counters, nodes),
+        AmqpRole::Counter { name, nodes } => {
+            let mut targets = BTreeSet::from([name.clone()]);
+            targets.extend(known_counters(&nodes.borrow()));
+            monitor.publishing.set_targets(targets);
+            return Ok(());
+        }
+    };
+    let mut known = known_counters(&nodes.borrow());
+    let mut watched: BTreeSet<CounterName> = counters.iter().cloned().collect();
+    watched.extend(known.iter().cloned());
+    // Counters that have become silent still receive their batches.
+    watched.extend(monitor.publishing.status.borrow().reached.iter().cloned());
+    // Nothing may have been published to former counters yet.
+    watched.extend(monitor.publishing.targets.borrow().iter().cloned());
+    let status = &monitor.publishing.status;
+    let stays = |counter: &CounterName| !status.borrow().removed.contains_key(counter);
+    let before = status.borrow().missing.clone();
+    watched.retain(stays);
+    let mut queues = inspect_queues(broker, &watched).await?;
+    note_removed(status, broker, &mut queues.missing).await?;
+    watched.retain(stays);
+    known.retain(stays);
+    monitor.log_missing(&before, &queues.missing);
+    // A removed counter in the settings prevents a coordinator from starting, but does not stop a
+    // running one.
+    let mut named = counters.clone();
+    named.retain(stays);
+    let again = |counter| {
+        named.contains(counter) && (declaring == Declaring::Now || before.contains(counter))
+    };
+    let lacks_exchange = lacks_exchange(broker).await?;
+    if queues.missing.iter().any(again) || lacks_exchange {
+        monitor.mark_if_replaced(broker).await?;
+        match bootstrap::declare(broker, &named, &known).await? {
+            Ok(()) => queues = inspect_queues(broker, &watched).await?,
+            Err(why) => tracing::error!(why, "missing queues were not declared"),
+        }
+    }
+    let targets = named.into_iter().chain(queues.existing());
+    monitor.publishing.set_targets(targets.collect());
+    set(status, |status| &mut status.missing, queues.missing);
+    set(status, |status| &mut status.depths, queues.depths);
+    Ok(())
+}
+
+/// Whether an exchange is missing that counters wait for: one for items, or the marker of the
+/// bootstrap. A copy of the broker's disk that was made during the bootstrap has all queues, but
+/// not that marker.
+async fn lacks_exchange(broker: &mut Broker) -> Result<bool, BrokerError> {
+    let has_items = broker.has_items().await?;
+    if !has_items {
+        tracing::warn!(
+            "an exchange for items is missing and is declared again with all bindings; no \
+             acknowledged item depends on it, but other objects may have been deleted with it"
+        );
+    }
+    let is_founded = broker.has(&Marker::Founded).await?;
+    if !is_founded {
+        tracing::warn!("the marker of the bootstrap is missing; bootstrapping the cluster again");
+    }
+    Ok(!has_items || !is_founded)
+}
+
+/// Forgets the removal of those of these counters whose marker is gone. They are there again: they
+/// have a queue, because the broker was restored from a copy that was made before, or have
+/// announced themselves. A broker that lost everything does not bring a removed counter back.
+async fn recheck_removed(
+    monitor: &QueueMonitor,
+    broker: &mut Broker,
+    counters: impl IntoIterator<Item = CounterName>,
+) -> Result<(), BrokerError> {
+    let status = &monitor.publishing.status;
+    for counter in counters {
+        if !broker.has(&Marker::Removed(counter.clone())).await? {
+            status.send_modify(|status| {
+                status.removed.remove(&counter);
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Takes those counters out of `missing` that have no queue because they were removed, and reports
+/// them.
+async fn note_removed(
+    status: &watch::Sender<LogStatus>,
+    broker: &mut Broker,
+    missing: &mut Vec<CounterName>,
+) -> Result<(), BrokerError> {
+    let mut removed = Vec::new();
+    for counter in &*missing {
+        if broker.has(&Marker::Removed(counter.clone())).await? {
+            removed.push(counter.clone());
+        }
+    }
+    if !removed.is_empty() {
+        missing.retain(|counter| !removed.contains(counter));
+        tracing::info!(counters = ?removed, "counters were removed from the cluster");
+        let removed = removed.into_iter().map(|counter| (counter, Instant::now()));
+        status.send_modify(|status| status.removed.extend(removed));
+    }
+    Ok(())
+}
+
+/// Checks the queues of these counters.
+async fn inspect_queues(
+    broker: &mut Broker,
+    counters: &BTreeSet<CounterName>,
+) -> Result<Queues, BrokerError> {
+    let mut queues = Queues::default();
+    for counter in counters {
+        let depth = match broker.depth(counter).await {
+            // The queue exists, but its length is unknown for now; the others are still checked.
+            Err(error) if error.is_out_of_reach() => {
+                tracing::debug!(%error, %counter, "queue is temporarily unavailable");
+                queues.out_of_reach.push(counter.clone());
+                continue;
+            }
+            depth => depth?,
+        };
+        match depth {
+            Some(messages) => queues.depths.push((counter.clone(), messages)),
+            None => queues.missing.push(counter.clone()),
+        }
+    }
+    Ok(queues)
+}
+
+/// The names that the settings ask for.
+struct Renaming {
+    asked: watch::Receiver<Option<(NamedCounters, Rename)>>,
+    /// When it last checked whether they are stored, on this connection.
+    checked_at: Option<Instant>,
+    logged_refusal: Option<String>,
+}
+
+impl Renaming {
+    /// Whether the broker has a change that the names in use lack.
+    async fn is_overtaken(&mut self, broker: &mut Broker) -> Result<bool, BrokerError> {
+        if self
+            .checked_at
+            .is_some_and(|at| at.elapsed() < STORED_INTERVAL)
+        {
+            return Ok(false);
+        }
+        self.checked_at = Some(Instant::now());
+        layout::lacks_change(broker).await
+    }
+
+    fn log_refusal(&mut self, why: String) {
+        if self.logged_refusal.as_ref() != Some(&why) {
+            tracing::error!(why, "change of counters refused; the previous ones stay");
+            self.logged_refusal = Some(why);
+        }
+    }
+}
+
+/// Whether a counter has announced itself `since` then.
+fn is_heard(nodes: &Nodes, name: &CounterName, since: Instant) -> bool {
+    nodes.values().any(|sighting| {
+        let node = &sighting.announcement;
+        let is_it = node.role == Role::Counter && node.name == name.as_str();
+        is_it && !node.is_unmet && sighting.seen_at >= since
+    })
+}
