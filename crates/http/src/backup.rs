@@ -20,11 +20,11 @@ use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 
-use super::auth::{self, Guard};
-use super::body::{Bodies, BodyLimits};
-use super::caller::Caller;
-use super::error::Problem;
-use super::internal::{message, receive};
+use crate::body::message::{message, receive};
+use crate::body::{Bodies, BodyLimits};
+use crate::connection::auth::{self, Guard};
+use crate::connection::caller::Caller;
+use crate::error::Problem;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
 use headcount_model::{CounterName, Partition};

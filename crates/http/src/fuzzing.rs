@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use super::media::Packing;
-use super::options::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
-use super::room::{Client, Room};
-use super::unpack::unpack;
+use crate::body::decompress::unpack;
+use crate::body::media::Packing;
+use crate::body::memory_budget::{Client, MemoryBudget};
+use crate::request::params::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
 use headcount_model::Partitioning;
 
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
@@ -17,7 +17,7 @@ pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>>
         true => Packing::Gzip,
         false => Packing::Zstd,
     };
-    let room = Arc::new(Room::new(8 * bytes_max, bytes_max));
+    let room = Arc::new(MemoryBudget::new(8 * bytes_max, bytes_max));
     unpack(packing, body, bytes_max, &mut room.permit(Client::Trusted)).ok()
 }
 

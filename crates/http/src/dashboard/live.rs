@@ -14,16 +14,17 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::history::{History, Point, Reading};
-use crate::counters::CounterAnswer;
+use crate::api::counters::CounterAnswer;
+use crate::api::health;
+use crate::app::App;
 use crate::error::{Problem, to_json};
-use crate::grant::Grant;
-use crate::{App, Whole, health};
+use crate::history::{Point, Reading};
+use crate::request::grant::Grant;
+use crate::response::Whole;
 use headcount_runtime::clock::now_ms;
 
 /// Interval of events while a page is open.
@@ -33,14 +34,6 @@ const POINT_INTERVALS: u32 = 5;
 /// Maximum number of pages that get events at the same time. More of them hold connections for
 /// little use.
 const STREAMS_MAX: usize = 100;
-
-/// What the dashboard shows, and who looks at it.
-#[derive(Debug)]
-pub(crate) struct Live {
-    /// The last event; empty before the first one.
-    event: watch::Sender<Bytes>,
-    history: Mutex<History>,
-}
 
 /// The content of an event.
 #[derive(Debug, Serialize)]
@@ -54,15 +47,6 @@ struct LiveAnswer {
     items: Option<u64>,
     now: Point,
     counters: Vec<CounterAnswer>,
-}
-
-impl Default for Live {
-    fn default() -> Self {
-        Self {
-            event: watch::Sender::new(Bytes::new()),
-            history: Mutex::default(),
-        }
-    }
 }
 
 /// Determines the state again and again, as long as the node serves requests.

@@ -4,12 +4,10 @@
 //! Invariant: the page loads nothing from other hosts. It shows only what the API key of its user
 //! may see, because it gets everything from routes that check the key.
 
-mod history;
 mod live;
 mod session;
 
-pub(crate) use live::{Live, record};
-pub(crate) use session::{is_own_page, key_of};
+pub(crate) use live::record;
 
 use std::sync::Arc;
 
@@ -20,9 +18,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
 
-use super::App;
-use super::docs::NO_REFERRER;
-use super::error::Problem;
+use crate::api::docs::NO_REFERRER;
+use crate::app::App;
+use crate::error::Problem;
 
 /// The files of the page: name, media type, content. uPlot's are unchanged; `README.md` beside them
 /// says where they are from.

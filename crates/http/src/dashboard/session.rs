@@ -11,14 +11,11 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use crate::auth::bearer;
-use crate::caller::Caller;
+use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::grant::Grant;
-use crate::{Whole, json};
-
-/// The name of the cookie.
-const COOKIE: &str = "headcount-key";
+use crate::request::grant::Grant;
+use crate::request::headers::{COOKIE, bearer};
+use crate::response::{Whole, json};
 
 /// Who is signed in.
 #[derive(Debug, Serialize)]
@@ -28,24 +25,6 @@ struct SessionAnswer<'g> {
     scopes: Vec<&'static str>,
     /// Whether the key is for some tenants only.
     is_restricted: bool,
-}
-
-/// The API key in the cookie of a request.
-pub(crate) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
-    let cookies = headers.get_all(header::COOKIE).iter();
-    let mut pairs = cookies.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    pairs.find_map(|pair| {
-        pair.trim_ascii()
-            .strip_prefix(COOKIE.as_bytes())?
-            .strip_prefix(b"=")
-    })
-}
-
-/// Whether a request comes from a page of this service, whose own name a proxy may have replaced.
-/// Pages can't set this header (Fetch Metadata, §2.3).
-pub(crate) fn is_own_page(headers: &HeaderMap) -> bool {
-    let site = headers.get("sec-fetch-site");
-    site.is_some_and(|site| site == "same-origin")
 }
 
 /// Returns who is signed in.
@@ -88,6 +67,7 @@ fn set(value: &str, more: &str) -> Result<Response, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::headers::key_of;
 
     #[test]
     fn the_key_is_found_among_other_cookies() {

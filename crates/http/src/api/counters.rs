@@ -1,0 +1,303 @@
+//! `GET /counters`: the counters that this coordinator knows, and their state.
+//!
+//! Invariant: a counter that does not answer is listed too, with the reason.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::app::App;
+use crate::response::{Whole, json};
+use headcount_coordinator::{CounterInfo, Moving};
+use headcount_runtime::clock::now_ms;
+
+/// The counters that a coordinator knows.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CountersAnswer {
+    /// All counters that this coordinator knows.
+    counters: Vec<CounterAnswer>,
+}
+
+/// The state of a counter.
+#[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum CounterState {
+    /// It answers, and has all items that it should have.
+    Complete,
+    /// It answers, but may lack items.
+    Incomplete,
+    /// It does not answer.
+    #[default]
+    Unreachable,
+}
+
+/// The part of a counter in a move of its partition.
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum CounterMove {
+    /// It gets the partition, and this coordinator's setting `counters` does not have that change.
+    Joining,
+    /// Others have taken its place. It ends once they have everything that it has.
+    Leaving,
+}
+
+/// One counter.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[schema(example = json!({
+    "name": "local",
+    "state": "complete",
+    "tenants": 1,
+    "items": 3,
+    "duplicates": 1,
+    "commit_us": 850,
+    "position": {
+        "epochs": 2,
+        "epoch": "0f2f5b0d2c608f2da89777b90c7c6b59",
+        "sequence": 4,
+        "holes": 0,
+    },
+    "lag_ms": 2,
+    "last_seen_ms": 1_790_000_000_000_u64,
+    "last_seen_ms_ago": null,
+    "lag_batches": null,
+    "queue_messages": null,
+    "url": null,
+    "redeliveries": 0,
+    "snapshots": 0,
+    "forks": 0,
+    "disk_bytes": 4_194_304,
+    "memory_bytes": 65_536,
+}))]
+pub(crate) struct CounterAnswer {
+    /// The name of the counter.
+    name: String,
+    /// The partition that it holds; absent if the cluster has only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    partition: Option<u16>,
+    /// Its part in a move of that partition; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    moving: Option<CounterMove>,
+    /// The state of the counter.
+    state: CounterState,
+    /// Why it is unreachable or incomplete, or that batches are missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    reason: Option<String>,
+    /// Time since it reported that it may lack items, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    incomplete_ms: Option<u64>,
+    /// What it does, or waits for, to become complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    catch_up: Option<String>,
+    /// From whom it received what it lacked the last time, and why it lacked that; absent if that
+    /// has not happened since it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    last_catch_up: Option<String>,
+    /// Time since then, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    last_catch_up_ms_ago: Option<u64>,
+    /// Its release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    version: Option<String>,
+    /// Why it accepts no deliveries, and what its operator has to do; absent while it accepts them.
+    /// It still answers reads with the items that it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    problem: Option<String>,
+    /// The number of tenants that have items.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    tenants: Option<u64>,
+    /// The number of items that it counts, over all tenants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    items: Option<u64>,
+    /// The number of items that it had counted before, since it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    duplicates: Option<u64>,
+    /// The mean duration of its last commits, in microseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    commit_us: Option<u64>,
+    /// A summary of the batches that it has applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    position: Option<PositionAnswer>,
+    /// How far it is behind, in milliseconds: the age of the last batch when it was applied, and
+    /// the time since then if further batches wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    lag_ms: Option<u64>,
+    /// When it last answered or announced itself, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    last_seen_ms: Option<u64>,
+    /// Time since it last announced itself, in milliseconds; null for a counter in the same
+    /// process.
+    #[schema(required = true)]
+    last_seen_ms_ago: Option<u64>,
+    /// The number of appended batches that it has not applied; null if unknown.
+    #[schema(required = true)]
+    lag_batches: Option<u64>,
+    /// The number of messages in its queue; null if it has no queue, or if unknown.
+    #[schema(required = true)]
+    queue_messages: Option<u64>,
+    /// The URL at which other nodes reach it; null for a counter in the same process.
+    #[schema(required = true)]
+    url: Option<String>,
+    /// The promise that the configured type of its queue does not keep; absent if it keeps all.
+    /// This is no fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    caveat: Option<String>,
+    /// What is wrong with the policies of its queue or its placement on the broker's nodes, and the
+    /// remedy; absent if no problem is known. This and the next three fields require the
+    /// coordinator's setting `management-url`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    warning: Option<String>,
+    /// The nodes of the broker on which its queue has members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    queue_members: Option<Vec<String>>,
+    /// Those of these nodes that are online.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    queue_members_online: Option<Vec<String>>,
+    /// The number of nodes of the broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    broker_nodes: Option<u64>,
+    /// The number of batches that were delivered again, since it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    redeliveries: Option<u64>,
+    /// The number of snapshots of other counters that it has ingested, since it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    snapshots: Option<u64>,
+    /// The number of batches whose sequence arrived before with different content, since it
+    /// started. This happens if two coordinators use the same epoch, for example after a running
+    /// machine was cloned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    forks: Option<u64>,
+    /// The size of its files, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    disk_bytes: Option<u64>,
+    /// The memory used by its memtables, filters and indexes, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    memory_bytes: Option<u64>,
+}
+
+/// A summary of the position of a counter. An epoch is one incarnation of a coordinator.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct PositionAnswer {
+    /// The number of epochs from which it has applied batches.
+    epochs: u64,
+    /// The epoch of the batch that it applied last, since it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    epoch: Option<String>,
+    /// The greatest sequence that it has applied in that epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    sequence: Option<u64>,
+    /// The number of ranges of sequences that it knows to be missing.
+    holes: u64,
+}
+
+/// Lists the counters that this coordinator knows.
+#[utoipa::path(
+    get,
+    path = "/counters",
+    tag = "operation",
+    responses(
+        (status = 200, description = "The counters.", body = CountersAnswer),
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
+    let counters = app.coordinator.counters().await;
+    let answer = |counter| CounterAnswer {
+        caveat: app.caveat.map(str::to_owned),
+        ..CounterAnswer::from(counter)
+    };
+    json(&CountersAnswer {
+        counters: counters.into_iter().map(answer).collect(),
+    })
+}
+
+impl From<CounterInfo> for CounterAnswer {
+    fn from(view: CounterInfo) -> Self {
+        let mut answer = Self {
+            name: view.name,
+            partition: view.partition.map(|partition| partition.0),
+            moving: view.moving.map(|moving| match moving {
+                Moving::Joining => CounterMove::Joining,
+                Moving::Leaving => CounterMove::Leaving,
+            }),
+            last_seen_ms: view
+                .last_seen_ms_ago
+                .map(|ago_ms| now_ms().saturating_sub(ago_ms)),
+            last_seen_ms_ago: view.last_seen_ms_ago,
+            lag_batches: view.lag_batches,
+            lag_ms: view.lag_ms,
+            queue_messages: view.queue_messages,
+            url: view.url,
+            ..Self::default()
+        };
+        if let Some(placement) = view.placement {
+            answer.warning = placement.warning(&answer.name);
+            answer.broker_nodes = Some(placement.nodes.len() as u64);
+            answer.queue_members = Some(placement.members.into_iter().collect());
+            answer.queue_members_online = Some(placement.online.into_iter().collect());
+        }
+        match view.status {
+            Err(error) => answer.reason = Some(error.to_string()),
+            Ok(status) => {
+                answer.state = match status.complete {
+                    true => CounterState::Complete,
+                    false => CounterState::Incomplete,
+                };
+                answer.reason = status.lack();
+                answer.incomplete_ms = status.doubt_ms_ago;
+                let (epoch, sequence) = status.last_applied.unzip();
+                answer.last_catch_up = status.last_catch_up;
+                answer.last_catch_up_ms_ago = status.last_catch_up_ms_ago;
+                answer.problem = status.problem.or(status.disconnected);
+                answer.tenants = Some(status.tenants);
+                answer.items = Some(status.items);
+                answer.duplicates = Some(status.duplicates);
+                answer.commit_us = Some(status.commit_us).filter(|&mean_us| mean_us > 0);
+                answer.position = Some(PositionAnswer {
+                    epochs: status.epochs,
+                    epoch,
+                    sequence,
+                    holes: status.holes,
+                });
+                answer.catch_up = status.catch_up;
+                answer.version = Some(status.version).filter(|version| !version.is_empty());
+                answer.last_seen_ms = Some(now_ms());
+                answer.redeliveries = Some(status.redeliveries);
+                answer.snapshots = Some(status.snapshots);
+                answer.forks = Some(status.forks);
+                answer.disk_bytes = Some(status.disk_bytes);
+                answer.memory_bytes = Some(status.memory_bytes);
+            }
+        }
+        answer
+    }
+}

@@ -1,0 +1,238 @@
+//! `GET /items/{tenant}/count`, `GET /counts`.
+//!
+//! Invariant: every count is returned with a flag that says whether it is exact.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParams};
+use crate::response::{Whole, json_in};
+use headcount_coordinator::{Divide, Read, ReadOptions};
+use headcount_model::{Partition, TenantName};
+use headcount_rpc::{Answers, CountsQuery, Replica};
+
+/// The route of one tenant's count.
+pub(crate) const COUNT_ROUTE: &str = "/items/{tenant}/count";
+
+/// Maximum number of tenants in one request to `GET /counts`.
+const TENANTS_ASKED_MAX: usize = 1_000;
+
+/// A tenant's name.
+#[derive(ToSchema)]
+#[schema(
+    min_length = 1,
+    max_length = 256,
+    pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
+)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `options` parses the parameter"
+)]
+pub(crate) struct TenantText(String);
+
+/// The count of a tenant.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({"tenant": "asd", "count": 3, "exact": true}))]
+pub(crate) struct CountAnswer<'t> {
+    /// The tenant.
+    tenant: &'t str,
+    /// The number of distinct ids that were accepted for the tenant; 0 for an unknown tenant.
+    count: u64,
+    /// Whether the count includes everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose items are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: Vec<Partition>,
+}
+
+/// A tenant and its count.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct TenantCount {
+    /// The name of the tenant.
+    pub tenant: String,
+    /// The number of distinct ids that were accepted for the tenant.
+    pub count: u64,
+}
+
+/// The counts of several tenants, all read at one moment (in each partition, if there are several).
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({"counts": [{"tenant": "asd", "count": 3}], "exact": true}))]
+pub(crate) struct CountsAnswer {
+    /// The counts, in the order of the request.
+    counts: Vec<TenantCount>,
+    /// Whether the counts include everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose items are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: Vec<Partition>,
+}
+
+/// Answers a read, for as long as its client waits. `query` parses the parameters that are not
+/// options of every read. All parameters are among `known`. Also returns the query.
+pub(crate) async fn read<Q: Divide>(
+    app: &App,
+    caller: &Caller,
+    params: &QueryParams,
+    known: &[&str],
+    query: impl FnOnce() -> Result<Q, Problem>,
+) -> Result<(Q, Read<Q::Output>), Problem>
+where
+    dyn Replica: Answers<Q>,
+{
+    params.only(known)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let query = query()?;
+    let read = read_with(app, caller, &query, options).await?;
+    Ok((query, read))
+}
+
+/// Answers a query, for as long as its client waits.
+pub(crate) fn read_with<'a, Q: Divide>(
+    app: &'a App,
+    caller: &'a Caller,
+    query: &'a Q,
+    options: ReadOptions,
+) -> impl Future<Output = Result<Read<Q::Output>, Problem>> + 'a
+where
+    dyn Replica: Answers<Q>,
+{
+    let read = move |options| async move { app.coordinator.read(query, &options).await };
+    caller.read(options, read)
+}
+
+/// Returns the count of a tenant: the number of distinct ids that were accepted for it.
+#[utoipa::path(
+    get,
+    path = COUNT_ROUTE,
+    tag = "counts",
+    params(
+        (
+            "tenant" = String,
+            Path,
+            description = "The tenant, percent-encoded.",
+            min_length = 1,
+            max_length = 256,
+            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+            example = "asd",
+        ),
+        super::ReadParams,
+    ),
+    responses(
+        (status = 200, description = "The count of the tenant.", body = CountAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_count(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams(name): PathParams<String>,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    count(&app, (&caller, &grant), HeaderMap::new(), &name, &query).await
+}
+
+/// Reads the count of a tenant, for the fast path and the router.
+pub(crate) async fn count(
+    app: &App,
+    (caller, grant): (&Caller, &Grant),
+    headers: HeaderMap,
+    name: &str,
+    query: &QueryParams,
+) -> Result<Whole, Problem> {
+    let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
+    let (_, read) = read(app, caller, query, COUNT_PARAMS, tenant).await?;
+    let answer = CountAnswer {
+        tenant: name,
+        count: read.value.first().copied().unwrap_or(0),
+        exact: read.exact,
+        missing_partitions: read.missing,
+    };
+    Ok(json_in(headers, &answer))
+}
+
+/// Returns the counts of several tenants, all read at one moment.
+///
+/// If there are several partitions, it is one moment in each.
+#[utoipa::path(
+    get,
+    path = "/counts",
+    tag = "counts",
+    params(
+        (
+            "tenant" = Vec<TenantText>,
+            Query,
+            style = Form,
+            explode,
+            description = "A tenant. Can be repeated, up to 1,000 times.",
+            min_items = 1,
+            max_items = 1_000,
+            example = json!(["asd"]),
+        ),
+        super::ReadParams,
+    ),
+    responses(
+        (
+            status = 200,
+            description = "The counts of the tenants, in the order of the request.",
+            body = CountsAnswer,
+        ),
+        (
+            status = 414,
+            description = "The request line is longer than 64 KiB. Split the tenants into several \
+                requests.",
+        ),
+        (
+            status = 431,
+            description = "Request line and headers are longer than 96 KiB. Split the tenants into \
+                several requests.",
+        ),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_counts(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    let tenants = || {
+        let tenants = query.all("tenant").take(TENANTS_ASKED_MAX + 1);
+        let tenants = tenants.map(|name| grant.tenant(name));
+        let tenants: Arc<[TenantName]> = tenants.collect::<Result<_, _>>()?;
+        if tenants.is_empty() || tenants.len() > TENANTS_ASKED_MAX {
+            return Err(Problem::invalid_parameter(format!(
+                "A request must have 1 to {TENANTS_ASKED_MAX} tenants: ?tenant=a&tenant=b."
+            )));
+        }
+        Ok(CountsQuery(tenants))
+    };
+    let (CountsQuery(tenants), read) = read(&app, &caller, &query, COUNTS_PARAMS, tenants).await?;
+    let counts = tenants.iter().zip(read.value);
+    let missing_partitions = read.missing;
+    let answer = CountsAnswer {
+        counts: counts.map(|(name, count)| row(name, count)).collect(),
+        exact: read.exact,
+        missing_partitions,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+pub(crate) fn row(name: &TenantName, count: u64) -> TenantCount {
+    TenantCount {
+        tenant: name.to_string(),
+        count,
+    }
+}

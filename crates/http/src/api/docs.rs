@@ -1,0 +1,166 @@
+//! `GET /openapi.json` and `GET /docs`: the OpenAPI description of the public API, and a page that
+//! renders it without loading anything from other hosts.
+//!
+//! Invariant: the description has every route of the public API, because both come from the same
+//! declaration.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
+use utoipa::{Modify, OpenApi, openapi};
+use utoipa_swagger_ui::Config;
+
+use super::counts;
+use crate::app::App;
+use crate::error::Problem;
+use crate::request::params::PathParams;
+use crate::response::JSON;
+
+/// The OpenAPI description of the public API, without its routes.
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Headcount",
+        description = "Counts items per tenant, each item once. After a crash, no acknowledged \
+            item is lost and no item counts twice.\n\nErrors are `application/problem+json` \
+            (RFC 9457). After a 503, the same request can be sent again unchanged.",
+    ),
+    components(schemas(counts::TenantText)),
+    modifiers(&KeyScheme),
+    security((), ("key" = [])),
+    tags(
+        (name = "items", description = "Post items, and look up an item"),
+        (name = "counts", description = "Counts of tenants"),
+        (name = "operation", description = "State of the service"),
+    ),
+)]
+pub(crate) struct Description;
+
+/// What the page may load, and who may show it in a frame (Content Security Policy, level 3). The
+/// page sets styles by itself, and has its icons in `data:` URLs.
+const POLICY: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
+     img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+     frame-ancestors 'none'",
+);
+
+/// The address of the page is nobody else's business: it may have a tenant's name.
+pub(crate) const NO_REFERRER: HeaderValue = HeaderValue::from_static("no-referrer");
+
+/// How requests show an API key.
+struct KeyScheme;
+
+impl Modify for KeyScheme {
+    fn modify(&self, description: &mut openapi::OpenApi) {
+        let bearer = HttpBuilder::new()
+            .scheme(HttpAuthScheme::Bearer)
+            .description(Some("An API key. A service without keys needs none."));
+        let components = description.components.get_or_insert_default();
+        components.add_security_scheme("key", SecurityScheme::Http(bearer.build()));
+    }
+}
+
+/// The routes of `description` and of the page that renders it.
+pub(crate) fn routes(description: &openapi::OpenApi) -> Router<Arc<App>> {
+    // Their own method: serializing here would compile all of their types' code again.
+    let description = Bytes::from(description.to_json().unwrap_or_default());
+    Router::new()
+        .route(
+            "/openapi.json",
+            get(async move || ([(header::CONTENT_TYPE, JSON)], description)),
+        )
+        .route("/docs", get(async || Redirect::permanent("/docs/")))
+        .route("/docs/", get(async || file("")))
+        .route(
+            "/docs/{*path}",
+            get(async |PathParams(path): PathParams<String>| file(&path)),
+        )
+}
+
+/// A file of the page.
+fn file(path: &str) -> Result<Response, Problem> {
+    let config = Arc::new(Config::from("/openapi.json").validator_url("none"));
+    match utoipa_swagger_ui::serve(path, config) {
+        Ok(Some(file)) => {
+            let kind = HeaderValue::from_str(&file.content_type)
+                .unwrap_or(HeaderValue::from_static("application/octet-stream"));
+            // The files are in the program: a client that reads nothing takes no copy.
+            let bytes = match file.bytes {
+                Cow::Borrowed(bytes) => Bytes::from_static(bytes),
+                Cow::Owned(bytes) => Bytes::from(bytes),
+            };
+            let headers = [
+                (header::CONTENT_TYPE, kind),
+                (header::CONTENT_SECURITY_POLICY, POLICY),
+                (header::REFERRER_POLICY, NO_REFERRER),
+            ];
+            Ok((headers, bytes).into_response())
+        }
+        _ => Err(Problem::not_found()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::api::items::ITEMS_ROUTE;
+    use crate::request::params::{
+        COUNT_PARAMS, COUNTS_PARAMS, ITEM_PARAMS, POST_PARAMS, READY_PARAMS, TENANTS_PARAMS,
+    };
+
+    fn description() -> Value {
+        serde_json::to_value(crate::api::public_routes().into_openapi()).expect("JSON")
+    }
+
+    /// The routes of the fast path are answered without the router.
+    #[test]
+    fn the_description_is_openapi_3_1_and_names_every_route() {
+        let description: Value = description();
+        assert!(
+            description["openapi"]
+                .as_str()
+                .is_some_and(|version| version.starts_with("3.1"))
+        );
+        let paths = description["paths"].as_object().expect("paths");
+        assert_eq!(paths.len(), 10);
+        assert!(
+            [ITEMS_ROUTE, counts::COUNT_ROUTE]
+                .iter()
+                .all(|route| paths.contains_key(*route))
+        );
+    }
+
+    #[test]
+    fn the_parameters_that_are_described_are_those_that_are_taken() {
+        let description: Value = description();
+        let paths = description["paths"].as_object().expect("paths");
+        for (path, operations) in paths {
+            let operation = operations.as_object().and_then(|of| of.values().next());
+            let parameters = operation.expect("one")["parameters"].as_array();
+            let described: Vec<_> = parameters
+                .into_iter()
+                .flatten()
+                .filter(|parameter| parameter["in"] == "query")
+                .filter_map(|parameter| parameter["name"].as_str())
+                .collect();
+            let taken = match path.as_str() {
+                "/items" => POST_PARAMS,
+                "/items/{tenant}/count" => COUNT_PARAMS,
+                "/items/{tenant}/ids/{id}" => ITEM_PARAMS,
+                "/counts" => COUNTS_PARAMS,
+                "/tenants" => TENANTS_PARAMS,
+                "/readyz" => READY_PARAMS,
+                _ => &[],
+            };
+            assert_eq!(described, taken, "{path}");
+        }
+    }
+}

@@ -1,0 +1,373 @@
+//! `GET /healthz`, `GET /readyz`, `GET /metrics`.
+//!
+//! Invariant: `/readyz?for=writes` is 200 only while posts are accepted, `/readyz?for=reads` only
+//! while reads can be exact, and `/readyz` only while both hold. The first depends on no other
+//! counter, and none of them waits for a counter that does not answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::gauges;
+use crate::app::App;
+use crate::error::{PROBLEM_JSON, Problem};
+use crate::request::params::{QueryParams, READY_PARAMS};
+use crate::response::{Whole, json};
+use headcount_coordinator::CounterInfo;
+use headcount_model::{NOT_RESTORED, Partition};
+use headcount_runtime::supervisor::UnaskedEnd;
+
+/// The paths that are served even when the limit of connections is reached.
+pub(crate) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+
+/// The most partitions that a reason names.
+const PARTITIONS_NAMED_MAX: usize = 16;
+
+/// The status of a healthy node.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({"status": "ok"}))]
+pub(crate) struct Health {
+    /// Always `ok`.
+    status: &'static str,
+}
+
+/// Returns 200 while the process runs.
+#[utoipa::path(
+    get,
+    path = "/healthz",
+    tag = "operation",
+    responses((status = 200, description = "The process runs.", body = Health)),
+    security(()),
+)]
+pub(crate) async fn healthz() -> Whole {
+    json(&Health { status: "ok" })
+}
+
+/// What a node must be ready for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Writes,
+    Reads,
+    Both,
+}
+
+impl Purpose {
+    pub(crate) fn parse(query: &QueryParams) -> Result<Self, Problem> {
+        query.only(READY_PARAMS)?;
+        match query.one("for")? {
+            None => Ok(Self::Both),
+            Some("writes") => Ok(Self::Writes),
+            Some("reads") => Ok(Self::Reads),
+            Some(_) => Err(Problem::invalid_parameter("for must be writes or reads.")),
+        }
+    }
+}
+
+/// The parameter of `GET /readyz`.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `Purpose` parses the parameter"
+)]
+pub(crate) struct ReadyParams {
+    /// `writes`: whether posts are accepted. `reads`: whether answers can be exact. Both by
+    /// default.
+    #[param(inline, rename = "for", nullable = false)]
+    purpose: Option<PurposeParam>,
+}
+
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `Purpose` parses the parameter"
+)]
+enum PurposeParam {
+    Writes,
+    Reads,
+}
+
+/// Returns whether this node can accept items and answer reads.
+#[utoipa::path(
+    get,
+    path = "/readyz",
+    tag = "operation",
+    params(ReadyParams),
+    responses(
+        (status = 200, description = "The node is ready.", body = Health),
+        (
+            status = 400,
+            description = "The parameter is invalid.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        (
+            status = 503,
+            description = "The node is not ready. `detail` is the reason.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+    ),
+    security(()),
+)]
+pub(crate) async fn readyz(
+    State(app): State<Arc<App>>,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    let purpose = Purpose::parse(&query)?;
+    if purpose != Purpose::Reads {
+        ready_for_writes(&app, &app.coordinator.local_counters().await)?;
+    }
+    if purpose != Purpose::Writes {
+        can_be_exact(&app)?;
+        let found = app.coordinator.find_counter(keeps_up).await;
+        found.map_err(|counters| nobody_keeps_up(counters.iter()))?;
+    }
+    Ok(json(&Health { status: "ok" }))
+}
+
+/// Checks whether the node runs and is not about to end.
+pub(crate) fn runs(app: &App) -> Result<(), Problem> {
+    if let Some(end) = app.coordinator.unasked_end() {
+        return Err(ends(&end));
+    }
+    if app.coordinator.is_leaving() || !app.coordinator.is_open() {
+        return Err(going_down());
+    }
+    Ok(())
+}
+
+/// Checks whether posts are accepted. Of `counters`, only one in this process can prevent that.
+fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
+    runs(app)?;
+    let log = app.coordinator.log_state();
+    if !log.connected {
+        let nothing = "The broker cannot be reached, or an operation on it failed";
+        return Err(Problem::not_ready(with_refusal(nothing, (app.refusal)())));
+    }
+    if !log.writable {
+        return Err(Problem::not_ready(
+            "The broker accepts no messages: it is short of memory or disk.",
+        ));
+    }
+    if let Some(name) = log.lagging {
+        return Err(Problem::not_ready(format!(
+            "Posts are refused because the counter {name} is too far behind. See GET /counters."
+        )));
+    }
+    let local = counters.iter().filter(|counter| counter.url.is_none());
+    match local.filter_map(problem_of).next() {
+        Some(problem) => Err(Problem::not_ready(problem)),
+        None => Ok(()),
+    }
+}
+
+/// Checks whether reads can be exact, apart from the counters.
+fn can_be_exact(app: &App) -> Result<(), Problem> {
+    runs(app)?;
+    if !app.coordinator.is_started() {
+        let parts = app.coordinator.partitions().zip(app.coordinator.parts());
+        let waiting = parts.filter(|(_, part)| !part.is_started());
+        let not_yet = format!(
+            "Startup read not finished{}: earlier acknowledged writes are not known yet",
+            for_partitions(waiting.map(|(partition, _)| partition))
+        );
+        return Err(Problem::not_ready(with_refusal(&not_yet, (app.refusal)())));
+    }
+    Ok(())
+}
+
+fn is_complete(counter: &CounterInfo) -> bool {
+    let status = counter.status.as_ref();
+    status.is_ok_and(|status| status.complete) && !is_not_restored(counter)
+}
+
+fn is_not_restored(counter: &CounterInfo) -> bool {
+    let status = counter.status.as_ref();
+    status.is_ok_and(|status| status.doubt.as_deref() == Some(NOT_RESTORED))
+}
+
+/// Such as ` for partitions 0, 3`; nothing if the cluster has one partition.
+fn for_partitions(partitions: impl Iterator<Item = Option<Partition>>) -> String {
+    let all: BTreeSet<Partition> = partitions.flatten().collect();
+    let named = all.iter().take(PARTITIONS_NAMED_MAX);
+    let named = Vec::from_iter(named.map(Partition::to_string)).join(", ");
+    match all.len() {
+        0 => String::new(),
+        1 => format!(" for partition {named}"),
+        2..=PARTITIONS_NAMED_MAX => format!(" for partitions {named}"),
+        all => format!(
+            " for partitions {named} and {} more",
+            all - PARTITIONS_NAMED_MAX
+        ),
+    }
+}
+
+/// Whether a counter has everything, and will have what is posted next. Nothing is appended that a
+/// counter in this process cannot store, so that one keeps up in any case.
+fn keeps_up(counter: &CounterInfo) -> bool {
+    is_complete(counter) && (counter.url.is_none() || problem_of(counter).is_none())
+}
+
+/// The problem that none of these counters keeps up.
+fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo> + Clone) -> Problem {
+    let partitions = for_partitions(counters.clone().map(|counter| counter.partition));
+    let remedy = match counters.clone().find(|counter| is_not_restored(counter)) {
+        Some(counter) => format!("The counter {} is {NOT_RESTORED}", counter.name),
+        None => "See GET /counters".to_owned(),
+    };
+    let nobody =
+        || format!("No complete counter answers and accepts deliveries{partitions}. {remedy}.");
+    let mut complete = counters.filter(|counter| is_complete(counter));
+    Problem::not_ready(complete.find_map(problem_of).unwrap_or_else(nobody))
+}
+
+/// Why a counter accepts no deliveries; `None` if it accepts them or does not answer.
+fn problem_of(counter: &CounterInfo) -> Option<String> {
+    let problem = counter.status.as_ref().ok()?.problem.as_ref()?;
+    let name = &counter.name;
+    Some(format!(
+        "The counter {name} accepts no deliveries: {problem}. Reads continue."
+    ))
+}
+
+/// Returns the sentence `what`, followed by one about what the broker refuses.
+pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
+    match refusal {
+        Some(refusal) => format!("{what}. The broker refused an operation: {refusal}."),
+        None => format!("{what}."),
+    }
+}
+
+/// Why posts are refused, and why answers are not exact; none if they are accepted and exact.
+pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, Option<String>) {
+    let detail = |problem: Problem| problem.told().1;
+    let can_be_exact = can_be_exact(app).and_then(|()| {
+        let mut down: BTreeSet<_> = app.coordinator.partitions().collect();
+        for counter in counters.iter().filter(|counter| keeps_up(counter)) {
+            down.remove(&counter.partition);
+        }
+        let theirs = counters.iter().filter(|it| down.contains(&it.partition));
+        match down.is_empty() {
+            true => Ok(()),
+            false => Err(nobody_keeps_up(theirs)),
+        }
+    });
+    let refuses_posts = ready_for_writes(app, counters).err();
+    (refuses_posts.map(detail), can_be_exact.err().map(detail))
+}
+
+/// The problem of a node that was told to shut down.
+pub(crate) fn going_down() -> Problem {
+    Problem::not_ready("The node is shutting down.")
+}
+
+/// The problem of a node that shuts down because one of its tasks has ended.
+pub(crate) fn ends(end: &UnaskedEnd) -> Problem {
+    Problem::not_ready(format!("The node is shutting down: {end}. See its log."))
+}
+
+/// Returns metrics in the Prometheus text format.
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    tag = "operation",
+    responses(
+        (
+            status = 200,
+            description = "The metrics.",
+            body = String,
+            content_type = "text/plain",
+        ),
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {
+    let counters = app.coordinator.counters().await;
+    counters.iter().for_each(gauges::report);
+    gauges::report_process(&counters);
+    let (refuses_posts, is_inexact) = reasons(&app, &counters);
+    gauges::report_ready(refuses_posts.is_none(), is_inexact.is_none());
+    app.coordinator.report();
+    let rendered = (app.render_metrics)();
+    let text = gauges::without_others(&rendered, &counters);
+    metrics_text(text + &gauges::incomplete(&counters))
+}
+
+/// Creates the response with rendered metrics.
+pub(crate) fn metrics_text(rendered: String) -> Response {
+    let headers = [(
+        header::CONTENT_TYPE,
+        "text/plain; version=0.0.4; charset=utf-8",
+    )];
+    (headers, rendered).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Routes;
+    use crate::routing::fast_path::tests::{app, call};
+    use crate::routing::router;
+    use headcount_coordinator::LogState;
+
+    /// The statuses of `/readyz` without a parameter, for writes and for reads.
+    async fn statuses(routes: &Routes) -> [u16; 3] {
+        let mut statuses = [0; 3];
+        for (status, query) in statuses.iter_mut().zip(["", "?for=writes", "?for=reads"]) {
+            let path = format!("/readyz{query}");
+            let answer = call(routes, "GET", &path, &[], "").await;
+            *status = answer.status().as_u16();
+        }
+        statuses
+    }
+
+    #[tokio::test]
+    async fn a_node_can_be_ready_for_writes_or_for_reads_alone() {
+        let app = app().await;
+        let routes = Routes::new(router(app.clone(), &Default::default()), Default::default());
+        let [coordinator] = app.coordinator.parts() else {
+            panic!("one partition");
+        };
+        assert_eq!(statuses(&routes).await, [200; 3]);
+        let well = LogState::default;
+        let behind = Some("c".to_owned());
+        for state in [
+            LogState {
+                connected: false,
+                ..well()
+            },
+            LogState {
+                writable: false,
+                ..well()
+            },
+            LogState {
+                lagging: behind,
+                ..well()
+            },
+        ] {
+            coordinator.set_log_state(state.clone());
+            assert_eq!(statuses(&routes).await, [503, 503, 200], "{state:?}");
+        }
+        coordinator.set_log_state(well());
+        coordinator.remove_member("c");
+        assert_eq!(statuses(&routes).await, [503, 200, 503], "nobody answers");
+        coordinator.close();
+        assert_eq!(statuses(&routes).await, [503; 3]);
+    }
+
+    #[tokio::test]
+    async fn another_purpose_is_refused() {
+        let routes = Routes::new(router(app().await, &Default::default()), Default::default());
+        for query in ["for=both", "for=", "for=writes&for=writes", "fro=writes"] {
+            let path = format!("/readyz?{query}");
+            let answer = call(&routes, "GET", &path, &[], "").await;
+            assert_eq!(answer.status(), 400, "{query}");
+        }
+    }
+}

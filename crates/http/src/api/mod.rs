@@ -1,0 +1,106 @@
+//! The handlers of a coordinator's routes, and their OpenAPI description.
+//!
+//! Invariant: the description of a route is where its handler is.
+
+pub(crate) mod counters;
+pub(crate) mod counts;
+pub(crate) mod docs;
+pub(crate) mod gauges;
+pub(crate) mod growth;
+pub(crate) mod health;
+pub(crate) mod item_schema;
+pub(crate) mod items;
+pub(crate) mod loss;
+pub(crate) mod tenants;
+
+use std::sync::Arc;
+
+use utoipa::{IntoParams, IntoResponses, OpenApi};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::app::App;
+use crate::error::{PROBLEM_JSON, Problem};
+
+/// The problems with which any read can be answered.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum ReadProblems {
+    /// A parameter is invalid.
+    #[response(status = 400, content_type = PROBLEM_JSON)]
+    Invalid(Problem),
+    /// No counter can answer in time, or too many reads are waiting. Retry.
+    #[response(status = 503, content_type = PROBLEM_JSON)]
+    Unavailable(Problem),
+}
+
+/// The problems with which a request that needs an API key can be answered, if the service has
+/// keys.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum KeyProblems {
+    /// The API key is missing, wrong, revoked or expired.
+    #[response(status = 401, content_type = PROBLEM_JSON)]
+    Missing(Problem),
+    /// The API key does not allow this, or not for this tenant.
+    #[response(status = 403, content_type = PROBLEM_JSON)]
+    Forbidden(Problem),
+    #[response(
+        status = 429,
+        description = "The API key has used more than it may use in a second.",
+        content_type = PROBLEM_JSON,
+        headers(("Retry-After" = String, description = "Seconds to wait before the retry.")),
+    )]
+    Limited(Problem),
+}
+
+/// The options of a read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `options` parses the parameters"
+)]
+pub(crate) struct ReadParams {
+    /// The `token` of a response to `POST /items`. An exact answer includes the items of that
+    /// request.
+    #[param(nullable = false, min_length = 28, pattern = "^[A-Za-z0-9_-]+$")]
+    after: Option<String>,
+    /// What an answer must include to be exact. `session` (default): every item that this
+    /// coordinator acknowledged before, and nothing less than its earlier answers. `strong`: every
+    /// item that any coordinator acknowledged before. `eventual`: no requirement; the answer is
+    /// what is known immediately, and is never exact.
+    #[param(inline, nullable = false)]
+    consistency: Option<ConsistencyParam>,
+    /// Maximum time to wait for an exact answer, in milliseconds; 5,000 by default. After that, the
+    /// answer is what is known, with `exact` false; a `strong` read fails with 503.
+    #[param(minimum = 0, maximum = 30_000, nullable = false)]
+    timeout_ms: Option<u64>,
+}
+
+#[derive(utoipa::ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `options` parses the parameter"
+)]
+pub(crate) enum ConsistencyParam {
+    Session,
+    Strong,
+    Eventual,
+}
+
+/// The public API.
+pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
+    OpenApiRouter::with_openapi(docs::Description::openapi())
+        .routes(routes!(items::post_items))
+        .routes(routes!(items::get_item))
+        .routes(routes!(counts::get_count))
+        .routes(routes!(counts::get_counts))
+        .routes(routes!(tenants::get_tenants))
+        .routes(routes!(growth::get_growing))
+        .routes(routes!(counters::get_counters))
+        .routes(routes!(health::healthz))
+        .routes(routes!(health::readyz))
+        .routes(routes!(health::get_metrics))
+}

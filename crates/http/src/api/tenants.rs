@@ -1,0 +1,339 @@
+//! `GET /tenants`.
+//!
+//! Invariant: each page is read at one moment. Neither a page nor its cursor shows a tenant that
+//! the key of the request may not name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use serde::Serialize;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use utoipa::ToSchema;
+
+use super::counts::{TenantCount, read_with, row};
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::{QueryParams, TENANTS_PARAMS, TIMEOUT_MS_MAX};
+use crate::response::Whole;
+use headcount_coordinator::{Consistency, Read, ReadOptions};
+use headcount_keys::AccessKey;
+use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName};
+use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
+
+/// Maximum number of tenants in a page of `GET /tenants`. A counter scans all tenants of its
+/// memtables for each page, so an export needs large ones.
+const PAGE_MAX: u64 = 10_000;
+/// Maximum number of tenants in a page that needs no permit.
+const SMALL_PAGE_TENANTS: usize = 1_000;
+/// Maximum number of larger pages that a process reads at a time. The memory of a page counts
+/// against the limit of bodies only once it is read.
+const LARGE_PAGES_MAX: usize = 4;
+/// Default number of tenants in a page of `GET /tenants`.
+const PAGE_DEFAULT: u64 = 100;
+
+static LARGE_PAGES: Semaphore = Semaphore::const_new(LARGE_PAGES_MAX);
+
+/// A page of tenants.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({
+    "tenants": [{"tenant": "asd", "count": 3}],
+    "next_cursor": "asd",
+    "exact": true,
+}))]
+pub(crate) struct TenantsAnswer {
+    /// The tenants, in ascending order of the bytes of their names.
+    tenants: Vec<TenantCount>,
+    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    next_cursor: Option<String>,
+    /// Whether the counts include everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose items are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: BTreeSet<Partition>,
+}
+
+/// Lists the tenants that have items, in pages.
+///
+/// Tenants are ordered by the bytes of their names. Each page is read at one moment, but different
+/// pages at different moments: a tenant that is added between pages is listed if its name comes
+/// after the cursor.
+#[utoipa::path(
+    get,
+    path = "/tenants",
+    tag = "counts",
+    params(
+        (
+            "prefix" = Option<String>,
+            Query,
+            description = "Lists only tenants with this prefix.",
+            max_length = 256,
+        ),
+        (
+            "limit" = Option<u64>,
+            Query,
+            description = "Maximum number of tenants in the page; 100 by default. A page may \
+                have fewer although more follow: only the last one has no `next_cursor`.",
+            minimum = 1,
+            maximum = 10_000,
+        ),
+        (
+            "cursor" = Option<String>,
+            Query,
+            description = "The `next_cursor` of the previous page.",
+            max_length = 256,
+        ),
+        super::ReadParams,
+    ),
+    responses(
+        (status = 200, description = "A page of tenants.", body = TenantsAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_tenants(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    query.only(TENANTS_PARAMS)?;
+    let mut range = range(&query)?;
+    let _permit = admit(&mut range.limit, &LARGE_PAGES);
+    let mut options = query.read_options(app.coordinator.partitioning())?;
+    let mut parts = match grant.restricted() {
+        None => vec![Part::Range(range)],
+        Some(key) => parts_of(key, &range),
+    }
+    .into_iter()
+    .peekable();
+    let (mut tenants, mut exact, mut more) = (Vec::new(), true, false);
+    let mut missing_partitions = BTreeSet::new();
+    let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS_MAX);
+    // A page has the tenants of one part, so that it is read at one moment.
+    while tenants.is_empty()
+        && let Some(part) = parts.next()
+    {
+        if Instant::now() >= deadline {
+            return Err(Problem::overloaded(
+                "The tenants of the key could not be read in time.",
+            ));
+        }
+        let read = part.read(&app, &caller, options.clone()).await?;
+        exact &= read.exact;
+        if !read.exact && read.missing.is_empty() {
+            // Each further part would wait as long for the same, in vain.
+            (options.consistency, options.after) = (Consistency::Eventual, None);
+        }
+        missing_partitions.extend(read.missing);
+        let (found, has_more) = read.value;
+        (tenants, more) = (found, has_more || parts.peek().is_some());
+    }
+    let last = tenants.last().map(|(name, _)| name.to_string());
+    let answer = TenantsAnswer {
+        tenants: tenants
+            .iter()
+            .map(|(name, count)| row(name, *count))
+            .collect(),
+        next_cursor: last.filter(|_| more),
+        exact,
+        missing_partitions,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
+    let limit = query.number("limit", 1, PAGE_MAX)?.unwrap_or(PAGE_DEFAULT);
+    let prefix = query.text("prefix", TENANT_CHARS_MAX)?;
+    let after = query.text("cursor", TENANT_CHARS_MAX)?;
+    Ok(TenantRange {
+        prefix: prefix.unwrap_or_default().to_owned(),
+        after: after.map(str::to_owned),
+        limit: limit as usize,
+    })
+}
+
+/// Takes a permit for a large page. If there is none, the page becomes a small one.
+fn admit<'a>(limit: &mut usize, permits: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
+    if *limit <= SMALL_PAGE_TENANTS {
+        return None;
+    }
+    let permit = permits.try_acquire().ok();
+    if permit.is_none() {
+        *limit = SMALL_PAGE_TENANTS;
+    }
+    permit
+}
+
+/// A part of the tenants that is read at one moment.
+#[derive(Debug, PartialEq, Eq)]
+enum Part {
+    /// Those of a range.
+    Range(TenantRange),
+    /// Those of these names that have items, up to a number.
+    Names(Vec<TenantName>, usize),
+}
+
+/// The tenants of a page with their counts, and whether more follow.
+type Page = (Vec<(TenantName, u64)>, bool);
+
+impl Part {
+    async fn read(
+        self,
+        app: &App,
+        caller: &Caller,
+        options: ReadOptions,
+    ) -> Result<Read<Page>, Problem> {
+        match self {
+            Self::Range(range) => read_with(app, caller, &ListQuery { range }, options).await,
+            Self::Names(names, limit) => {
+                let asked = CountsQuery(names.into());
+                let read = read_with(app, caller, &asked, options).await?;
+                let counts = asked.0.iter().cloned().zip(read.value);
+                let mut counted: Vec<_> = counts.filter(|&(_, count)| count > 0).collect();
+                let more = counted.len() > limit;
+                counted.truncate(limit);
+                Ok(Read {
+                    value: (counted, more),
+                    exact: read.exact,
+                    missing: read.missing,
+                })
+            }
+        }
+    }
+}
+
+/// The parts of `range` that a key may see, in the order of their names.
+fn parts_of(key: &AccessKey, range: &TenantRange) -> Vec<Part> {
+    let follows = |name: &str| range.after.as_deref().is_none_or(|after| name > after);
+    let mut prefixes: Vec<&str> = key.prefixes.iter().map(String::as_str).collect();
+    prefixes.sort_unstable();
+    // A prefix that begins with another one shows nothing more.
+    prefixes.dedup_by(|next, kept| next.starts_with(*kept));
+    let is_covered = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+    let mut names: Vec<&TenantName> = key.tenants.iter().collect();
+    names.retain(|name| {
+        let name = name.as_str();
+        !is_covered(name) && name.starts_with(&range.prefix) && follows(name)
+    });
+    names.sort_unstable();
+    names.dedup();
+    let mut names = names.into_iter().cloned().peekable();
+    let mut parts = Vec::new();
+    let mut take_names = |before: Option<&str>, parts: &mut Vec<Part>| {
+        let is_before = |name: &TenantName| before.is_none_or(|before| name.as_str() < before);
+        let taken = std::iter::from_fn(|| names.next_if(is_before));
+        let taken: Vec<TenantName> = taken.collect();
+        if !taken.is_empty() {
+            parts.push(Part::Names(taken, range.limit));
+        }
+    };
+    for prefix in prefixes {
+        let both = match (
+            prefix.starts_with(&range.prefix),
+            range.prefix.starts_with(prefix),
+        ) {
+            (true, _) => prefix,
+            (false, true) => &range.prefix,
+            (false, false) => continue,
+        };
+        take_names(Some(both), &mut parts);
+        let after = range.after.as_deref().filter(|after| *after >= both);
+        if after.is_none_or(|after| after.starts_with(both)) {
+            parts.push(Part::Range(TenantRange {
+                prefix: both.to_owned(),
+                after: after.map(str::to_owned),
+                limit: range.limit,
+            }));
+        }
+    }
+    take_names(None, &mut parts);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use headcount_keys::{NewKey, Scope};
+
+    fn key(tenants: &[String], prefixes: &[String]) -> AccessKey {
+        let tenant = |name: &String| TenantName::new(name).expect("a name");
+        let new = NewKey {
+            name: "k".into(),
+            scopes: vec![Scope::Read],
+            tenants: tenants.iter().map(tenant).collect(),
+            prefixes: prefixes.to_vec(),
+            ..NewKey::default()
+        };
+        new.make().expect("a key").0
+    }
+
+    /// What a part shows of all tenants.
+    fn shown(part: &Part, all: &BTreeSet<String>) -> (Vec<String>, bool) {
+        match part {
+            Part::Names(names, limit) => {
+                let names = names.iter().map(ToString::to_string);
+                let mut found: Vec<String> = names.filter(|name| all.contains(name)).collect();
+                let more = found.len() > *limit;
+                found.truncate(*limit);
+                (found, more)
+            }
+            Part::Range(range) => {
+                let is_in = |name: &&String| {
+                    let after = range.after.as_ref();
+                    name.starts_with(&range.prefix) && after.is_none_or(|after| *name > after)
+                };
+                let mut found: Vec<String> = all.iter().filter(is_in).cloned().collect();
+                let more = found.len() > range.limit;
+                found.truncate(range.limit);
+                (found, more)
+            }
+        }
+    }
+
+    #[test]
+    fn a_large_page_without_a_permit_is_a_small_one() {
+        let permits = Semaphore::new(1);
+        let mut limits = [1_000, 10_000, 10_000, 5];
+        let _held = limits.each_mut().map(|limit| admit(limit, &permits));
+        assert_eq!(limits, [1_000, 10_000, 1_000, 5]);
+    }
+
+    proptest! {
+        /// The pages of a key are all tenants that it allows, each once, in order.
+        #[test]
+        fn the_pages_of_a_key_have_what_it_allows(
+            all in prop::collection::btree_set("[a-c]{1,3}", 0..20),
+            tenants in prop::collection::vec("[a-c]{1,3}", 0..5),
+            prefixes in prop::collection::vec("[a-c]{1,2}", 0..3),
+            prefix in "[a-c]{0,2}",
+            limit in 1_usize..4,
+        ) {
+            let key = key(&tenants, &prefixes);
+            prop_assume!(key.is_restricted());
+            let (mut listed, mut after) = (Vec::new(), None);
+            loop {
+                let range = TenantRange { prefix: prefix.clone(), after: after.clone(), limit };
+                let parts = parts_of(&key, &range);
+                let pages = parts.iter().map(|part| shown(part, &all));
+                let Some((page, _)) = pages.into_iter().find(|(page, _)| !page.is_empty()) else {
+                    break;
+                };
+                prop_assert!(page.len() <= limit);
+                after = page.last().cloned();
+                listed.extend(page);
+            }
+            let is_allowed = |name: &&String| name.starts_with(&prefix) && key.allows(name);
+            let expected: Vec<String> = all.iter().filter(is_allowed).cloned().collect();
+            prop_assert_eq!(listed, expected);
+        }
+    }
+}

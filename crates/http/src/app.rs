@@ -1,0 +1,131 @@
+//! The state that the handlers of a coordinator share.
+//!
+//! Invariant: it does not change once the routes are made.
+
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use serde::Serialize;
+
+use crate::backup::Backups;
+use crate::body::decompress::Decompressors;
+use crate::body::{Bodies, BodyLimits};
+use crate::connection::auth::Guard;
+use crate::error::{Problem, to_json};
+use crate::history::Live;
+use crate::request::grant::Grant;
+use crate::response::{Whole, whole};
+use headcount_auth::ClusterSecret;
+use headcount_coordinator::PartitionedCoordinator;
+use headcount_keys::Keys;
+
+/// Limits on requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HttpLimits {
+    /// Maximum number of items in one request.
+    pub items_max: usize,
+    /// Size and time limits of bodies.
+    pub bodies: BodyLimits,
+}
+
+/// The state that the handlers of a coordinator share.
+pub struct App {
+    pub(crate) coordinator: PartitionedCoordinator,
+    pub(crate) limits: HttpLimits,
+    pub(crate) bodies: Bodies,
+    pub(crate) decompressors: Decompressors,
+    /// Guards the endpoint with which operators accept losses, if there is one.
+    pub(crate) loss: Option<Guard>,
+    /// Answers requests for backups.
+    pub(crate) backups: Option<Arc<Backups>>,
+    /// The API keys that requests need, if there are any.
+    pub(crate) keys: Keys,
+    /// What the broker refuses at the moment.
+    pub(crate) refusal: BrokerRefusal,
+    /// The promise that the counters' queues do not keep.
+    pub(crate) caveat: Option<&'static str>,
+    pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
+    pub(crate) live: Live,
+}
+
+impl App {
+    /// Creates the state of the handlers for a coordinator.
+    #[must_use]
+    pub fn new(
+        coordinator: impl Into<PartitionedCoordinator>,
+        limits: HttpLimits,
+        render_metrics: Box<dyn Fn() -> String + Send + Sync>,
+    ) -> Self {
+        // Makes the metric appear with 0, so that its first increase is visible.
+        Problem::count_bodies_in_flight(0);
+        Self {
+            coordinator: coordinator.into(),
+            limits,
+            bodies: Bodies::new(limits.bodies),
+            decompressors: Decompressors::default(),
+            keys: Keys::default(),
+            refusal: Box::new(|| None),
+            caveat: None,
+            loss: None,
+            backups: None,
+            render_metrics,
+            live: Live::default(),
+        }
+    }
+
+    /// Sets the promise that the counters' queues do not keep; `/counters` reports it.
+    #[must_use]
+    pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
+        Self { caveat, ..self }
+    }
+
+    /// Sets the function that returns what the broker refuses; `/readyz` reports it.
+    #[must_use]
+    pub fn with_refusal(
+        self,
+        refusal: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            refusal: Box::new(refusal),
+            ..self
+        }
+    }
+
+    /// Sets the API keys that requests need.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// Creates a JSON response that may be large: a client that does not take it holds memory.
+    pub(crate) fn large_answer(
+        &self,
+        grant: &Grant,
+        value: &impl Serialize,
+    ) -> Result<Whole, Problem> {
+        let answer = self.bodies.hold(grant.client(), to_json(value))?;
+        Ok(whole(HeaderMap::new(), answer))
+    }
+
+    /// Adds the endpoint from which operators get backups.
+    #[must_use]
+    pub fn with_backups(self, backups: Backups) -> Self {
+        Self {
+            backups: Some(Arc::new(backups)),
+            ..self
+        }
+    }
+
+    /// Adds the endpoint with which operators accept losses. Its requests must present `secret`;
+    /// without a secret, all requests are allowed.
+    #[must_use]
+    pub fn with_loss_acceptance(self, secret: Option<ClusterSecret>) -> Self {
+        Self {
+            loss: Some(Guard::new(secret)),
+            ..self
+        }
+    }
+}
+
+/// Returns what the broker refuses at the moment, if anything.
+pub(crate) type BrokerRefusal = Box<dyn Fn() -> Option<String> + Send + Sync>;

@@ -1,0 +1,324 @@
+//! The memory that all request bodies share.
+//!
+//! Invariant: bodies of one client that are large or wait never take all of it, and a part is kept
+//! for small bodies: a client that sends bodies slowly does not keep others from posting.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Maximum size of a small body, in bytes.
+pub(crate) const SMALL_BYTES: usize = 64 * 1024;
+/// The part of the memory that is kept for small bodies.
+const SMALL_PART: usize = 16;
+/// The part of the memory that large bodies of one client may take.
+const CLIENT_PART: usize = 2;
+/// The part that its small bodies may take in addition while they wait.
+const WAITING_PART: usize = 8;
+
+/// Whom a request comes from, as far as shares are concerned.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Client {
+    /// Another node.
+    #[default]
+    Trusted,
+    /// Whoever uses the socket file, which may be a proxy.
+    Socket,
+    /// The machine, or the proxy, that has this address.
+    Address(IpAddr),
+    /// Whoever has the API key with this hash.
+    Key([u8; 32]),
+}
+
+/// The part of an address that one client has: usually it can use all addresses of an IPv6 network
+/// with a prefix of 64 bits (RFC 6177).
+pub(crate) fn network(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+        address => address,
+    }
+}
+
+/// The memory.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    all: Arc<Semaphore>,
+    small: Arc<Semaphore>,
+    /// What bodies that wait must leave of `small`, in bytes.
+    small_bytes_min: usize,
+    shares: Arc<Shares>,
+}
+
+/// What each client holds with bodies that are large or wait, in bytes.
+#[derive(Debug)]
+struct Shares {
+    client_bytes_max: usize,
+    waiting_bytes_max: usize,
+    held: Mutex<HashMap<Client, usize>>,
+}
+
+impl MemoryBudget {
+    /// Divides `bytes_max` bytes for bodies of at most `body_bytes_max`.
+    pub(crate) fn new(bytes_max: usize, body_bytes_max: usize) -> Self {
+        let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS);
+        let spare = bytes_max.saturating_sub(body_bytes_max);
+        let small = (bytes_max / SMALL_PART).min(spare);
+        let shares = Shares {
+            client_bytes_max: (bytes_max / CLIENT_PART).max(body_bytes_max),
+            waiting_bytes_max: bytes_max / WAITING_PART,
+            held: Mutex::default(),
+        };
+        Self {
+            all: Arc::new(Semaphore::new(bytes_max - small)),
+            small: Arc::new(Semaphore::new(small)),
+            small_bytes_min: small / 2,
+            shares: Arc::new(shares),
+        }
+    }
+
+    /// Makes an empty permit for a body of `client`.
+    pub(crate) fn permit(self: &Arc<Self>, client: Client) -> BodyPermit {
+        BodyPermit {
+            of: Some((Arc::clone(self), client)),
+            held: None,
+            share: None,
+        }
+    }
+
+    /// Reserves `bytes` more bytes for the body of `client` that has `permit`. Returns whether it
+    /// succeeded.
+    fn add(&self, permit: &mut BodyPermit, client: Client, bytes: usize) -> bool {
+        let held = permit.bytes();
+        let whole = held + bytes;
+        let is_small = whole <= SMALL_BYTES;
+        if !is_small && !self.shares.add(&mut permit.share, client, whole) {
+            return false;
+        }
+        let is_kept = |permit: &OwnedSemaphorePermit| Arc::ptr_eq(permit.semaphore(), &self.small);
+        let moves = permit.held.as_ref().is_some_and(is_kept) && !is_small;
+        if moves {
+            return permit.replace(&self.all, whole);
+        }
+        permit.extend(&self.all, bytes)
+            || (is_small && permit.replace(&self.small, whole))
+            || permit.replace(&self.all, whole)
+    }
+}
+
+impl Shares {
+    /// Makes the share of a body `bytes` large, if its client may hold that much.
+    fn add(self: &Arc<Self>, share: &mut Option<Share>, client: Client, bytes: usize) -> bool {
+        if client == Client::Trusted {
+            return true;
+        }
+        let own = share.as_ref().map_or(0, |share| share.bytes);
+        let mut clients = self.held.lock();
+        let held = clients.entry(client).or_default();
+        let more = if bytes <= SMALL_BYTES {
+            self.waiting_bytes_max
+        } else {
+            0
+        };
+        if *held - own + bytes > self.client_bytes_max + more {
+            return false;
+        }
+        *held = *held - own + bytes;
+        drop(clients);
+        match share {
+            Some(share) => share.bytes = bytes,
+            None => {
+                *share = Some(Share {
+                    of: Arc::clone(self),
+                    client,
+                    bytes,
+                });
+            }
+        }
+        true
+    }
+}
+
+/// What one body holds of its client's share; released on drop.
+#[derive(Debug)]
+struct Share {
+    of: Arc<Shares>,
+    client: Client,
+    bytes: usize,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut held) = self.of.held.lock().entry(self.client) {
+            *held.get_mut() -= self.bytes;
+            if *held.get() == 0 {
+                held.remove();
+            }
+        }
+    }
+}
+
+/// Memory reserved for a body and for what is derived from it; released on drop.
+#[derive(Debug, Default)]
+pub(crate) struct BodyPermit {
+    of: Option<(Arc<MemoryBudget>, Client)>,
+    held: Option<OwnedSemaphorePermit>,
+    share: Option<Share>,
+}
+
+impl BodyPermit {
+    fn bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, |held| held.num_permits())
+    }
+
+    /// Reserves `bytes` more bytes, in `room` if there are none yet.
+    fn extend(&mut self, room: &Arc<Semaphore>, bytes: usize) -> bool {
+        let room = self.held.as_ref().map_or(room, |held| held.semaphore());
+        let Some(more) = reserve(room, bytes) else {
+            return false;
+        };
+        match &mut self.held {
+            Some(held) => held.merge(more),
+            None => self.held = Some(more),
+        }
+        true
+    }
+
+    /// Reserves `bytes` bytes in `room` instead of what it has.
+    fn replace(&mut self, room: &Arc<Semaphore>, bytes: usize) -> bool {
+        let reserved = reserve(room, bytes);
+        let is_reserved = reserved.is_some();
+        if is_reserved {
+            self.held = reserved;
+        }
+        is_reserved
+    }
+
+    /// Reserves memory for `bytes` more bytes, and returns whether it succeeded.
+    pub(crate) fn take(&mut self, bytes: usize) -> bool {
+        let of = self.of.take();
+        let is_taken = of
+            .as_ref()
+            .is_none_or(|(room, client)| room.add(self, *client, bytes));
+        self.of = of;
+        is_taken
+    }
+
+    /// Whether the body may keep its memory while it waits. A small one counts towards the share of
+    /// its client only from then on: most are parsed at once.
+    pub(crate) fn may_wait(&mut self) -> bool {
+        let (Some((room, client)), Some(held)) = (&self.of, &self.held) else {
+            return true;
+        };
+        let is_kept = Arc::ptr_eq(held.semaphore(), &room.small);
+        !(is_kept && room.small.available_permits() < room.small_bytes_min)
+            && room
+                .shares
+                .add(&mut self.share, *client, held.num_permits())
+    }
+
+    /// Returns the same bytes. Large ones release the memory when they are sent or dropped, small
+    /// ones at once: each connection may have one.
+    pub(crate) fn hold(self, bytes: Bytes) -> Bytes {
+        struct Held(
+            Bytes,
+            #[expect(dead_code, reason = "held until the bytes are dropped")] BodyPermit,
+        );
+
+        impl AsRef<[u8]> for Held {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+
+        match bytes.len() <= SMALL_BYTES {
+            true => bytes,
+            false => Bytes::from_owner(Held(bytes, self)),
+        }
+    }
+}
+
+fn reserve(room: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+    Arc::clone(room).try_acquire_many_owned(permits).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const ONE: Client = Client::Key([1; 32]);
+    const OTHER: Client = Client::Key([2; 32]);
+
+    fn body(room: &Arc<MemoryBudget>, client: Client, parts: &[usize]) -> Option<BodyPermit> {
+        let mut permit = room.permit(client);
+        let fits = parts.iter().all(|part| permit.take(*part));
+        fits.then_some(permit)
+    }
+
+    #[test]
+    fn one_client_leaves_half_of_the_room_to_others() {
+        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let held: Vec<_> = (0..4).map(|_| body(&room, ONE, &[MIB, MIB])).collect();
+        assert!(held.iter().all(Option::is_some));
+        assert!(body(&room, ONE, &[MIB]).is_none());
+        assert!(body(&room, ONE, &[SMALL_BYTES]).is_some());
+        assert!(body(&room, OTHER, &[2 * MIB]).is_some());
+        drop(held);
+        assert!(room.shares.held.lock().is_empty());
+        assert!(body(&room, ONE, &[2 * MIB]).is_some());
+    }
+
+    #[test]
+    fn small_bodies_have_room_when_large_ones_have_taken_all() {
+        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let clients = [ONE, OTHER, Client::Trusted];
+        let large = clients.iter().cycle().take(100);
+        let large: Vec<_> = large.map(|&client| body(&room, client, &[MIB])).collect();
+        assert!(large.last().is_some_and(Option::is_none));
+        assert!(body(&room, ONE, &[SMALL_BYTES / 2, SMALL_BYTES / 2]).is_some());
+        assert!(body(&room, ONE, &[SMALL_BYTES, 1]).is_none());
+        drop(large);
+        let (all, small) = (room.all.available_permits(), room.small.available_permits());
+        assert_eq!(all + small, 16 * MIB);
+    }
+
+    #[test]
+    fn small_bodies_that_wait_leave_room_to_others() {
+        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let fill = |client| -> Vec<_> {
+            let bodies = (0..1_000).filter_map(|_| body(&room, client, &[SMALL_BYTES]));
+            bodies
+                .filter_map(|mut body| body.may_wait().then_some(body))
+                .collect()
+        };
+        let of_one = fill(ONE);
+        assert_eq!(of_one.len() * SMALL_BYTES, 10 * MIB);
+        assert!(body(&room, OTHER, &[2 * MIB]).is_some());
+        let of_other = fill(OTHER);
+        assert!(body(&room, Client::Socket, &[SMALL_BYTES]).is_some());
+        drop((of_one, of_other));
+        assert!(room.shares.held.lock().is_empty());
+    }
+
+    #[test]
+    fn one_client_has_one_ipv6_network() {
+        let [one, same, other] = ["2001:db8::1", "2001:db8::ffff:2", "2001:db8:0:1::1"]
+            .map(|text| network(text.parse().expect("an address")));
+        assert_eq!(one, same);
+        assert_ne!(one, other);
+        assert_eq!(network([10, 0, 0, 7].into()), IpAddr::from([10, 0, 0, 7]));
+    }
+
+    #[test]
+    fn a_room_for_one_body_takes_that_body() {
+        let room = Arc::new(MemoryBudget::new(2 * MIB, 2 * MIB));
+        assert!(body(&room, ONE, &[2 * MIB]).is_some());
+        assert!(body(&room, ONE, &[2 * MIB, 1]).is_none());
+    }
+}

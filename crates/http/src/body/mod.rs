@@ -1,0 +1,189 @@
+//! Receives request bodies, with limits on the size and time of each body and on the size of all
+//! bodies together.
+//!
+//! Invariant: no part of a body is kept without reserving memory for it. If none is free, the
+//! body is rejected.
+
+pub(crate) mod decompress;
+pub(crate) mod media;
+pub(crate) mod memory_budget;
+pub(crate) mod message;
+pub(crate) mod sniff;
+pub(crate) mod zstd_frames;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::HttpBody;
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use http_body_util::BodyExt;
+use hyper::body::Frame;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::Problem;
+use headcount_runtime::clock::within;
+use memory_budget::{BodyPermit, Client, MemoryBudget, SMALL_BYTES};
+
+/// Limits of bodies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BodyLimits {
+    /// Maximum size of one body, in bytes.
+    pub body_bytes_max: usize,
+    /// Maximum size of all bodies that are being received or parsed, in bytes.
+    pub bodies_bytes_max: usize,
+    /// Timeout for one body to arrive.
+    pub body_timeout: Duration,
+}
+
+/// The slowest pace at which a large body may arrive, in bytes for each third of its timeout:
+/// otherwise it would hold memory that others need.
+const PACE_BYTES_MIN: usize = 10 * 1024;
+/// The parts of the timeout of a body over which the pace is measured.
+const PACE_WINDOWS: u32 = 3;
+
+/// Receives bodies into the memory that they share.
+pub(crate) struct Bodies {
+    limits: BodyLimits,
+    room: Arc<MemoryBudget>,
+}
+
+/// The pace of a body that is waited for.
+struct Pace {
+    window: Duration,
+    /// When the present window ends; none before the first wait.
+    until: Option<Instant>,
+    /// What arrived in it.
+    bytes: usize,
+}
+
+impl Bodies {
+    /// Creates the shared memory limit; all of it is free.
+    #[must_use]
+    pub(crate) fn new(limits: BodyLimits) -> Self {
+        let room = MemoryBudget::new(limits.bodies_bytes_max, limits.body_bytes_max);
+        let room = Arc::new(room);
+        Self { limits, room }
+    }
+
+    /// Reserves memory for a large answer to `client` until it is sent or dropped.
+    pub(crate) fn hold(&self, client: Client, answer: Bytes) -> Result<Bytes, Problem> {
+        if answer.len() <= SMALL_BYTES {
+            return Ok(answer);
+        }
+        let mut permit = self.room.permit(client);
+        match permit.take(answer.len()) {
+            true => Ok(permit.hold(answer)),
+            false => Err(Problem::overloaded(
+                "Too many large answers are being sent. Read them faster, or ask for less at once.",
+            )),
+        }
+    }
+
+    /// Receives a body of `client`. Its memory is reserved until the returned [`BodyPermit`] is
+    /// dropped.
+    pub(crate) async fn receive<B>(
+        &self,
+        client: Client,
+        body: B,
+    ) -> Result<(Bytes, BodyPermit), Problem>
+    where
+        B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+    {
+        // The size that `Content-Length` announces.
+        if body.size_hint().lower() > self.limits.body_bytes_max as u64 {
+            return Err(Problem::body_too_large(self.limits.body_bytes_max));
+        }
+        // Most bodies arrive together with the head, so the timer is rarely needed.
+        within(self.limits.body_timeout, self.gather(client, body))
+            .await
+            .unwrap_or_else(|_| Err(self.too_slow()))
+    }
+
+    fn too_slow(&self) -> Problem {
+        let seconds = self.limits.body_timeout.as_secs_f64();
+        Problem::request_timeout(format!(
+            "The whole body must arrive within {seconds} seconds, and a large one without long \
+             pauses. Send it faster, or split the items into several requests."
+        ))
+    }
+
+    /// Reserves memory for each part when it arrives. Bytes that are only announced reserve none.
+    async fn gather<B>(&self, client: Client, mut body: B) -> Result<(Bytes, BodyPermit), Problem>
+    where
+        B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+    {
+        let mut first = Bytes::new();
+        let mut whole = BytesMut::new();
+        let mut permit = self.room.permit(client);
+        let mut pace = Pace::new(self.limits.body_timeout / PACE_WINDOWS);
+        // The end may be reported later than the last byte, which is no wait for the client.
+        while !body.is_end_stream() {
+            let held = first.len() + whole.len();
+            let frame = match body.frame().now_or_never() {
+                Some(frame) => frame,
+                None if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
+                None if held <= SMALL_BYTES => body.frame().await,
+                None => pace.wait(&mut body).await.ok_or_else(|| self.too_slow())?,
+            };
+            let Some(frame) = frame else { break };
+            let frame = frame.map_err(|error| {
+                Problem::unreadable_body(format!("The body ended early: {error}. Resend it."))
+            })?;
+            let Ok(part) = frame.into_data() else {
+                continue;
+            };
+            pace.bytes += part.len();
+            if held + part.len() > self.limits.body_bytes_max {
+                return Err(Problem::body_too_large(self.limits.body_bytes_max));
+            }
+            if !permit.take(part.len()) {
+                return Err(Problem::bodies_in_flight());
+            }
+            // Most bodies arrive in one part, which is not copied.
+            if first.is_empty() && whole.is_empty() {
+                first = part;
+            } else {
+                if whole.is_empty() {
+                    whole.extend_from_slice(&std::mem::take(&mut first));
+                }
+                whole.extend_from_slice(&part);
+            }
+        }
+        let body = if whole.is_empty() {
+            first
+        } else {
+            whole.freeze()
+        };
+        Ok((body, permit))
+    }
+}
+
+impl Pace {
+    fn new(window: Duration) -> Self {
+        Self {
+            window,
+            until: None,
+            bytes: 0,
+        }
+    }
+
+    /// Waits for the next part. Returns none if the body arrives too slowly.
+    async fn wait<B: HttpBody + Unpin>(
+        &mut self,
+        body: &mut B,
+    ) -> Option<Option<Result<Frame<B::Data>, B::Error>>> {
+        loop {
+            let until = *self.until.get_or_insert_with(|| {
+                self.bytes = 0;
+                Instant::now() + self.window
+            });
+            match timeout_at(until, body.frame()).await {
+                Ok(frame) => return Some(frame),
+                Err(_) if self.bytes < PACE_BYTES_MIN => return None,
+                Err(_) => self.until = None,
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Authentication of requests to the internal endpoints of nodes.
+//!
+//! Invariant: if a secret is set, a request that does not prove to know it does not reach the
+//! handlers behind the guard, and the response proves that this node knows it too. Without a
+//! secret, all requests are allowed. Such a node listens only on loopback addresses, which the
+//! composition root checks.
+
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{Request, State};
+use axum::http::HeaderValue;
+use axum::middleware::Next;
+use axum::response::Response;
+use http_body_util::BodyExt;
+
+use super::caller::{Audited, Caller};
+use crate::error::Problem;
+use crate::request::headers::{authorization, bearer};
+use headcount_auth::{
+    ANSWER_HEADER, BODY_HEADER, ClusterSecret, Denied, Exchange, RequestHead, Verifier,
+};
+use headcount_rpc::messages::{BACKUP_PATH, BACKUP_PLAN_PATH, COUNTER_HEADER, LOSS_PATH};
+use headcount_telemetry as telemetry;
+
+/// The paths that only operators use. The others are for nodes.
+const OPERATORS_PATHS: [&str; 3] = [BACKUP_PATH, BACKUP_PLAN_PATH, LOSS_PATH];
+
+/// Allows requests that are signed with the cluster's secret. While nodes that sign nothing may
+/// take part, those that show the secret are allowed too.
+#[derive(Debug, Clone)]
+pub(crate) struct Guard(Option<Arc<Verifier>>);
+
+impl Guard {
+    /// Creates a guard that requires `secret`; without a secret, it allows all requests.
+    #[must_use]
+    pub(crate) fn new(secret: Option<ClusterSecret>) -> Self {
+        let verifier = |secret| {
+            let mut seed = [0; 16];
+            // Without random numbers, the node would not have started.
+            let _ = getrandom::fill(&mut seed);
+            Arc::new(Verifier::new(secret, u128::from_le_bytes(seed)))
+        };
+        Self(secret.map(verifier))
+    }
+
+    /// Rejects a request without proof. Returns what signs the response, if the request is signed.
+    fn check(&self, request: &Request) -> Result<Option<Exchange>, Problem> {
+        let Some(verifier) = &self.0 else {
+            return Ok(None);
+        };
+        let headers = request.headers();
+        let value = |name| headers.get(name).map_or(&b""[..], HeaderValue::as_bytes);
+        let target = request.uri().path_and_query();
+        let head = RequestHead {
+            method: request.method().as_str(),
+            target: target.map_or("", |target| target.as_str()),
+            counter: value(COUNTER_HEADER),
+            body: value(BODY_HEADER),
+        };
+        let given = authorization(headers).unwrap_or_default();
+        let denied = match verifier.verify(given, &head) {
+            Ok(exchange) => return Ok(Some(exchange)),
+            Err(denied) => denied,
+        };
+        let secret = verifier.secret();
+        if secret.is_open() && bearer(headers).is_some_and(|given| secret.is(given)) {
+            return Ok(None);
+        }
+        let problem = Problem::unauthorized(
+            "Requests to this path are signed with the cluster's secret, which nodes and the \
+             commands of operators read from their cluster-secret-file.",
+        );
+        let problem = problem.with_challenge(verifier.challenge());
+        // The first request of a node that knows the secret is denied for its challenge.
+        if denied == Denied::OtherChallenge {
+            return Err(problem);
+        }
+        telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 1);
+        Err(problem.refused())
+    }
+}
+
+/// Forwards only requests that the guard allows, and signs their responses.
+pub(crate) async fn check(
+    State(guard): State<Guard>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let exchange = guard.check(&request)?;
+    let caller = request.extensions().get::<Caller>();
+    let caller = caller.inspect(|caller| caller.set_known());
+    let (method, path) = (request.method(), request.uri().path());
+    let operator = caller.filter(|_| OPERATORS_PATHS.contains(&path));
+    let audited = operator.map(|it| Audited::new(it, "operator".into(), method, path.into()));
+    let response = next.run(request).await;
+    if let Some(audited) = audited {
+        audited.answered(response.status());
+    }
+    match exchange {
+        // Only those are believed.
+        Some(exchange) if response.status().is_success() => sign(response, &exchange).await,
+        _ => Ok(response),
+    }
+}
+
+/// Signs a response: with its body, unless that is streamed.
+async fn sign(response: Response, exchange: &Exchange) -> Result<Response, Problem> {
+    let (mut parts, mut body) = response.into_parts();
+    let mut whole = None;
+    if body.size_hint().exact().is_some() {
+        let collected = body.collect().await;
+        let bytes = collected.map_err(|error| Problem::store_unreadable(error.to_string()))?;
+        let bytes = bytes.to_bytes();
+        body = Body::from(bytes.clone());
+        whole = Some(bytes);
+    }
+    let code = exchange.sign(parts.status.as_u16(), whole.as_deref());
+    if let Ok(code) = HeaderValue::try_from(code) {
+        parts.headers.insert(ANSWER_HEADER, code);
+    }
+    Ok(Response::from_parts(parts, body))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::header;
+
+    use super::*;
+
+    const SECRET: &str = "0123456789abcdef";
+
+    fn lets_in(guard: &Guard, given: &[&'static str]) -> bool {
+        let mut request = Request::new(Body::empty());
+        for &value in given {
+            let value = HeaderValue::from_static(value);
+            request.headers_mut().append(header::AUTHORIZATION, value);
+        }
+        guard.check(&request).is_ok()
+    }
+
+    #[test]
+    fn only_the_secret_opens_and_only_until_the_cluster_is_sealed() {
+        let secret = ClusterSecret::new(SECRET).expect("valid");
+        secret.open();
+        let guard = Guard::new(Some(secret.clone()));
+        assert!(lets_in(&guard, &["Bearer 0123456789abcdef"]));
+        assert!(lets_in(&guard, &["bearer  0123456789abcdef"]));
+        for bad in [
+            &[][..],
+            &[""],
+            &["Bearer"],
+            &["Bearer "],
+            &["Bearer 0123456789abcde"],
+            &["Bearer 0123456789abcdeF"],
+            &["Basic 0123456789abcdef"],
+            &["0123456789abcdef"],
+            &["Bearer 0123456789abcdef", "Bearer 0123456789abcdef"],
+        ] {
+            assert!(!lets_in(&guard, bad), "{bad:?}");
+        }
+        secret.seal();
+        assert!(!lets_in(&guard, &["Bearer 0123456789abcdef"]));
+        assert!(lets_in(&Guard::new(None), &[]));
+    }
+}

@@ -1,0 +1,242 @@
+//! What the dashboard shows: the last event, and the last hour of a node for its charts.
+//!
+//! Invariant: memory is bounded, and a rate is never negative, whatever restarts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::watch;
+
+use headcount_model::Partition;
+use headcount_rpc::Status;
+use headcount_telemetry as telemetry;
+
+/// Number of points that are kept: an hour of them.
+const POINTS_MAX: usize = 720;
+
+/// The values of a node at one moment.
+#[derive(Debug, Clone)]
+pub(crate) struct Reading {
+    at: Instant,
+    /// Items in acknowledged posts to this node.
+    posted: f64,
+    /// Items that are counted, over all tenants; none if no counter of a partition answered.
+    pub(crate) items: Option<u64>,
+    /// Each counter that answered, with its partition and the number of its duplicates since it
+    /// started.
+    duplicates: Vec<(Option<Partition>, String, u64)>,
+    /// The histogram of appends: upper bounds in seconds, and the number of appends up to each.
+    appends: Vec<(f64, f64)>,
+}
+
+/// What happened between two readings. Rates are per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub(crate) struct Point {
+    /// The end, in milliseconds since the Unix epoch.
+    pub(crate) time_ms: u64,
+    /// Items in posts that this node acknowledged, with duplicates.
+    posted: f64,
+    /// Ids that were counted for the first time, whichever node got them.
+    new: f64,
+    /// Items that had been counted before, whichever node got them.
+    duplicates: f64,
+    /// Half of the appends took at most this long, in milliseconds; none if there were none.
+    append_p50_ms: Option<f64>,
+    /// 99 of 100 appends took at most this long, in milliseconds.
+    append_p99_ms: Option<f64>,
+}
+
+/// The last points, the oldest first.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+pub(crate) struct History(VecDeque<Point>);
+
+impl History {
+    pub(crate) fn add(&mut self, point: Point) {
+        if self.0.len() == POINTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(point);
+    }
+}
+
+impl Reading {
+    /// Takes the values from the counters' status, if they answered, and from rendered metrics.
+    pub(crate) fn new<'a>(
+        at: Instant,
+        counters: impl Iterator<Item = (Option<Partition>, Option<&'a Status>)> + Clone,
+        rendered: &str,
+    ) -> Self {
+        let posted = rendered.lines().filter_map(|line| {
+            line.strip_prefix(telemetry::ITEMS_ACCEPTED)?
+                .trim()
+                .parse::<f64>()
+                .ok()
+        });
+        let buckets = rendered.lines().filter_map(|line| {
+            let line = line.strip_prefix(telemetry::APPEND_SECONDS)?;
+            let (bound, count) = line.strip_prefix("_bucket{le=\"")?.split_once("\"}")?;
+            Some((bound.parse().ok()?, count.trim().parse().ok()?))
+        });
+        let items = counters.clone();
+        let items = items.map(|(of, status)| (of, status.map(|status| status.items)));
+        Self {
+            at,
+            posted: posted.sum(),
+            items: over_partitions(items),
+            duplicates: counters
+                .filter_map(|(of, status)| Some((of, status?.name.clone(), status?.duplicates)))
+                .collect(),
+            appends: buckets.collect(),
+        }
+    }
+
+    /// What happened since `before`, ending at `time_ms`.
+    pub(crate) fn since(&self, before: &Self, time_ms: u64) -> Point {
+        let seconds = self.at.duration_since(before.at).as_secs_f64().max(1e-3);
+        let before_appends = before.appends.iter().map(|(_, count)| count);
+        let appends: Vec<(f64, f64)> = self
+            .appends
+            .iter()
+            .zip(before_appends)
+            .map(|((bound, count), before)| (*bound, count - before))
+            .collect();
+        let items = self.items.zip(before.items);
+        let new = items.map(|(now, before)| now.saturating_sub(before));
+        // One that restarted begins at 0.
+        let duplicates = self.duplicates.iter().filter_map(|(of, name, now)| {
+            let mut before = before.duplicates.iter();
+            let (.., before) = before.find(|(_, other, _)| other == name)?;
+            Some((*of, Some(now.checked_sub(*before)?)))
+        });
+        Point {
+            time_ms,
+            posted: (self.posted - before.posted).max(0.0) / seconds,
+            new: new.unwrap_or(0) as f64 / seconds,
+            duplicates: over_partitions(duplicates).unwrap_or(0) as f64 / seconds,
+            append_p50_ms: quantile_ms(&appends, 0.5),
+            append_p99_ms: quantile_ms(&appends, 0.99),
+        }
+    }
+}
+
+/// The sum over all partitions. Every counter of a partition gets all of its items, so the one with
+/// the greatest number is enough. `None` if a partition has no number.
+fn over_partitions(values: impl Iterator<Item = (Option<Partition>, Option<u64>)>) -> Option<u64> {
+    let mut greatest = BTreeMap::<_, Option<u64>>::new();
+    for (partition, value) in values {
+        let known = greatest.entry(partition).or_default();
+        *known = value.max(*known);
+    }
+    let sum: Option<u64> = greatest.values().copied().sum();
+    sum.filter(|_| !greatest.is_empty())
+}
+
+/// The time within which `part` of the appends ended, in milliseconds. Within a bucket they are
+/// taken as evenly spread, as Prometheus does (`histogram_quantile`).
+fn quantile_ms(buckets: &[(f64, f64)], part: f64) -> Option<f64> {
+    let (_, all) = buckets.last().filter(|(_, all)| *all > 0.0)?;
+    let rank = all * part;
+    let (mut lower, mut below) = (0.0, 0.0);
+    for &(upper, count) in buckets {
+        if count >= rank && count > below {
+            let upper = if upper.is_finite() { upper } else { lower };
+            let within = (rank - below) / (count - below);
+            return Some((lower + (upper - lower) * within) * 1e3);
+        }
+        (lower, below) = (upper, count);
+    }
+    None
+}
+
+/// What the dashboard shows, and who looks at it.
+#[derive(Debug)]
+pub(crate) struct Live {
+    /// The last event; empty before the first one.
+    pub event: watch::Sender<Bytes>,
+    pub history: Mutex<History>,
+}
+
+impl Default for Live {
+    fn default() -> Self {
+        Self {
+            event: watch::Sender::new(Bytes::new()),
+            history: Mutex::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn rendered(posted: u64, fast: u64, slow: u64) -> String {
+        let [name, appends] = [telemetry::ITEMS_ACCEPTED, telemetry::APPEND_SECONDS];
+        let all = fast + slow;
+        format!(
+            "# TYPE {name} counter\n{name} {posted}\n{appends}_bucket{{le=\"0.001\"}} {fast}\n\
+             {appends}_bucket{{le=\"0.01\"}} {all}\n{appends}_bucket{{le=\"+Inf\"}} {all}\n\
+             {appends}_sum 1\n"
+        )
+    }
+
+    #[test]
+    fn rates_and_times_are_those_between_two_readings() {
+        let begun = Instant::now();
+        let status = |name: &str, items, duplicates| Status {
+            name: name.to_owned(),
+            items,
+            duplicates,
+            ..Status::default()
+        };
+        let counters = [status("c1", 100, 500), status("c2", 90, 3)];
+        let first = Reading::new(
+            begun,
+            counters.iter().map(|it| (None, Some(it))),
+            &rendered(1_000, 7, 9),
+        );
+        let at = begun + Duration::from_secs(2);
+        // The first counter has restarted, and a third one was away.
+        let counters = [
+            status("c1", 150, 0),
+            status("c2", 140, 63),
+            status("c3", 150, 900),
+        ];
+        let second = Reading::new(
+            at,
+            counters.iter().map(|it| (None, Some(it))),
+            &rendered(1_400, 57, 59),
+        );
+        let point = second.since(&first, 5);
+        assert_eq!(
+            (point.posted, point.new, point.duplicates),
+            (200.0, 25.0, 30.0)
+        );
+        assert_eq!(point.append_p50_ms, Some(1.0));
+        let slowest = point.append_p99_ms.expect("there were appends");
+        assert!((9.8..9.9).contains(&slowest), "{slowest}");
+        let unknown = Reading::new(begun, [].into_iter(), &rendered(1_000, 7, 9));
+        assert_eq!(second.since(&unknown, 5).new, 0.0, "not all at once");
+        let restarted = first.since(&second, 6);
+        assert_eq!((restarted.posted, restarted.new), (0.0, 0.0));
+        assert_eq!(second.since(&second, 7).append_p99_ms, None);
+    }
+
+    #[test]
+    fn an_hour_is_kept() {
+        let mut history = History::default();
+        for time_ms in 0..2 * POINTS_MAX as u64 {
+            history.add(Point {
+                time_ms,
+                ..Point::default()
+            });
+        }
+        assert_eq!(history.0.len(), POINTS_MAX);
+        assert_eq!(history.0[0].time_ms, POINTS_MAX as u64);
+    }
+}

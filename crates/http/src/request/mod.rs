@@ -1,0 +1,8 @@
+//! What is read from the head of a request: headers, parameters, origin and API key.
+//!
+//! Invariant: nothing here reads a body or touches a connection.
+
+pub(crate) mod grant;
+pub(crate) mod headers;
+pub(crate) mod origin;
+pub(crate) mod params;

@@ -1,0 +1,60 @@
+//! Requests without a connection, for simulations: everything but the bytes of HTTP.
+//!
+//! Invariant: the response is that of a connection. A client that disconnects drops its request, as
+//! a connection does.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{Method, Request, header};
+use bytes::Bytes;
+use futures_util::Stream;
+use http_body_util::BodyExt;
+
+use super::framed;
+use crate::Routes;
+use crate::api::public_routes;
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::response::JSON;
+
+impl Routes {
+    /// The routes of the public API, without the API page and the dashboard. They are made quickly.
+    #[must_use]
+    pub fn in_process(app: App) -> Self {
+        static API: LazyLock<Router<Arc<App>>> =
+            LazyLock::new(|| public_routes().split_for_parts().0);
+        let (app, measures) = (Arc::new(app), Arc::default());
+        let router = framed(API.clone(), &measures).with_state(Arc::clone(&app));
+        Self::of_coordinator(app, measures, router)
+    }
+
+    /// Sends a GET. Returns the status and the body of the response.
+    pub async fn get(&self, path: &str) -> (u16, Bytes) {
+        self.ask(Method::GET, path, Body::empty()).await
+    }
+
+    /// Posts JSON, which may arrive in several parts. Returns the status and the body of the
+    /// response.
+    pub async fn post<S>(&self, path: &str, json: S) -> (u16, Bytes)
+    where
+        S: Stream<Item = io::Result<Bytes>> + Send + 'static,
+    {
+        self.ask(Method::POST, path, Body::from_stream(json)).await
+    }
+
+    async fn ask(&self, method: Method, path: &str, body: Body) -> (u16, Bytes) {
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() = path.parse().unwrap_or_default();
+        let json = header::HeaderValue::from_static(JSON);
+        request.headers_mut().insert(header::CONTENT_TYPE, json);
+        let answered = self.clone().answer(request, Caller::default()).await;
+        let response = answered.unwrap_or_else(|never| match never {});
+        let status = response.status().as_u16();
+        let body = response.into_body().collect().await;
+        (status, body.map(|it| it.to_bytes()).unwrap_or_default())
+    }
+}

@@ -1,0 +1,58 @@
+//! The way of a request to its handler, and what is done to every response.
+//!
+//! Invariant: the fast path answers as the router would.
+
+pub(crate) mod error_log;
+pub(crate) mod fast_path;
+#[cfg(feature = "test-util")]
+pub(crate) mod in_process;
+pub(crate) mod methods;
+pub(crate) mod request_metrics;
+
+use std::sync::Arc;
+
+use axum::Router;
+
+use crate::api::public_routes;
+use crate::app::App;
+use crate::error::Problem;
+use fast_path::Routes;
+use request_metrics::{RequestMetrics, measure};
+
+/// The routes of a node that runs a coordinator.
+#[must_use]
+pub fn routes(app: App) -> Routes {
+    let (app, measures) = (Arc::new(app), Arc::default());
+    let router = router(Arc::clone(&app), &measures);
+    Routes::of_coordinator(app, measures, router)
+}
+
+pub(crate) fn router(app: Arc<App>, measures: &Arc<RequestMetrics>) -> Router {
+    let (router, description) = public_routes().split_for_parts();
+    let router = router
+        .merge(crate::api::docs::routes(&description))
+        .merge(crate::dashboard::routes())
+        .merge(crate::api::loss::routes(app.loss.as_ref()))
+        .merge(crate::backup::routes(app.backups.clone()));
+    framed(router, measures).with_state(app)
+}
+
+/// Adds what every node has: answers to unknown paths and methods, the check of paths, and the
+/// metrics of requests.
+pub(crate) fn framed<S: Clone + Send + Sync + 'static>(
+    router: Router<S>,
+    measures: &Arc<RequestMetrics>,
+) -> Router<S> {
+    router
+        .method_not_allowed_fallback(async || {
+            Problem::method_not_allowed("The header Allow lists the methods of this resource.")
+        })
+        .fallback(async || Problem::not_found())
+        .layer(axum::middleware::from_fn(
+            crate::request::params::check_path,
+        ))
+        .layer(axum::middleware::from_fn_with_state(
+            Arc::clone(measures),
+            measure,
+        ))
+}
