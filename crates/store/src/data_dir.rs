@@ -14,11 +14,11 @@ use std::sync::{Arc, Weak};
 
 use headcount_model::{KEYS_FILE, Partitioning, SECRET_FILE};
 
-use super::StoreError;
-use super::bytes::{Format, append_checksum};
-use super::hold::{Hold, LOCK, SharedHold};
-use super::open_dir::{Access, OpenDir};
-use super::vfs::{DiskFile, Files, TEMPORARY};
+use crate::StoreError;
+use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
+use crate::fs::open_dir::{Access, OpenDir};
+use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::util::bytes::{Format, append_checksum};
 
 /// The name of the only counter of `serve`. Counters behind a broker must not use this name.
 pub const LOCAL_COUNTER: &str = "local";
@@ -80,7 +80,7 @@ pub struct Identity {
 pub struct DataDir {
     dir: Arc<OpenDir>,
     identity: Identity,
-    hold: Arc<Hold>,
+    hold: Arc<DirLock>,
 }
 
 /// A data directory that is open for reading only. It may be a copy on a read-only medium. As far
@@ -113,7 +113,7 @@ impl DataDir {
         if is_new {
             refuse_foreign_files(path, &files.names()?)?;
         }
-        let hold = Arc::new(Hold::take(&dir)?);
+        let hold = Arc::new(DirLock::take(&dir)?);
         let mut identity = if is_new && !files.has(IDENTITY)? {
             let identity = Identity {
                 cluster: expected.cluster.map_or_else(random_cluster, Ok)?,
@@ -161,7 +161,7 @@ impl DataDir {
     /// [`StoreError::Foreign`] when it is not a data directory, and those of [`Self::open`].
     pub fn open_existing(path: &Path) -> Result<Self, StoreError> {
         let dir = Arc::new(open_ours(path, Access::Full)?);
-        let hold = Arc::new(Hold::take(&dir)?);
+        let hold = Arc::new(DirLock::take(&dir)?);
         let files: &dyn Files = &*dir;
         let identity = Identity::read(&files.open_file(IDENTITY)?)?;
         Ok(Self {
@@ -177,7 +177,7 @@ impl DataDir {
     }
 
     /// A handle to the lock, which is held as long as this value lives.
-    pub(super) fn hold(&self) -> Weak<Hold> {
+    pub(super) fn hold(&self) -> Weak<DirLock> {
         Arc::downgrade(&self.hold)
     }
 

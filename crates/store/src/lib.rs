@@ -12,38 +12,26 @@
     allow(clippy::disallowed_methods, reason = "tests start what they test")
 )]
 
-mod bytes;
-mod committed_state;
 pub mod data_dir;
 pub mod disk;
-mod distinct;
 mod error;
-mod growth_sample;
-mod hash;
-mod hash_index;
-mod hold;
-mod huge_pages;
-mod key;
+mod fs;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
-mod open_dir;
 pub mod origin;
-mod recent_epochs;
-mod stored_position;
-mod tenants;
+mod state;
+mod util;
 pub mod verify;
-mod vfs;
-mod write_batch;
 
-pub use committed_state::CommittedState;
 pub use error::StoreError;
+pub use fs::open_dir::make_dir;
+pub use state::committed_state::CommittedState;
+pub use state::key::{KEY_BYTES, Key};
+pub use state::stored_position::{ReadEpoch, StoredPosition};
+pub use state::tenants::TenantNumber;
+use state::write_batch::WriteBatch;
 #[cfg(feature = "test-util")]
-pub use hash::repeat_seeds;
-pub use key::{KEY_BYTES, Key};
-pub use open_dir::make_dir;
-pub use stored_position::{ReadEpoch, StoredPosition};
-pub use tenants::TenantNumber;
-use write_batch::WriteBatch;
+pub use util::hash::repeat_seeds;
 
 use parking_lot::RwLockReadGuard;
 
@@ -262,9 +250,9 @@ impl<T> Reading<T> {
 
 /// A handle to a store's last commit. It is cheap to clone and can be used while the store changes.
 pub trait StoreReader: Clone + Send + Sync + 'static {
-    /// Totals and position of the last commit. Hold the guard briefly: commits wait for it. While
-    /// it is held, call only methods that take it: others would wait for the waiting commit, which
-    /// is a deadlock.
+    /// Totals and position of the last commit. DirLock the guard briefly: commits wait for it.
+    /// While it is held, call only methods that take it: others would wait for the waiting commit,
+    /// which is a deadlock.
     fn committed(&self) -> RwLockReadGuard<'_, CommittedState>;
 
     /// Begins to look up an item in the commit of `committed`, a guard that this reader returned.

@@ -19,12 +19,12 @@ use headcount_model::{
     TenantItems, TenantName, TenantRange, Verdict,
 };
 
-use super::{
+use crate::state::growth_sample::GrowthSample;
+use crate::state::tenants::{Tenants, TenantsCopy};
+use crate::{
     AllCounts, CommittedState, KEY_BYTES, Key, Reading, Snapshot, Store, StoreError, StoreReader,
     StoreShape, StoreStats, TenantCounts, WriteBatch,
 };
-use crate::growth_sample::GrowthSample;
-use crate::tenants::{Tenants, TenantsCopy};
 
 /// Maximum number of items of a tenant that a snapshot returns at once.
 const GROUP_ITEMS_MAX: usize = 1 << 12;

@@ -16,10 +16,10 @@
 use std::path::Path;
 
 use crate::StoreError;
-use crate::bytes::{Cursor, Format, append_checksum};
 use crate::data_dir::{DataDir, Identity, open_ours};
-use crate::open_dir::Access;
-use crate::vfs::Files;
+use crate::fs::open_dir::Access;
+use crate::fs::vfs::Files;
+use crate::util::bytes::{Cursor, Format, append_checksum};
 use headcount_model::{Epoch, Origin, Partition, Partitioning, Restored, ServiceId};
 
 pub(crate) const NAME: &str = "ORIGIN";

@@ -4,8 +4,8 @@
 //! Invariant: it only reads. Memory does not depend on the number of tenants, unless their counts
 //! are wrong.
 
-use super::{Snapshot, StoreError, StoreReader, TenantCounts};
-use crate::hash::{STORED_SEEDS, fold, name_hash};
+use crate::util::hash::{STORED_SEEDS, fold, name_hash};
+use crate::{Snapshot, StoreError, StoreReader, TenantCounts};
 use headcount_model::{Partition, Partitioning, TenantItems, TenantName};
 
 /// A tenant with a stored count that is not the number of its stored items.

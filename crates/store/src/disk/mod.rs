@@ -177,63 +177,27 @@
 //! and a crash at an operation after the disk became full. The contract suite is in `tests/store`.
 
 mod backup;
-mod block;
-mod budget;
-mod checkpoint;
-mod commit;
-mod compaction;
-mod cooling;
-mod counts;
-mod disk_space;
-mod epoch_file;
-mod examine;
-mod file_kind;
-mod filter;
-mod filters;
-mod flush;
-mod former;
-mod frames;
+mod engine;
+mod files;
 #[cfg(fuzzing)]
-#[path = "tests/fuzzing.rs"]
 pub mod fuzzing;
-mod generation;
-mod index;
-mod ingest;
-mod ingest_keys;
-mod journal;
-mod lookup;
-mod manifest;
+mod legacy;
 mod memtable;
-mod memtable_view;
-mod merge_iter;
-mod meters;
-mod name_heads;
-mod older_counts;
-mod reader;
-mod record;
-mod recovery;
+mod repair;
 mod run;
-mod run_writer;
-mod salvage;
-mod search;
-mod shared;
+#[cfg(any(test, fuzzing))]
+mod sample;
 #[cfg(any(test, fuzzing, feature = "test-util"))]
 pub mod sim_disk;
-mod sorting;
-mod staging;
-#[cfg(test)]
-mod tests;
-mod writer;
 
+pub use crate::state::epoch_file::COLD_EPOCH_BYTES;
 pub use backup::{
     BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
 };
-pub use epoch_file::COLD_EPOCH_BYTES;
-pub(crate) use epoch_file::{EpochFile, LoadedFrame};
-pub use examine::{Examination, examine};
-pub use reader::DiskReader;
-pub use salvage::{Salvaged, salvage};
-pub use writer::DiskStore;
+pub use engine::reader::DiskReader;
+pub use engine::writer::DiskStore;
+pub use repair::examine::{Examination, examine};
+pub use repair::salvage::{Salvaged, salvage};
 
 use std::time::Duration;
 
@@ -297,7 +261,7 @@ const FLUSH_BYTES: u64 = 32 * 1024;
 
 /// Upper limit for the number of files that a store has open: its runs, those of an open ingest,
 /// the outputs of compactions, the journal, the manifest and others.
-pub const FILES_MAX: usize = flush::RUNS_MAX + ingest_keys::RUNS_MAX + 32;
+pub const FILES_MAX: usize = engine::flush::RUNS_MAX + engine::ingest_keys::RUNS_MAX + 32;
 
 /// Minimum number of slots of a memtable.
 const MEMTABLE_SLOTS_MIN: usize = 16;
@@ -336,11 +300,11 @@ impl DiskOptions {
     }
 
     /// Size of the reserve in bytes: the size of a flush of a full memtable and of a new segment,
-    /// but at most [`disk_space::RESERVE_BYTES_MAX`].
+    /// but at most [`engine::disk_space::RESERVE_BYTES_MAX`].
     fn reserve_bytes(&self) -> u64 {
         let run_bytes = self.memtable_keys_max() as u64 * RUN_KEY_BYTES_MAX;
         let bytes = run_bytes.saturating_add(self.journal_ahead_bytes + FLUSH_BYTES);
-        bytes.min(disk_space::RESERVE_BYTES_MAX)
+        bytes.min(engine::disk_space::RESERVE_BYTES_MAX)
     }
 
     /// Memory for the counts that were read last, in bytes.
@@ -360,3 +324,6 @@ impl DiskOptions {
         memory_bytes_max.saturating_sub(used) as u64
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use super::{
     BackupError, BackupFile, BackupLabel, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC,
     PREAMBLE_BYTES, RUN, VERSION,
 };
-use crate::bytes::Cursor;
+use crate::util::bytes::Cursor;
 
 /// Where the files of a backup go.
 pub(super) trait Sink {

@@ -10,14 +10,15 @@ use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
 use super::index::{self, Index};
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
-use crate::disk::recovery::recover_backup;
+use crate::disk::engine::recovery::recover_backup;
+use crate::disk::engine::shared::{Background, Shared};
 use crate::disk::run::Run;
-use crate::disk::shared::{Background, Shared};
-use crate::disk::{DiskOptions, DiskReader, EpochFile};
-use crate::hold::{Hold, LOCK};
-use crate::open_dir::{Access, OpenDir};
+use crate::disk::{DiskOptions, DiskReader};
+use crate::fs::dir_lock::{DirLock, LOCK};
+use crate::fs::open_dir::{Access, OpenDir};
+use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::state::epoch_file::EpochFile;
 use crate::verify::recount;
-use crate::vfs::{DiskFile, Files, TEMPORARY};
 use crate::{StoreError, StoreReader, origin};
 use headcount_model::Origin;
 
@@ -29,7 +30,7 @@ const COMPARED_BYTES: u64 = 256 * 1024;
 
 /// A directory that receives a backup. No other process can use it as long as this value lives.
 pub struct BackupDir {
-    _hold: Hold,
+    _hold: DirLock,
     decoder: BackupDecoder,
     sink: FileSink,
     origin: Option<Origin>,
@@ -47,7 +48,7 @@ impl BackupDir {
         if !files.has(index::NAME)? {
             refuse_foreign_files(path, &files.names()?)?;
         }
-        let hold = Hold::take(&dir)?;
+        let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
         let known = Index::read(files)?;
         // What an interrupted backup left would take the room of the next one.

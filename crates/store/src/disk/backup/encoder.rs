@@ -10,10 +10,10 @@ use super::index::Index;
 use super::{BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, RUN, VERSION};
 use crate::StoreError;
 use crate::data_dir::Identity;
-use crate::disk::reader::DiskReader;
+use crate::disk::engine::reader::DiskReader;
+use crate::disk::engine::shared::Shared;
 use crate::disk::run::Run;
-use crate::disk::shared::Shared;
-use crate::vfs::{DiskFile, Files};
+use crate::fs::vfs::{DiskFile, Files};
 
 /// Bytes that are read and sent at once: a multiple of the blocks of runs.
 const CHUNK_BYTES: u64 = 256 * 1024;

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::{BackupError, BackupFile, BackupLabel};
 use crate::StoreError;
-use crate::bytes::{Format, append_checksum};
 use crate::data_dir::Identity;
-use crate::disk::manifest::Manifest;
-use crate::vfs::Files;
+use crate::disk::files::manifest::Manifest;
+use crate::fs::vfs::Files;
+use crate::util::bytes::{Format, append_checksum};
 
 /// The name of the file in a backup directory.
 pub(super) const NAME: &str = "BACKUP";

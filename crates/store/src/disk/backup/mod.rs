@@ -54,7 +54,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::StoreError;
-use crate::bytes::layout;
+use crate::util::bytes::layout;
 
 const MAGIC: [u8; 4] = *b"HCBK";
 const VERSION: u32 = 1;
@@ -89,8 +89,8 @@ impl BackupFile {
     fn name(self) -> String {
         match self {
             Self::Run(number) => super::run::name(number),
-            Self::Checkpoint(number) => super::checkpoint::name(number),
-            Self::Epochs(number) => super::epoch_file::name(number),
+            Self::Checkpoint(number) => crate::state::checkpoint::name(number),
+            Self::Epochs(number) => crate::state::epoch_file::name(number),
         }
     }
 }

@@ -12,9 +12,9 @@ use super::{BackupError, BackupSummary};
 use crate::StoreError;
 use crate::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use crate::disk::DiskOptions;
-use crate::disk::former;
-use crate::disk::journal::Journal;
-use crate::disk::manifest::{self, Manifest};
+use crate::disk::engine::migrate;
+use crate::disk::files::journal::Journal;
+use crate::disk::files::manifest::{self, Manifest};
 use headcount_model::{Origin, Partitioning};
 
 /// A new data directory that receives a backup. It belongs to `headcount serve`, until a counter
@@ -83,7 +83,7 @@ impl RestoredDir {
         }
         let received_bytes = self.sink.received_bytes;
         if manifest.is_former {
-            former::upgrade_backup(&files, &options, manifest)?;
+            migrate::upgrade_backup(&files, &options, manifest)?;
             let index = Index {
                 manifest: Manifest::read(&*files)?,
                 ..index

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use super::{Fault, Random, SimFiles};
-use crate::disk::shared::{Background, Shared};
-use crate::disk::writer::BACKGROUND;
-use crate::disk::{DiskOptions, DiskReader, DiskStore, compaction, flush};
-use crate::vfs::Files;
+use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::engine::writer::BACKGROUND;
+use crate::disk::engine::{compaction, flush};
+use crate::disk::{DiskOptions, DiskReader, DiskStore};
+use crate::fs::vfs::Files;
 use crate::{StoreError, StoreShape};
 
 /// The disk of a simulated machine. Clones are the same disk.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::vfs::{FileId, Files, Nested, RawFile};
+use crate::fs::vfs::{FileId, Files, Nested, RawFile};
 
 mod crash;
 mod dirs;

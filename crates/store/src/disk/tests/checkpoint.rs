@@ -1,13 +1,13 @@
 //! Tests of checkpoints: a written checkpoint is read back, and a damaged one is rejected.
 //!
-//! Invariant: see [`super::super::checkpoint`].
+//! Invariant: see [`crate::state::checkpoint`].
 
 use proptest::prelude::*;
 
-use super::super::checkpoint::{self, Image};
-use super::super::frames;
-use super::super::sim_disk::SimFiles;
-use crate::vfs::Files;
+use crate::disk::sim_disk::SimFiles;
+use crate::fs::vfs::Files;
+use crate::state::checkpoint::{self, Image};
+use crate::state::frames;
 use crate::{CommittedState, StoreError, WriteBatch};
 use headcount_model::{BatchId, Epoch, Partition, Partitioning, TenantName};
 

@@ -5,7 +5,7 @@
 
 use super::super::sim_disk::{Fault, Random, SimDisk};
 use super::super::{DiskOptions, DiskStore};
-use super::sample::options;
+use crate::disk::sample::options;
 use crate::{Store, StoreError, StoreReader, StoreShape};
 use headcount_model::{
     BatchId, Epoch, EpochsDigest, Partition, Partitioning, Position, Requirement,

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use super::super::block::BLOCK_BYTES;
-use super::super::examine::{Examination, examine_files};
-use super::super::run::{FOOT_BYTES, Foot};
-use super::super::sim_disk::SimFiles;
-use super::sample::{open, sample};
 use crate::Store;
-use crate::vfs::{Files, RawFile};
+use crate::disk::repair::examine::{Examination, examine_files};
+use crate::disk::run::block::BLOCK_BYTES;
+use crate::disk::run::{FOOT_BYTES, Foot};
+use crate::disk::sample::{open, sample};
+use crate::disk::sim_disk::SimFiles;
+use crate::fs::vfs::{Files, RawFile};
 
 /// A closed store, and the name of its largest run.
 fn closed() -> (SimFiles, String) {

@@ -5,10 +5,10 @@
 
 use proptest::prelude::*;
 
-use super::super::sim_disk::SimFiles;
-use super::sample::{ITEMS, open, sample, tenant};
+use crate::disk::sample::{ITEMS, open, sample, tenant};
+use crate::disk::sim_disk::SimFiles;
+use crate::fs::vfs::{Files, TEMPORARY};
 use crate::verify::recount;
-use crate::vfs::{Files, TEMPORARY};
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{Epoch, ItemHash, Partition};
 

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use super::super::journal::{Journal, SegmentReader, name, spare_name};
-use super::super::sim_disk::{Fault, Random, SimFiles};
-use super::super::{DiskOptions, DiskStore};
-use crate::vfs::Files;
+use crate::disk::files::journal::{Journal, SegmentReader, name, spare_name};
+use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::{DiskOptions, DiskStore};
+use crate::fs::vfs::Files;
 use crate::{Key, Store, StoreReader, StoreShape, WriteBatch};
 use headcount_model::{ItemHash, Partition, Partitioning, TenantName};
 

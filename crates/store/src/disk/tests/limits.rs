@@ -2,14 +2,14 @@
 //!
 //! Invariant: its numbers are those of the constants.
 
-use crate::disk::compaction::MERGED_MAX;
-use crate::disk::flush::RUNS_MAX;
-use crate::disk::record::PAYLOAD_BYTES_MAX;
+use crate::disk::engine::compaction::MERGED_MAX;
+use crate::disk::engine::flush::RUNS_MAX;
+use crate::disk::files::record::PAYLOAD_BYTES_MAX;
 use crate::disk::{
     COLD_EPOCH_BYTES, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,
     SEGMENT_BYTES_MAX_DEFAULT,
 };
-use crate::distinct::EXACT_MAX;
+use crate::state::distinct::EXACT_MAX;
 use headcount_model::ITEM_HASH_BYTES;
 
 #[test]

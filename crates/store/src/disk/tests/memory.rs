@@ -8,14 +8,14 @@ use std::thread;
 
 use proptest::prelude::*;
 
-use super::super::filter::full_bytes;
-use super::super::filters::Filters;
-use super::super::run::{FILTER_READ_BYTES, FOOT_BYTES, Run};
-use super::super::run_writer::RunWriter;
-use super::super::shared::Background;
-use super::super::sim_disk::SimFiles;
-use super::super::{DiskOptions, DiskStore};
-use crate::vfs::{Files, RawFile};
+use crate::disk::engine::shared::Background;
+use crate::disk::run::filter::full_bytes;
+use crate::disk::run::filters::Filters;
+use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{FILTER_READ_BYTES, FOOT_BYTES, Run};
+use crate::disk::sim_disk::SimFiles;
+use crate::disk::{DiskOptions, DiskStore};
+use crate::fs::vfs::{Files, RawFile};
 use crate::{KEY_BYTES, Key, Store, StoreReader, StoreShape};
 use headcount_model::{ItemHash, Partition, Partitioning, TenantName};
 

@@ -1,15 +1,15 @@
 //! Tests of the removal of runs that were compacted into others.
 //!
-//! Invariant: see [`super::super::compaction`].
+//! Invariant: see [`crate::disk::engine::compaction`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::sample::{count, options};
 use crate::disk::DiskStore;
-use crate::disk::shared::Background;
+use crate::disk::engine::shared::Background;
+use crate::disk::sample::{count, options};
 use crate::disk::sim_disk::{SimFiles, step};
-use crate::vfs::Files;
+use crate::fs::vfs::Files;
 use crate::{Store, StoreReader, StoreShape};
 use headcount_model::Partitioning;
 
@@ -53,7 +53,7 @@ fn only_the_background_removes_the_files_of_obsolete_runs() {
 
 #[test]
 fn only_a_file_without_any_name_is_freed() {
-    use crate::vfs::RawFile;
+    use crate::fs::vfs::RawFile;
 
     let named = tempfile::NamedTempFile::new().expect("a file");
     let file = named.reopen().expect("opened");

@@ -4,17 +4,17 @@
 
 use std::sync::Arc;
 
-use super::super::block::BLOCK_BYTES;
-use super::super::examine::examine_files;
-use super::super::journal::{HEAD_BYTES, Journal};
-use super::super::manifest::Manifest;
-use super::super::salvage::{Salvaged, salvage_files};
-use super::super::sim_disk::SimFiles;
-use super::super::{DiskReader, DiskStore};
 use super::examine::with_a_wrong_filter;
-use super::sample::{ITEMS, count, open, options, sample};
+use crate::disk::files::journal::{HEAD_BYTES, Journal};
+use crate::disk::files::manifest::Manifest;
+use crate::disk::repair::examine::examine_files;
+use crate::disk::repair::salvage::{Salvaged, salvage_files};
+use crate::disk::run::block::BLOCK_BYTES;
+use crate::disk::sample::{ITEMS, count, open, options, sample};
+use crate::disk::sim_disk::SimFiles;
+use crate::disk::{DiskReader, DiskStore};
+use crate::fs::vfs::Files;
 use crate::verify::recount;
-use crate::vfs::Files;
 use crate::{Store, StoreReader};
 
 fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {

@@ -1,0 +1,287 @@
+//! Placement: which counters hold which partitions.
+//!
+//! Invariant: every partition has as many different counters as it can have, and the counters hold
+//! the same number of partitions, or one more or less. A change moves little more than that
+//! requires.
+
+pub(crate) mod counter_history;
+pub(crate) mod division;
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{CounterName, ItemHash, Partition, Partitioning};
+
+/// Where the partitions of a new cluster lie. Later changes balance them either way.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FirstPlacement {
+    /// All counters hold equally many, and share few with each other.
+    #[default]
+    Balanced,
+    /// Partition p is on counter p mod N and on the next ones, in the order of their names.
+    Neighbours,
+}
+
+/// The counters that hold each partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placement {
+    /// By partition.
+    replicas: Vec<BTreeSet<CounterName>>,
+}
+
+impl Placement {
+    /// Places partitions for the first time, each on `replicas` of `counters`, or on all if there
+    /// are fewer.
+    #[must_use]
+    pub fn new(
+        partitioning: Partitioning,
+        counters: &BTreeSet<CounterName>,
+        replicas: usize,
+    ) -> Self {
+        let nowhere = Self {
+            replicas: vec![BTreeSet::new(); usize::from(partitioning.count())],
+        };
+        nowhere.changed(counters, replicas)
+    }
+
+    /// Places partitions for the first time, each on a counter and its next neighbours.
+    #[must_use]
+    pub fn on_neighbours(
+        partitioning: Partitioning,
+        counters: &BTreeSet<CounterName>,
+        replicas: usize,
+    ) -> Self {
+        let holders = |partition: Partition| {
+            let ring = counters.iter().cycle().skip(usize::from(partition.0));
+            ring.take(replicas).cloned().collect()
+        };
+        Self {
+            replicas: partitioning.all().map(holders).collect(),
+        }
+    }
+
+    /// The placement over other counters, or with another number of replicas, that follows this
+    /// one.
+    ///
+    /// Which partitions move depends on hashes, so that counters share few partitions with each
+    /// other, and all take part when the partitions of one are copied.
+    #[must_use]
+    pub fn changed(&self, counters: &BTreeSet<CounterName>, replicas: usize) -> Self {
+        let mut next = self.clone();
+        for held in &mut next.replicas {
+            held.retain(|counter| counters.contains(counter));
+        }
+        let replicas = replicas.min(counters.len());
+        for partition in 0..next.replicas.len() {
+            while next.replicas[partition].len() > replicas {
+                next.take_from(partition);
+            }
+            while next.replicas[partition].len() < replicas {
+                next.give_to(partition, counters);
+            }
+        }
+        let replaced_max = (replicas.saturating_sub(1) / 2).max(1);
+        while next.even_out(self, counters, replaced_max) {}
+        next
+    }
+
+    /// The counters that hold a partition.
+    pub fn holders(&self, partition: Partition) -> impl Iterator<Item = &CounterName> {
+        let held = self.replicas.get(usize::from(partition.0));
+        held.into_iter().flatten()
+    }
+
+    /// The number of partitions that a counter holds.
+    #[must_use]
+    pub fn load(&self, counter: &CounterName) -> usize {
+        let held = self.replicas.iter();
+        held.filter(|held| held.contains(counter)).count()
+    }
+
+    /// The number of replicas that `before` does not have: they have to be copied.
+    #[must_use]
+    pub fn added_since(&self, before: &Self) -> usize {
+        let pairs = self.replicas.iter().zip(&before.replicas);
+        pairs
+            .map(|(next, held)| next.difference(held).count())
+            .sum()
+    }
+
+    /// The different sets of counters that hold a partition. The fewer there are, the fewer
+    /// combinations of failures take a partition away (Cidon et al., "Copysets", USENIX ATC 2013).
+    #[must_use]
+    pub fn sets(&self) -> BTreeSet<&BTreeSet<CounterName>> {
+        self.replicas.iter().collect()
+    }
+
+    /// Takes a partition from the counter with the most partitions.
+    fn take_from(&mut self, partition: usize) {
+        let held = self.replicas[partition].iter().cloned();
+        if let Some(counter) = held.max_by_key(|it| (self.load(it), weight(partition, it))) {
+            self.replicas[partition].remove(&counter);
+        }
+    }
+
+    /// Gives a partition to the counter with the fewest partitions.
+    fn give_to(&mut self, partition: usize, counters: &BTreeSet<CounterName>) {
+        let others = counters.difference(&self.replicas[partition]).cloned();
+        if let Some(counter) = others.min_by_key(|it| (self.load(it), weight(partition, it))) {
+            self.replicas[partition].insert(counter);
+        }
+    }
+
+    /// Moves a partition from a counter with many to one with few, unless all differ by one at
+    /// most. Returns whether it did.
+    fn even_out(
+        &mut self,
+        before: &Self,
+        counters: &BTreeSet<CounterName>,
+        replaced_max: usize,
+    ) -> bool {
+        let loads = counters.iter().map(|counter| (self.load(counter), counter));
+        let mut loads: Vec<_> = loads.collect();
+        loads.sort_unstable();
+        for &(many, from) in loads.iter().rev() {
+            for &(_, to) in loads.iter().take_while(|(few, _)| few + 1 < many) {
+                if let Some(partition) = self.movable(before, (from, to), replaced_max) {
+                    self.replicas[partition].remove(from);
+                    self.replicas[partition].insert(to.clone());
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// A partition that can move between two counters. One that was copied to `replaced_max`
+    /// counters since `before` is not copied to another one: a majority of its replicas would be
+    /// new at once.
+    fn movable(
+        &self,
+        before: &Self,
+        (from, to): (&CounterName, &CounterName),
+        replaced_max: usize,
+    ) -> Option<usize> {
+        let both = self.replicas.iter().zip(&before.replicas).enumerate();
+        let movable = both.filter_map(|(partition, (held, held_before))| {
+            let is_new = |counter| usize::from(!held_before.contains(counter));
+            let new = held.difference(held_before).count();
+            let new_then = new + is_new(to) - is_new(from).min(new);
+            let can_move = held.contains(from) && !held.contains(to);
+            let may_move = new_then <= replaced_max.max(new);
+            (can_move && may_move).then_some((new_then, partition))
+        });
+        let chosen = movable.min_by_key(|&(new, partition)| (new, weight(partition, to)));
+        chosen.map(|(_, partition)| partition)
+    }
+}
+
+/// A number that is the same everywhere, and random for every pair.
+fn weight(partition: usize, counter: &CounterName) -> ItemHash {
+    ItemHash::of_id(&format!("{partition} {counter}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn names(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<CounterName> {
+        let name = |number| CounterName::new(&format!("c{number}")).expect("valid");
+        numbers.into_iter().map(name).collect()
+    }
+
+    fn check(placement: &Placement, counters: &BTreeSet<CounterName>, replicas: usize) {
+        for held in &placement.replicas {
+            assert_eq!(held.len(), replicas.min(counters.len()));
+            assert!(held.is_subset(counters));
+        }
+        let loads = || counters.iter().map(|counter| placement.load(counter));
+        assert!(loads().max() <= loads().min().map(|least| least + 1));
+    }
+
+    /// Some replicas of each partition stay where they are; of three or more, a majority does.
+    fn check_overlap(placement: &Placement, before: &Placement) {
+        for (next, held) in placement.replicas.iter().zip(&before.replicas) {
+            let new = next.difference(held).count();
+            let added = next.len().saturating_sub(held.len());
+            assert!(
+                new <= (next.len().saturating_sub(1) / 2).max(1).max(added),
+                "{held:?}, {next:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn neighbours_hold_a_partition_until_a_change_balances_them() {
+        let partitioning = Partitioning::new(5).expect("valid");
+        let ring = Placement::on_neighbours(partitioning, &names(1..5), 2);
+        let expected = [[1, 2], [2, 3], [3, 4], [4, 1], [1, 2]].map(names);
+        assert_eq!(ring.replicas, expected);
+        let grown = ring.changed(&names(1..6), 2);
+        check(&grown, &names(1..6), 2);
+        assert_eq!(grown.added_since(&ring), 2);
+    }
+
+    /// `c3` leaves: partition 0 must not move to two counters at once.
+    #[test]
+    fn a_change_leaves_a_majority_of_the_replicas_where_they_are() {
+        let partitioning = Partitioning::new(8).expect("valid");
+        let before = Placement::new(partitioning, &names(1..6), 3);
+        check_overlap(&before.changed(&names([1, 2, 4, 5]), 3), &before);
+    }
+
+    proptest! {
+        /// Whatever joins and leaves, all hold equally much, and little moves.
+        #[test]
+        fn changes_keep_the_balance_and_move_little(
+            partitions in 1_u16..100,
+            replicas in 1_usize..5,
+            toggled in prop::collection::vec(0_u8..12, 1..12),
+        ) {
+            let partitioning = Partitioning::new(partitions).expect("valid");
+            let mut counters = names(0..3);
+            let mut placement = Placement::new(partitioning, &counters, replicas);
+            check(&placement, &counters, replicas);
+            for number in toggled {
+                let before = placement.clone();
+                let [name] = Vec::from_iter(names([number])).try_into().expect("one");
+                let lost = placement.load(&name);
+                if !counters.remove(&name) {
+                    counters.insert(name.clone());
+                } else if counters.is_empty() {
+                    counters.insert(name);
+                    continue;
+                }
+                placement = before.changed(&counters, replicas);
+                check(&placement, &counters, replicas);
+                check_overlap(&placement, &before);
+                let all = placement.replicas.iter().map(BTreeSet::len).sum::<usize>();
+                let share = all.div_ceil(counters.len());
+                prop_assert!(placement.added_since(&before) <= share.max(lost) * 3 / 2 + replicas);
+            }
+        }
+    }
+
+    #[test]
+    fn a_lost_counter_is_copied_from_and_to_all_others() {
+        let partitioning = Partitioning::new(256).expect("valid");
+        let mut counters = names(0..10);
+        let before = Placement::new(partitioning, &counters, 2);
+        let lost = counters.pop_first().expect("ten");
+        let held = || {
+            partitioning
+                .all()
+                .filter(|of| before.holders(*of).any(|it| *it == lost))
+        };
+        let sources: BTreeSet<_> = held().flat_map(|of| before.holders(of)).collect();
+        assert_eq!(sources.len(), 10);
+        let after = before.changed(&counters, 2);
+        assert_eq!(after.added_since(&before), before.load(&lost));
+        let targets: BTreeSet<_> = held().flat_map(|of| after.holders(of)).collect();
+        assert_eq!(targets.len(), 9);
+    }
+}

@@ -1,0 +1,78 @@
+//! The epochs of a position that have no holes and do not change at present: a sorted array.
+//!
+//! Invariant: copies share the array, which is never changed. Its keys ascend.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{EpochKey, EpochPosition};
+use crate::{Epoch, Partition, Sequence, Sequences};
+
+/// Epochs with their sequences from 1 on. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SettledEpochs(Arc<Vec<SettledEpoch>>);
+
+/// One epoch, in 32 bytes.
+#[derive(Debug, Clone, Copy)]
+struct SettledEpoch {
+    /// The epoch in big-endian, whose order is that of the number. An `u128` would be aligned to 16
+    /// bytes.
+    epoch: [u8; 16],
+    last: Sequence,
+    last_checksum: u32,
+    partition: Partition,
+}
+
+impl SettledEpoch {
+    fn key(&self) -> EpochKey {
+        (self.partition, Epoch(u128::from_be_bytes(self.epoch)))
+    }
+
+    fn part(&self) -> EpochPosition {
+        EpochPosition {
+            sequences: Sequences::up_to(self.last),
+            last_checksum: self.last_checksum,
+        }
+    }
+}
+
+impl SettledEpochs {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The part of one epoch.
+    pub(crate) fn get(&self, key: EpochKey) -> Option<EpochPosition> {
+        let at = self.0.binary_search_by_key(&key, SettledEpoch::key).ok()?;
+        self.0.get(at).map(SettledEpoch::part)
+    }
+
+    /// The parts of all epochs, in ascending order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (EpochKey, EpochPosition)> {
+        self.0.iter().map(|epoch| (epoch.key(), epoch.part()))
+    }
+
+    /// Moves the epochs without holes out of `changed`, and drops those that `changed` keeps.
+    pub(crate) fn take_from(&mut self, changed: &mut BTreeMap<EpochKey, EpochPosition>) {
+        let mut merged = Vec::with_capacity(self.0.len() + changed.len());
+        let mut before = self.0.iter().peekable();
+        changed.retain(|&key, part| {
+            while let Some(epoch) = before.next_if(|epoch| epoch.key() < key) {
+                merged.push(*epoch);
+            }
+            before.next_if(|epoch| epoch.key() == key);
+            let has_holes = !part.sequences.beyond().is_empty();
+            if !has_holes {
+                merged.push(SettledEpoch {
+                    epoch: key.1.0.to_be_bytes(),
+                    last: part.sequences.prefix(),
+                    last_checksum: part.last_checksum,
+                    partition: key.0,
+                });
+            }
+            has_holes
+        });
+        merged.extend(before);
+        self.0 = Arc::new(merged);
+    }
+}

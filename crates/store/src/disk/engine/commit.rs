@@ -1,0 +1,167 @@
+//! Commit: makes the write batch durable, then visible. If there is no space for it, rolls it back.
+//!
+//! Invariant: a visible commit was synced before. If the sync was not reached, nothing remains on
+//! disk that an opening could take for a commit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use parking_lot::RwLock;
+
+use super::shared::{Flush, Stop};
+use crate::StoreError;
+use crate::disk::DiskStore;
+use crate::disk::files::journal::Journal;
+use crate::disk::memtable::Memtable;
+use crate::state::checkpoint::Image;
+use headcount_model::Position;
+
+/// Number of staged keys that keep their memory between commits.
+const STAGED_KEYS_KEPT: usize = 1 << 16;
+
+impl DiskStore {
+    /// Checks that the next opening of the store will find what this process writes: that the
+    /// journal still has its name, and that this process still holds the data directory.
+    pub(crate) fn look(&self) -> Result<(), StoreError> {
+        self.shared.look()?;
+        self.journal.check_name(&*self.shared.files)
+    }
+
+    /// Makes the write batch durable and visible. If there is no space for it, drops it.
+    pub(crate) fn commit_staged(&mut self) -> Result<(), StoreError> {
+        if let Err(error) = self.append_staged() {
+            self.note_if_full(&error);
+            if error.is_full() {
+                self.forget_staged();
+            }
+            return Err(error);
+        }
+        self.commit += 1;
+        let journal_bytes = &self.shared.journal_bytes;
+        journal_bytes.store(self.journal.disk_bytes(), Ordering::Relaxed);
+        {
+            // Released after the lock, because its last user frees its memtables.
+            let version = self.shared.version();
+            let mut committed = self.shared.committed.write();
+            let mut memtable = version.memtable.write();
+            memtable.keys.insert_absent(self.staged_keys.as_slice());
+            memtable.tenants.apply(&self.staged);
+            for (key, part) in self.continued.drain(..) {
+                committed.position.revive(key, part);
+            }
+            committed.apply(&self.staged);
+        }
+        self.sample_growth();
+        self.forget_staged();
+        Ok(())
+    }
+
+    fn sample_growth(&self) {
+        let version = self.shared.version();
+        let memtable = version.memtable.read();
+        let added = self.staged.added_by_name(&memtable.tenants);
+        self.shared.growth.lock().add(added, Instant::now());
+    }
+
+    /// Marks the store as full if `error` reports a lack of space.
+    pub(crate) fn note_if_full(&self, error: &StoreError) {
+        if error.is_full() {
+            self.shared.note_full(error);
+            self.shared.wake();
+        }
+    }
+
+    fn append_staged(&mut self) -> Result<(), StoreError> {
+        self.shared.check_space()?;
+        let options = &self.shared.options;
+        let is_full = {
+            let version = self.shared.version();
+            let memtable = version.memtable.read();
+            let keys = memtable.keys.len();
+            keys > 0 && keys + self.staged_keys.len() > options.memtable_keys_max()
+                || memtable.tenants.bytes() > options.tenants_bytes_max()
+                || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
+        };
+        if is_full || self.journal.position() >= options.segment_bytes_max {
+            self.freeze()?;
+        }
+        // The checks before and after the append ensure that nothing is written into a directory of
+        // another process, and that no commit is acknowledged that the next start would not find.
+        self.shared.look_before_append()?;
+        self.journal
+            .append(self.commit + 1, &self.staged, self.staged_keys.as_slice())?;
+        self.look()
+    }
+
+    fn forget_staged(&mut self) {
+        self.staged.clear();
+        self.staged_position = Position::default();
+        self.continued.clear();
+        self.staged_keys.clear(STAGED_KEYS_KEPT);
+    }
+
+    /// Hands the memtable to the flush thread and continues with an empty one and a new segment.
+    /// Waits while an earlier memtable is being flushed: memory is bounded, so a slow disk slows
+    /// commits down.
+    pub(crate) fn freeze(&mut self) -> Result<(), StoreError> {
+        self.shared.wait_for_flush()?;
+        let ahead_bytes = self.shared.options.journal_ahead_bytes;
+        let (segment, base) = (self.journal.segment + 1, self.commit + 1);
+        let of_spare = &self.shared.spare_bytes;
+        let spare = Some(of_spare.swap(0, Ordering::AcqRel)).filter(|bytes| *bytes > 0);
+        let next = Journal::create(&*self.shared.files, segment, base, ahead_bytes, spare);
+        // If there was no space for its header or its name, the file is still the spare segment.
+        let next = next.inspect_err(|_| of_spare.store(spare.unwrap_or(0), Ordering::Release))?;
+        let old = std::mem::replace(&mut self.journal, next);
+        let image = Image::of(&self.shared.committed.read(), self.commit);
+        self.epochs_added = self.staged_position.len();
+        let memtable = Arc::clone(&self.shared.version().memtable);
+        let spare = self.shared.spare_memtable.lock().take();
+        let empty = spare.unwrap_or_else(|| memtable.read().successor(&self.shared.options));
+        self.shared.change_version(|next| {
+            let full = std::mem::replace(&mut next.memtable, Arc::new(RwLock::new(empty)));
+            next.frozen = Some(full);
+            next.generation += 1;
+        });
+        self.renumber_staged(&memtable.read());
+        let generation = self.shared.version().generation;
+        let mut older = self.shared.older_counts.lock();
+        older.freeze(generation, Arc::downgrade(&memtable));
+        drop(older);
+        let frozen_bytes = &self.shared.frozen_journal_bytes;
+        frozen_bytes.store(old.disk_bytes(), Ordering::Relaxed);
+        self.shared.state().flush = Some(Arc::new(Flush {
+            memtable,
+            image,
+            first_segment: old.segment,
+            next_segment: segment,
+        }));
+        self.shared.notify();
+        Ok(())
+    }
+
+    /// Gives the staged keys the numbers of the new memtable, which has no tenants yet.
+    fn renumber_staged(&mut self, frozen: &Memtable) {
+        let mut keys = self.staged_keys.as_slice().to_vec();
+        self.staged.renumber(&frozen.tenants, &mut keys);
+        self.staged_keys.clear(STAGED_KEYS_KEPT);
+        self.staged_keys.insert_absent(&keys);
+    }
+
+    /// Flushes the commits in the journal, so that the next opening has nothing to recover, and
+    /// ends the threads. On a full disk the commits stay in the journal.
+    pub(crate) fn settle_and_end(&mut self) -> Result<(), StoreError> {
+        self.shared.release_reserve()?;
+        if !self.journal.is_empty()
+            && let Err(error) = self.freeze()
+        {
+            if !error.is_full() {
+                return Err(error);
+            }
+            tracing::warn!(%error, "no room for last flush; the next start replays the journal");
+        }
+        self.join(Stop::Drained);
+        self.shared.check()
+    }
+}

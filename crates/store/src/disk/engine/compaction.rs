@@ -1,0 +1,381 @@
+//! Compaction: merges runs, so that their number stays logarithmic in the number of keys.
+//!
+//! Invariant: a compaction changes which runs contain the keys, never the set of keys. Its inputs
+//! stay in the version and the manifest until its output has replaced them.
+//!
+//! Runs are tiered by size. Each tier is [`FANOUT`] times the one below, and once a tier has
+//! `FANOUT` runs they are compacted into one. A key is therefore rewritten about log₄(number of
+//! flushes) times. Runs share no keys and have no order among them, so any runs of a tier can be
+//! compacted together. A large compaction pauses every few thousand keys to let a smaller one run
+//! first, so the small runs of new keys never accumulate behind it.
+//!
+//! A compaction needs the disk space of its inputs a second time until it ends, and does not free
+//! space for others. Therefore it starts only if its output and the reserve have space, waits while
+//! the store is full, and discards its output if the store becomes full while it runs. Waiting runs
+//! only slow lookups, until there are [`flush::RUNS_MAX`] of them: then the store is full.
+//!
+//! To remove a file of gigabytes takes seconds. Therefore only the thread of compactions removes
+//! the files of its inputs, and neither a commit nor a reader that was their last user.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::flush;
+use super::meters::timed;
+use super::shared::{Shared, State, Stop};
+use crate::StoreError;
+use crate::disk::DiskStore;
+use crate::disk::files::manifest::RunEntry;
+use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
+use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{self, Run, filters};
+
+/// Number of runs of one tier that are compacted into one.
+pub(crate) const FANOUT: u64 = 4;
+/// Number of keys at which the second tier begins, divided by [`FANOUT`]. It must not depend on the
+/// size of a memtable: flushes may be much smaller, and all runs of the lowest tier are rewritten
+/// each time that it has [`FANOUT`] of them.
+const TIER_KEYS: u64 = 1 << 14;
+/// Maximum number of inputs of a compaction.
+pub(crate) const MERGED_MAX: usize = 8;
+/// Number of keys between two checks for smaller compactions and cancellation.
+const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
+
+impl DiskStore {
+    /// Waits until every flush and compaction that is due and has space is done, for tests and
+    /// measurements.
+    ///
+    /// # Errors
+    /// If one of them failed.
+    pub fn settle(&self) -> Result<(), StoreError> {
+        let mut state = self.shared.state();
+        while !self.shared.is_poisoned()
+            && (state.flush.is_some() && !state.flush_waits
+                || state.compacting
+                || !state.compaction_waits && !is_done(&self.shared))
+        {
+            self.shared.wait(&mut state);
+        }
+        drop(state);
+        self.shared.check()
+    }
+
+    /// Whether a compaction is running, for measurements.
+    #[must_use]
+    pub fn is_merging(&self) -> bool {
+        self.shared.state().compacting
+    }
+
+    /// The number of keys that compactions have written since the opening, for measurements.
+    #[must_use]
+    pub fn rewritten_keys(&self) -> u64 {
+        self.shared.rewritten_keys.load(Ordering::Relaxed)
+    }
+}
+
+/// The tier of a run: 0 up to `base` keys, then one more for every factor of [`FANOUT`].
+fn tier(keys: u64, base: u64) -> u32 {
+    (keys / base.max(1)).max(1).ilog(FANOUT)
+}
+
+/// Picks the runs to compact: from the lowest tier below `tiers` that has enough runs that are not
+/// `busy`. Returns the tier and the numbers of the runs.
+fn pick(mut runs: Vec<RunEntry>, busy: &[u64], base: u64, tiers: u32) -> Option<(u32, Vec<u64>)> {
+    runs.retain(|run| !busy.contains(&run.number));
+    runs.sort_by_key(|run| run.keys);
+    let of_tiers = runs.chunk_by(|a, b| tier(a.keys, base) == tier(b.keys, base));
+    for runs in of_tiers {
+        let this = runs.first().map_or(0, |run| tier(run.keys, base));
+        if this < tiers && runs.len() as u64 >= FANOUT {
+            let chosen = runs.iter().take(MERGED_MAX).map(|run| run.number);
+            return Some((this, chosen.collect()));
+        }
+    }
+    None
+}
+
+/// Retry interval of a compaction that found no space although the file system reported enough, as
+/// a multiple of [`DiskOptions::space_check_interval`](crate::disk::DiskOptions).
+const PAUSES: u32 = 16;
+
+/// Runs the compaction thread until the store stops.
+pub(crate) fn work(shared: &Shared) {
+    load_filters(shared);
+    let mut earliest = None;
+    while let Some(job) = wait_for_job(shared, earliest) {
+        earliest = run(shared, job);
+    }
+}
+
+/// Starts the compaction that is due, if it has space, and ends it.
+#[cfg(any(test, fuzzing, feature = "test-util"))]
+pub(crate) fn step(shared: &Shared) {
+    load_filters(shared);
+    let job = {
+        let mut state = shared.state();
+        match state.stop == Stop::No && !shared.is_poisoned() {
+            true => next_with_space(shared, &mut state, None),
+            false => None,
+        }
+    };
+    if let Some(job) = job {
+        run(shared, job);
+        shared.state().compacting = false;
+    }
+    remove_unused(shared);
+}
+
+/// Reads the filters that the opening left out. Until then, each new key costs a block of their
+/// runs.
+fn load_filters(shared: &Shared) {
+    let runs = filters::unloaded(&shared.version().runs);
+    if !runs.is_empty()
+        && !shared.is_poisoned()
+        && let Err(error) = shared.filters.load(&runs, || shared.is_stopping())
+    {
+        shared.fail(error);
+    }
+}
+
+/// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are
+/// left.
+fn remove_unused(shared: &Shared) -> bool {
+    let mut obsolete = shared.obsolete.lock();
+    // The current version lacks them, so a run that only this list holds gets no new users.
+    let is_unused = |run: &mut Arc<Run>| Arc::strong_count(run) == 1;
+    let unused: Vec<_> = obsolete.extract_if(.., is_unused).collect();
+    let is_left = !obsolete.is_empty();
+    drop(obsolete);
+    drop(unused);
+    is_left
+}
+
+/// Runs a compaction. If it found no space, returns the time of the next attempt.
+fn run(shared: &Shared, job: (u32, Vec<u64>)) -> Option<Instant> {
+    let merged = timed(&shared.meters.compactions, || {
+        merge(shared, job, &mut Vec::new())
+    });
+    match merged {
+        Err(error) if error.is_full() => {
+            tracing::warn!(%error, "compaction found no room; retrying later");
+            return Some(Instant::now() + shared.options.space_check_interval * PAUSES);
+        }
+        Err(error) => shared.fail(error),
+        Ok(()) => {}
+    }
+    None
+}
+
+/// Waits for a compaction that has space, but at least until `earliest`. Returns `None` if the
+/// thread must end.
+fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<(u32, Vec<u64>)> {
+    loop {
+        let is_left = remove_unused(shared);
+        let mut state = shared.state();
+        if state.stop != Stop::No || shared.is_poisoned() {
+            return None;
+        }
+        let job = next_with_space(shared, &mut state, earliest);
+        if job.is_some() {
+            return job;
+        }
+        shared.notify();
+        match state.compaction_waits || is_left {
+            true => {
+                let look_at = Instant::now() + shared.options.space_check_interval;
+                shared.wait_until(&mut state, look_at);
+            }
+            false => shared.wait(&mut state),
+        }
+    }
+}
+
+/// Returns the compaction that is due if it has space, and records whether one starts or waits.
+fn next_with_space(
+    shared: &Shared,
+    state: &mut State,
+    earliest: Option<Instant>,
+) -> Option<(u32, Vec<u64>)> {
+    let job = next_job(shared, &[], u32::MAX);
+    let is_due = job.is_some();
+    if let Some(job) = job
+        && earliest.is_none_or(|earliest| earliest <= Instant::now())
+        && has_space(shared, &job.1)
+    {
+        (state.compacting, state.compaction_waits) = (true, false);
+        return Some(job);
+    }
+    (state.compacting, state.compaction_waits) = (false, is_due);
+    if is_due && state.flush.is_some() && shared.version().runs.len() >= flush::RUNS_MAX {
+        // The flush waits for a compaction, which waits for space.
+        shared.note_full(&no_space(shared));
+        state.flush_waits = true;
+    }
+    None
+}
+
+/// Whether there is space for a second copy of the runs and for the reserve.
+fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
+    let version = shared.version();
+    let inputs = version
+        .runs
+        .iter()
+        .filter(|run| numbers.contains(&run.number));
+    let bytes: u64 = inputs.map(|run| run.disk_bytes()).sum();
+    let with_reserve = bytes.saturating_add(shared.options.reserve_bytes());
+    // If the space is unknown, the attempt decides.
+    !is_hopeless(shared) && shared.has_space(with_reserve).unwrap_or(true)
+}
+
+/// Whether a full store leaves no room for compactions. With too many runs, only a compaction lets
+/// the waiting flush continue, and only that flush shows that the disk has space again.
+fn is_hopeless(shared: &Shared) -> bool {
+    shared.is_full() && shared.version().runs.len() < flush::RUNS_MAX
+}
+
+fn no_space(shared: &Shared) -> StoreError {
+    let full = io::ErrorKind::StorageFull.into();
+    StoreError::writing("compact runs in", shared.files.dir_path())(full)
+}
+
+/// Whether no compaction is due.
+pub(crate) fn is_done(shared: &Shared) -> bool {
+    next_job(shared, &[], u32::MAX).is_none()
+}
+
+fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
+    let base = TIER_KEYS.min(shared.options.memtable_keys_max() as u64);
+    let runs = shared
+        .version()
+        .runs
+        .iter()
+        .map(|run| RunEntry {
+            number: run.number,
+            keys: run.weight(),
+        })
+        .collect();
+    pick(runs, busy, base, tiers)
+}
+
+/// Compacts the runs of `job`. `busy` are the inputs of the compactions that wait for this one.
+/// Cancels if the store must stop or is full.
+fn merge(shared: &Shared, job: (u32, Vec<u64>), busy: &mut Vec<u64>) -> Result<(), StoreError> {
+    let (tier, numbers) = job;
+    let inputs: Vec<Arc<Run>> = shared
+        .version()
+        .runs
+        .iter()
+        .filter(|run| numbers.contains(&run.number))
+        .cloned()
+        .collect();
+    let busy_before = busy.len();
+    busy.extend(&numbers);
+    let number = shared.take_number()?;
+    let name = run::name(number);
+    let done = shared.or_discard(&name, || {
+        match write(shared, &inputs, number, tier, busy)? {
+            Some(output) => install(shared, output, &inputs),
+            // The compaction was cancelled: its output is not part of the store.
+            None => shared.discard(&name),
+        }
+    });
+    busy.truncate(busy_before);
+    done
+}
+
+/// Writes the keys of `inputs` as the run `number`. Returns `None` if it was cancelled.
+fn write(
+    shared: &Shared,
+    inputs: &[Arc<Run>],
+    number: u64,
+    tier: u32,
+    busy: &mut Vec<u64>,
+) -> Result<Option<Run>, StoreError> {
+    let keys = inputs.iter().map(|run| run.keys).sum();
+    let (files, filter) = (Arc::clone(&shared.files), shared.filters.make(keys));
+    let mut output = RunWriter::create(files, number, filter)?;
+    let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
+    let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
+    let mut unlooked = 0;
+    while let Some(tenant) = merged.next(&mut hashes)? {
+        output.push(tenant, &hashes)?;
+        unlooked += hashes.len();
+        if unlooked >= KEYS_BETWEEN_LOOKS {
+            unlooked = 0;
+            while let Some(smaller) = next_job(shared, busy, tier) {
+                merge(shared, smaller, busy)?;
+                remove_unused(shared);
+                if gives_up(shared) {
+                    return Ok(None);
+                }
+            }
+            if gives_up(shared) {
+                return Ok(None);
+            }
+        }
+    }
+    output.finish().map(Some)
+}
+
+fn gives_up(shared: &Shared) -> bool {
+    shared.is_stopping() || shared.is_poisoned() || is_hopeless(shared)
+}
+
+fn install(shared: &Shared, output: Run, inputs: &[Arc<Run>]) -> Result<(), StoreError> {
+    let rewritten_keys = &shared.rewritten_keys;
+    rewritten_keys.fetch_add(output.keys, Ordering::Relaxed);
+    let is_input = |number: u64| inputs.iter().any(|run| run.number == number);
+    let manifest = shared.change_manifest(|next| {
+        next.runs.retain(|run| !is_input(run.number));
+        next.runs.push(RunEntry::from(&output));
+    })?;
+    shared.change_version(|next| {
+        next.runs.retain(|run| !is_input(run.number));
+        next.runs.push(Arc::new(output));
+    });
+    drop(manifest);
+    inputs.iter().for_each(|run| run.retire());
+    shared.obsolete.lock().extend(inputs.iter().cloned());
+    shared.wake();
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_number_of_runs_stays_logarithmic(
+            flushes in prop::collection::vec(1_u64..=100, 1..400),
+        ) {
+            let base = 100;
+            let mut runs: Vec<RunEntry> = Vec::new();
+            let mut number = 0;
+            let mut total = 0;
+            let mut rewritten = 0;
+            for keys in flushes {
+                total += keys;
+                number += 1;
+                runs.push(RunEntry { number, keys });
+                while let Some((_, chosen)) = pick(runs.clone(), &[], base, u32::MAX) {
+                    let (inputs, rest): (Vec<_>, Vec<_>) =
+                        runs.into_iter().partition(|run| chosen.contains(&run.number));
+                    runs = rest;
+                    number += 1;
+                    let keys = inputs.iter().map(|run| run.keys).sum();
+                    rewritten += keys;
+                    runs.push(RunEntry { number, keys });
+                }
+                prop_assert_eq!(runs.iter().map(|run| run.keys).sum::<u64>(), total);
+                let tiers = u64::from(tier(total, base)) + 1;
+                prop_assert!(runs.len() as u64 <= tiers * (FANOUT - 1), "{runs:?}");
+            }
+            prop_assert!(rewritten <= total * 8, "{rewritten} keys rewritten of {total}");
+        }
+    }
+}

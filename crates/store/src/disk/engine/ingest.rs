@@ -1,0 +1,206 @@
+//! The finish of an ingest: adds another store's snapshot to this store.
+//!
+//! Invariant: until the manifest that contains the ingested run and the new checkpoint is in place,
+//! nothing of the ingest is part of the store; from then on all of it is. An ingest that finds no
+//! space ends, and its files are removed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::ingest_keys::{IngestKeys, KeyBuffer};
+use super::writer::DiskStore;
+use crate::disk::files::manifest::RunEntry;
+use crate::disk::run::Run;
+use crate::disk::run::merge_iter::KEYS_AT_ONCE;
+use crate::disk::run::writer::RunWriter;
+use crate::state::checkpoint::Image;
+use crate::{CommittedState, StoreError};
+use headcount_model::{ItemHash, Position, TenantName};
+
+impl DiskStore {
+    /// Starts an ingest, and ends any other.
+    pub(crate) fn start_ingest(&mut self) {
+        self.drop_ingest();
+        self.ingest = Some(IngestKeys::default());
+    }
+
+    /// Adds keys to the ingest. Those that the store has now are not written to ingest runs. The
+    /// finish looks up the keys that are committed later.
+    pub(crate) fn stage_ingest(
+        &mut self,
+        tenant: &TenantName,
+        hashes: &[ItemHash],
+    ) -> Result<(), StoreError> {
+        let done = self.push_ingested(tenant, hashes);
+        if done.as_ref().is_err_and(StoreError::is_full) {
+            self.drop_ingest();
+        }
+        done
+    }
+
+    fn push_ingested(
+        &mut self,
+        tenant: &TenantName,
+        hashes: &[ItemHash],
+    ) -> Result<(), StoreError> {
+        self.shared.check_space()?;
+        let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+        let mut chunks = hashes.chunks(KEYS_AT_ONCE);
+        let done = chunks.try_for_each(|some| {
+            ingest.arrived.push(tenant, some);
+            match ingest.is_look_up_due() {
+                true => self.look_up_arrived(&mut ingest),
+                false => Ok(()),
+            }
+        });
+        self.ingest = Some(ingest);
+        done
+    }
+
+    /// Keeps those of the keys that arrived that the store does not have.
+    fn look_up_arrived(&mut self, ingest: &mut IngestKeys) -> Result<(), StoreError> {
+        let mut arrived = std::mem::take(&mut ingest.arrived);
+        self.keep_absent(&mut arrived)?;
+        ingest.push(&self.shared, &arrived)?;
+        arrived.clear();
+        ingest.arrived = arrived;
+        Ok(())
+    }
+
+    /// Removes the committed keys from `buffer`.
+    fn keep_absent(&mut self, buffer: &mut KeyBuffer) -> Result<(), StoreError> {
+        let mut keys = std::mem::take(&mut buffer.keys);
+        self.remove_committed(&buffer.asked(), &mut keys)?;
+        buffer.keys = keys;
+        Ok(())
+    }
+
+    /// Ends the ingest and drops its keys.
+    pub(crate) fn drop_ingest(&mut self) {
+        if let Some(ingest) = self.ingest.take() {
+            ingest.forget(&self.shared);
+        }
+    }
+
+    /// Commits the write batch, then makes the ingested keys part of the store.
+    pub(crate) fn commit_ingest(
+        &mut self,
+        position: &Position,
+        complete: bool,
+    ) -> Result<(), StoreError> {
+        let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+        let done = self.merge_ingest(&mut ingest, position, complete);
+        ingest.forget(&self.shared);
+        done
+    }
+
+    fn merge_ingest(
+        &mut self,
+        ingest: &mut IngestKeys,
+        position: &Position,
+        complete: bool,
+    ) -> Result<(), StoreError> {
+        self.shared.check_space()?;
+        if !self.staged.is_empty() {
+            self.commit_staged()?;
+        }
+        if !self.journal.is_empty() {
+            self.freeze()?;
+        }
+        self.look_up_arrived(ingest)?;
+        // From here on every commit is in a run and in the checkpoint, and the journal is empty.
+        self.shared.wait_for_flush()?;
+        let shared = Arc::clone(&self.shared);
+        shared.replace_checkpoint(|of_run, of_checkpoint| {
+            let mut committed = shared.committed.read().clone();
+            let run = self.write_ingested(ingest, of_run, &mut committed)?;
+            committed.end_ingest(position, complete)?;
+            self.install_ingested(run, of_checkpoint, committed)
+        })?;
+        // Runs may be due for compaction now.
+        shared.wake();
+        Ok(())
+    }
+
+    /// Writes the ingested keys that the store does not have as the run `number`, and counts them
+    /// in `committed`.
+    fn write_ingested(
+        &mut self,
+        ingest: &mut IngestKeys,
+        number: u64,
+        committed: &mut CommittedState,
+    ) -> Result<Option<Run>, StoreError> {
+        let mut stream = ingest.stream(&self.shared)?;
+        let keys_max = ingest.keys_max();
+        let mut run = None;
+        let (mut buffer, mut hashes) = (KeyBuffer::default(), Vec::new());
+        loop {
+            buffer.clear();
+            while buffer.keys.len() < KEYS_AT_ONCE
+                && let Some(tenant) = stream.next(&mut hashes)?
+            {
+                buffer.push(tenant, &hashes);
+            }
+            if buffer.keys.is_empty() {
+                break;
+            }
+            self.keep_absent(&mut buffer)?;
+            for (tenant, hashes) in buffer.groups() {
+                let writer = match &mut run {
+                    Some(writer) => writer,
+                    None => {
+                        let filter = self.shared.filters.make(keys_max);
+                        let files = Arc::clone(&self.shared.files);
+                        run.insert(RunWriter::create(files, number, filter)?)
+                    }
+                };
+                writer.push(tenant, &hashes)?;
+                committed.add_ingested(tenant, hashes.len() as u64);
+            }
+        }
+        run.map(RunWriter::finish).transpose()
+    }
+
+    /// Replaces the committed state and adds the ingested run: on disk by one manifest, for readers
+    /// under one lock.
+    fn install_ingested(
+        &self,
+        run: Option<Run>,
+        number: u64,
+        mut committed: CommittedState,
+    ) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        let (bytes, cooling) =
+            shared.write_checkpoint(&Image::of(&committed, self.commit), number)?;
+        if let Some(cooling) = &cooling {
+            committed.cool(cooling);
+        }
+        let settled = {
+            let manifest = shared.manifest.lock();
+            (manifest.commit, manifest.first_segment)
+        };
+        if settled != (self.commit, self.journal.segment) {
+            // Only a bug leads here. Continuing would lose the commits in the journal.
+            return Err(StoreError::Poisoned);
+        }
+        let manifest = shared.change_manifest(|next| {
+            next.set_checkpoint(number, cooling.is_some());
+            next.runs.extend(run.as_ref().map(RunEntry::from));
+        })?;
+        self.look()?;
+        let replaced = {
+            let mut shown = shared.committed.write();
+            shared.change_version(|next| {
+                next.runs.extend(run.map(Arc::new));
+                next.generation += 1;
+            });
+            let generation = shared.version().generation;
+            shared.older_counts.lock().forget(generation);
+            std::mem::replace(&mut *shown, committed)
+        };
+        drop(manifest);
+        drop(replaced);
+        shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+}

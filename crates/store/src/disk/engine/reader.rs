@@ -1,0 +1,379 @@
+//! Reads of the last commit, concurrent with the writer.
+//!
+//! Invariant: a reader sees only whole commits: keys become visible under the same lock as the
+//! counts.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::RwLockReadGuard;
+
+use super::recovery::recover_for_reading;
+use super::shared::{Background, Shared, Version};
+use crate::data_dir::ReadOnlyDir;
+use crate::disk::DiskOptions;
+use crate::disk::memtable::Memtable;
+use crate::disk::memtable::sorting::sort_keys;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::counts::{LoadedBlock, TenantsIter};
+use crate::disk::run::lookup::{AskedTenant, Lookups};
+use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::state::tenants::{TenantsCopy, add_up};
+use crate::{
+    AllCounts, CommittedState, Key, Reading, Snapshot, StoreError, StoreReader, StoreShape,
+    StoreStats, StoredPosition, TenantCounts, TenantNumber,
+};
+use headcount_model::{
+    Growth, ItemHash, ItemHashes, KeptGeneration, PartitionCounts, Partitioning, TenantItems,
+    TenantName, TenantRange,
+};
+
+/// A reader of a [`DiskStore`](crate::disk::DiskStore).
+#[derive(Clone)]
+pub struct DiskReader {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl DiskReader {
+    /// Records durably what the open store is part of.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn keep_origin(&self, origin: &headcount_model::Origin) -> Result<(), StoreError> {
+        crate::origin::write(&*self.shared.files, origin)
+    }
+
+    /// Opens the data directory of a stopped store without changing it.
+    ///
+    /// # Errors Any [`StoreError`]: it refuses to open whatever
+    /// [`DiskStore::open`](crate::disk::DiskStore::open) refuses.
+    pub fn open(
+        dir: &ReadOnlyDir,
+        shape: StoreShape,
+        options: DiskOptions,
+    ) -> Result<Self, StoreError> {
+        let files = dir.files();
+        dir.identity().check_store(&*files)?;
+        let recovered = recover_for_reading(&files, shape, &options)?;
+        let shared = Shared::new(files, Weak::new(), options, recovered, Background::Threads)?;
+        Ok(Self {
+            shared: Arc::new(shared),
+        })
+    }
+
+    /// Changes [`DiskOptions::memory_bytes_max`] of an open store, at the expense of its filters,
+    /// which keep an eighth of it. Memtables and counts keep their memory, at most nine sixteenths
+    /// of the limit at the opening.
+    /// It blocks while filters are folded; folded ones do not grow again.
+    pub fn limit_memory(&self, memory_bytes_max: usize) {
+        let bytes_max = self.shared.options.filters_bytes_of(memory_bytes_max);
+        // Without filters, every new item would read each run.
+        let floor = memory_bytes_max as u64 / 8;
+        self.shared.filters.limit(bytes_max.max(floor));
+    }
+}
+
+impl StoreReader for DiskReader {
+    fn committed(&self) -> RwLockReadGuard<'_, CommittedState> {
+        self.shared.committed.read()
+    }
+
+    fn look_up(
+        &self,
+        _: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> Reading<bool> {
+        // No commit and no ingest can end while the committed state is locked. So the keys of this
+        // state are those in the memtable now, and those of the frozen memtable and the runs, which
+        // never change. The memtable must be read now, since later commits add to it. The runs can
+        // be read later.
+        let version = self.shared.version();
+        let is_in_memory = [Some(&version.memtable), version.frozen.as_ref()]
+            .into_iter()
+            .flatten()
+            .any(|memtable| memtable.read().contains(tenant, hash));
+        if is_in_memory {
+            return Reading::Known(true);
+        }
+        let (tenant, hash) = (tenant.clone(), *hash);
+        self.read_older(version, move |_, version| {
+            let mut absent = vec![Key::new(TenantNumber(0), &hash)];
+            let newest_first = version.runs.iter().rev().map(|run| &**run);
+            let tenants = [AskedTenant::new(&tenant)];
+            Lookups::default().remove_known(&tenants, &mut absent, newest_first)?;
+            Ok(absent.is_empty())
+        })
+    }
+
+    fn counts(
+        &self,
+        _: &RwLockReadGuard<'_, CommittedState>,
+        tenants: &[TenantName],
+    ) -> Reading<Vec<PartitionCounts>> {
+        // Not a copy: all readers would write to its reference count.
+        let current = self.shared.version.read();
+        let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
+        {
+            let memtable = current.memtable.read();
+            let has_older = current.frozen.is_some() || !current.runs.is_empty();
+            let mut older = has_older.then(|| self.shared.older_counts.lock());
+            for (at, tenant) in tenants.iter().enumerate() {
+                let mut counts = self.shared.partitioning.zeros();
+                match older
+                    .as_mut()
+                    .map(|older| older.get(current.generation, tenant))
+                {
+                    Some(Some(older)) => add_up(&mut counts, older),
+                    Some(None) => unknown.push((at, tenant.clone())),
+                    None => {}
+                }
+                memtable.tenants.add_to(&mut counts, tenant.as_str());
+                all.push(counts);
+            }
+        }
+        if unknown.is_empty() {
+            return Reading::Known(all);
+        }
+        let version = Arc::clone(&current);
+        drop(current);
+        self.read_older(version, move |shared, version| {
+            if unknown.len() > 1 {
+                version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
+            }
+            for (at, tenant) in unknown {
+                let older = version.older_counts(&tenant, shared.partitioning)?;
+                add_up(&mut all[at], &older);
+                let mut known = shared.older_counts.lock();
+                known.put(version.generation, &tenant, &older);
+            }
+            Ok(all)
+        })
+    }
+
+    fn list(
+        &self,
+        _: &RwLockReadGuard<'_, CommittedState>,
+        range: &TenantRange,
+    ) -> Reading<Vec<TenantCounts>> {
+        let version = self.shared.version();
+        let in_memory = [Some(&version.memtable), version.frozen.as_ref()];
+        let views: Vec<_> = in_memory
+            .into_iter()
+            .flatten()
+            .map(MemtableView::of)
+            .collect();
+        let is_slow = !version.runs.is_empty() || views.iter().any(MemtableView::has_many_tenants);
+        let range = range.clone();
+        self.read(is_slow, move |shared| {
+            let in_memory = views.iter().map(|view| view.list(&range)).collect();
+            let is_before = |name: &str| range.begins_after(name);
+            let runs = &version.runs;
+            let mut all = TenantsIter::new(in_memory, runs, shared.partitioning, is_before)?;
+            let mut listed = Vec::new();
+            while listed.len() < range.limit
+                && let Some(next) = all.next()?
+                && next.0.as_str().starts_with(&range.prefix)
+            {
+                listed.push(next);
+            }
+            Ok(listed)
+        })
+    }
+
+    fn read_position<T: Send + 'static>(
+        &self,
+        position: StoredPosition,
+        read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
+        self.read(position.file.is_some(), move |_| read(&position))
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, StoreError> {
+        let (committed, version, view, counts) = {
+            let committed = self.shared.committed.read();
+            let version = self.shared.version();
+            // Commits change the counts of the memtable, so they wait for this copy.
+            let view = MemtableView::of(&version.memtable);
+            let counts = version.memtable.read().tenants.counts().to_vec();
+            (committed.clone(), version, view, counts)
+        };
+        let tenants = TenantsCopy::new(self.shared.partitioning, view.names(), counts);
+        let memtable = sort_keys(tenants.names(), &view.keys());
+        let frozen = version.frozen.as_ref().map(|frozen| frozen.read().sorted());
+        let in_memory = [Some(memtable), frozen].into_iter().flatten();
+        let mut sources: Vec<Source> = in_memory.map(Source::memory).collect();
+        sources.extend(version.runs.iter().cloned().map(Source::run));
+        let merged =
+            MergeIter::new(sources).inspect_err(|error| self.shared.fail(error.clone()))?;
+        let shared = Arc::clone(&self.shared);
+        let keys = SnapshotKeys {
+            merged: Some(merged),
+            hashes: Vec::new(),
+            shared: Arc::clone(&shared),
+        };
+        let counts = move || {
+            let frozen = version
+                .frozen
+                .as_ref()
+                .map(|frozen| frozen.read().tenants.copy());
+            let in_memory = [Some(tenants), frozen].into_iter().flatten();
+            let in_memory = in_memory.map(TenantsCopy::into_sorted).collect();
+            let runs = &version.runs;
+            let tenants = TenantsIter::new(in_memory, runs, shared.partitioning, |_| false);
+            let mut tenants = tenants.inspect_err(|error| shared.fail(error.clone()))?;
+            let next = move || tenants.next().transpose();
+            Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
+        };
+        Ok(Snapshot {
+            committed,
+            items: Box::new(keys),
+            counts: Box::new(counts),
+        })
+    }
+
+    fn generation(&self) -> Option<KeptGeneration> {
+        *self.shared.generation.lock()
+    }
+
+    fn stats(&self) -> StoreStats {
+        let version = self.shared.version();
+        let memtables = [Some(&version.memtable), version.frozen.as_ref()];
+        let memtables: usize = memtables
+            .iter()
+            .flatten()
+            .map(|memtable| memtable.read().bytes())
+            .sum();
+        let spare = self
+            .shared
+            .spare_memtable
+            .lock()
+            .as_ref()
+            .map(Memtable::bytes);
+        let memtables = memtables + spare.unwrap_or(0);
+        let of_journal = &self.shared.journal_bytes;
+        let others = [
+            of_journal,
+            &self.shared.frozen_journal_bytes,
+            &self.shared.checkpoint_bytes,
+            &self.shared.epochs_bytes,
+            &self.shared.spare_bytes,
+            &self.shared.ingest_bytes,
+            &self.shared.disk_space.reserve_bytes,
+        ];
+        let others = others.iter().map(|bytes| bytes.load(Ordering::Relaxed));
+        let runs = &version.runs;
+        let memory = runs.iter().map(|run| run.index.bytes()).sum::<u64>() + memtables as u64;
+        StoreStats {
+            disk_bytes: runs.iter().map(|run| run.disk_bytes()).sum::<u64>() + others.sum::<u64>(),
+            memory_bytes: memory + self.shared.filters.bytes(),
+            runs: runs.len() as u64,
+        }
+    }
+
+    fn growth(&self, limit: usize) -> Growth {
+        let sample = self.shared.growth.lock().clone();
+        sample.fastest(limit, Instant::now())
+    }
+}
+
+impl DiskReader {
+    /// Reads what is older than the memtable in the present commit, which never changes: now if
+    /// there are no runs, otherwise later.
+    fn read_older<T: Send + 'static>(
+        &self,
+        version: Arc<Version>,
+        read: impl FnOnce(&Shared, &Version) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
+        self.read(!version.runs.is_empty(), move |shared| {
+            read(shared, &version)
+        })
+    }
+
+    /// Reads now, or later if that is slow, as with the disk. An error poisons the store.
+    fn read<T: Send + 'static>(
+        &self,
+        is_slow: bool,
+        read: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reading<T> {
+        // Another thread would make a simulation depend on its timing.
+        let is_later = is_slow && self.shared.background == Background::Threads;
+        let shared = Arc::clone(&self.shared);
+        let read = move || read(&shared).inspect_err(|error| shared.fail(error.clone()));
+        match is_later {
+            true => Reading::OnDisk(Box::new(read)),
+            false => read().into(),
+        }
+    }
+}
+
+impl Version {
+    /// Lets the disk read the blocks that have the counts of these tenants, all at the same time.
+    fn request_blocks<'t>(
+        &self,
+        tenants: impl Iterator<Item = &'t TenantName> + Clone,
+    ) -> Result<(), StoreError> {
+        let mut bytes = Vec::new();
+        for run in &self.runs {
+            for tenant in tenants.clone() {
+                if let Some(block) = run.index.block_of(tenant, &ItemHash([0; _])) {
+                    run.read_cached_block(block, &mut bytes)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The counts of a tenant in everything older than the memtable.
+    fn older_counts(
+        &self,
+        tenant: &TenantName,
+        partitioning: Partitioning,
+    ) -> Result<PartitionCounts, StoreError> {
+        let mut counts = partitioning.zeros();
+        if let Some(frozen) = &self.frozen {
+            frozen.read().tenants.add_to(&mut counts, tenant.as_str());
+        }
+        let mut loaded = LoadedBlock::default();
+        for run in &self.runs {
+            run.add_counts(tenant, partitioning, (&mut counts, &mut loaded))?;
+        }
+        Ok(counts)
+    }
+}
+
+/// The keys of a snapshot. They end after the first error.
+struct SnapshotKeys {
+    merged: Option<MergeIter>,
+    hashes: Vec<ItemHash>,
+    shared: Arc<Shared>,
+}
+
+impl SnapshotKeys {
+    fn read(&mut self) -> Result<Option<TenantItems>, StoreError> {
+        let Some(merged) = &mut self.merged else {
+            return Ok(None);
+        };
+        let tenant = merged.next(&mut self.hashes)?;
+        Ok(tenant.map(|tenant| TenantItems {
+            tenant: tenant.clone(),
+            hashes: ItemHashes::from_slice(&self.hashes),
+        }))
+    }
+}
+
+impl Iterator for SnapshotKeys {
+    type Item = Result<TenantItems, StoreError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = self.read().transpose();
+        if !matches!(next, Some(Ok(_))) {
+            self.merged = None;
+        }
+        if let Some(Err(error)) = &next {
+            self.shared.fail(error.clone());
+        }
+        next
+    }
+}

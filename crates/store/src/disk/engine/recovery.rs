@@ -1,0 +1,350 @@
+//! Recovery: opens a store from its files, at the state of the last commit.
+//!
+//! Invariant: nothing is changed on disk before every file of the manifest was opened and what the
+//! opening reads of it was found intact. Damage that a crash cannot explain is rejected, never
+//! repaired.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::RwLock;
+
+use super::migrate;
+use super::shared::{Flush, Version};
+use crate::disk::DiskOptions;
+use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
+use crate::disk::files::journal::{self, Journal, SegmentReader};
+use crate::disk::files::manifest::{self, Manifest};
+use crate::disk::memtable::Memtable;
+use crate::disk::run::Run;
+use crate::disk::run::filters::Filters;
+use crate::fs::dir_lock::DirLock;
+use crate::fs::vfs::{Files, TEMPORARY};
+use crate::state::checkpoint::{self, Image};
+use crate::{CommittedState, Key, StoreError, StoreShape};
+
+/// The state of an opened store: all that its manifest and its journal contain.
+pub(crate) struct Recovered {
+    pub(crate) manifest: Manifest,
+    pub(crate) committed: CommittedState,
+    pub(crate) version: Version,
+    pub(crate) filters: Filters,
+    /// The flush of all segments but the last, if there are several.
+    pub(crate) flush: Option<Flush>,
+}
+
+impl Recovered {
+    /// The state of a store whose journal is empty.
+    pub(crate) fn without_journal(
+        manifest: Manifest,
+        committed: CommittedState,
+        runs: Vec<Arc<Run>>,
+        filters: Filters,
+    ) -> Self {
+        let memtable = Memtable::with_capacity(0, 0, manifest.partitioning);
+        Self {
+            manifest,
+            committed,
+            version: Version::of_runs(runs, memtable),
+            filters,
+            flush: None,
+        }
+    }
+}
+
+/// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
+/// journal, which continues after the last commit.
+pub(crate) fn recover(
+    files: &Arc<dyn Files>,
+    hold: &Weak<DirLock>,
+    shape: StoreShape,
+    options: &DiskOptions,
+) -> Result<(Recovered, Journal, u64), StoreError> {
+    // An earlier process may have died between renaming a file and syncing the directory. Such
+    // names must be durable before anything depends on them.
+    files.sync_names()?;
+    if !files.has(manifest::NAME)? {
+        create(files, shape, options)?;
+    }
+    let manifest = Manifest::read(&**files)?;
+    if manifest.is_former {
+        migrate::upgrade(files, hold, options, &manifest)?;
+    }
+    let (recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
+    // Reading may have taken long.
+    DirLock::look_if_held(hold)?;
+    remove_leftovers(&**files, &recovered.manifest)?;
+    let commit = reader.next_commit().saturating_sub(1);
+    let journal = reader.into_journal(options.journal_ahead_bytes)?;
+    Ok((recovered, journal, commit))
+}
+
+/// Recovers the state that opening the store would show, without changing anything: the remains of
+/// a crash stay.
+pub(crate) fn recover_for_reading(
+    files: &Arc<dyn Files>,
+    shape: StoreShape,
+    options: &DiskOptions,
+) -> Result<Recovered, StoreError> {
+    if files.has(manifest::NAME)? {
+        return Ok(read(files, shape, options, u64::MAX)?.0);
+    }
+    // The process died before it had made the store.
+    let manifest = Manifest::new(shape.partitioning);
+    refuse_remains(files, &manifest)?;
+    let filters = Filters::new(options.filters_bytes_max());
+    let committed = shape.empty_state();
+    Ok(Recovered::without_journal(
+        manifest,
+        committed,
+        Vec::new(),
+        filters,
+    ))
+}
+
+/// Reads the files of the manifest, with filters of `filter_bytes_max` in all, and the journal.
+fn read(
+    files: &Arc<dyn Files>,
+    shape: StoreShape,
+    options: &DiskOptions,
+    filter_bytes_max: u64,
+) -> Result<(Recovered, SegmentReader), StoreError> {
+    let manifest = Manifest::read(&**files)?;
+    manifest.refuse_former(&**files)?;
+    if manifest.partitioning != shape.partitioning {
+        let (its, ours) = (manifest.partitioning.count(), shape.partitioning.count());
+        return Err(StoreError::Foreign {
+            path: files.dir_path().to_owned(),
+            detail: format!("the store has {its} partitions, but {ours} are configured"),
+        });
+    }
+    let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
+    let mut replay = Replay::new(&manifest, committed, options);
+    let (reader, flush) = replay.segments(&**files)?;
+    let recovered = Recovered {
+        manifest,
+        committed: replay.committed,
+        version: Version {
+            frozen: flush.as_ref().map(|flush| Arc::clone(&flush.memtable)),
+            ..Version::of_runs(runs, replay.memtable)
+        },
+        filters,
+        flush,
+    };
+    Ok((recovered, reader))
+}
+
+/// Reads the runs and the checkpoint that the manifest contains.
+fn read_files(
+    files: &Arc<dyn Files>,
+    manifest: &Manifest,
+    options: &DiskOptions,
+    filter_bytes_max: u64,
+) -> Result<(Vec<Arc<Run>>, Filters, CommittedState), StoreError> {
+    let mut runs = Vec::with_capacity(manifest.runs.len());
+    for entry in &manifest.runs {
+        let run = Run::open(Arc::clone(files), entry.number, entry.keys)?;
+        runs.push(Arc::new(run));
+    }
+    let filters = Filters::new(options.filters_bytes_max());
+    filters.load_smallest(&runs, filter_bytes_max)?;
+    let committed = read_committed_state(&**files, manifest)?;
+    Ok((runs, filters, committed))
+}
+
+/// Recovers the state of a backup, which has the files of `manifest` and no journal.
+pub(crate) fn recover_backup(
+    files: &Arc<dyn Files>,
+    manifest: &Manifest,
+    options: &DiskOptions,
+) -> Result<Recovered, StoreError> {
+    let (runs, filters, committed) = read_files(files, manifest, options, u64::MAX)?;
+    Ok(Recovered::without_journal(
+        manifest.clone(),
+        committed,
+        runs,
+        filters,
+    ))
+}
+
+/// Makes an empty store, unless the directory contains files that only an older store can have
+/// left.
+fn create(
+    files: &Arc<dyn Files>,
+    shape: StoreShape,
+    options: &DiskOptions,
+) -> Result<(), StoreError> {
+    let manifest = Manifest::new(shape.partitioning);
+    refuse_remains(files, &manifest)?;
+    let ahead_bytes = options.journal_ahead_bytes;
+    Journal::create(&**files, manifest.first_segment, 1, ahead_bytes, None)?;
+    manifest.write(&**files)
+}
+
+/// Rejects files that only an older store can have left. `manifest` is the manifest of a new store.
+fn refuse_remains(files: &Arc<dyn Files>, manifest: &Manifest) -> Result<(), StoreError> {
+    let names = files.names()?;
+    let first = journal::name(manifest.first_segment);
+    let missing = || StoreError::Damaged {
+        path: files.path(manifest::NAME),
+        offset: 0,
+        detail: "the file is missing, but other files of the store exist".to_owned(),
+    };
+    for name in &names {
+        let is_later = kind(name).is_some() && *name != first;
+        if is_later && !name.ends_with(TEMPORARY) {
+            return Err(missing());
+        }
+    }
+    if names.contains(&first) {
+        let mut segment = SegmentReader::open(&**files, manifest.first_segment)?;
+        if segment.next()?.is_some() {
+            return Err(missing());
+        }
+        segment.check_tail()?;
+    }
+    Ok(())
+}
+
+fn read_committed_state(
+    files: &dyn Files,
+    manifest: &Manifest,
+) -> Result<CommittedState, StoreError> {
+    let partitioning = manifest.partitioning;
+    let mut committed = if manifest.checkpoint == 0 {
+        StoreShape { partitioning }.empty_state()
+    } else {
+        let (number, commit) = (manifest.checkpoint, manifest.commit);
+        checkpoint::read(files, number, commit, partitioning)?
+    };
+    if manifest.epochs != 0 {
+        committed.position.open_cold(files, manifest.epochs)?;
+    }
+    let keys = manifest
+        .runs
+        .iter()
+        .try_fold(0_u64, |sum, run| sum.checked_add(run.keys));
+    if keys == Some(committed.items()) {
+        return Ok(committed);
+    }
+    Err(StoreError::Damaged {
+        path: files.path(manifest::NAME),
+        offset: 0,
+        detail: "the runs and the checkpoint have different numbers of keys".to_owned(),
+    })
+}
+
+/// Replays the commits of the journal into a committed state and memtables.
+struct Replay {
+    committed: CommittedState,
+    memtable: Memtable,
+    frozen: Option<Memtable>,
+    memtable_keys_max: usize,
+    first_segment: u64,
+    base: u64,
+}
+
+impl Replay {
+    fn new(manifest: &Manifest, committed: CommittedState, options: &DiskOptions) -> Self {
+        let memtable_keys_max = options.memtable_keys_max();
+        Self {
+            committed,
+            memtable: Memtable::with_capacity(memtable_keys_max, 0, manifest.partitioning),
+            frozen: None,
+            memtable_keys_max,
+            first_segment: manifest.first_segment,
+            base: manifest.commit.saturating_add(1),
+        }
+    }
+
+    /// Reads all segments, starting with the first. Returns the reader of the last one, and the
+    /// flush of the others.
+    fn segments(
+        &mut self,
+        files: &dyn Files,
+    ) -> Result<(SegmentReader, Option<Flush>), StoreError> {
+        let last = last_segment(files)?;
+        let mut reader = self.segment(files, self.first_segment)?;
+        let mut image = None;
+        for segment in self.first_segment.saturating_add(1)..=last {
+            self.freeze();
+            image = Some(Image::of(&self.committed, self.base.saturating_sub(1)));
+            let next = SegmentReader::open(files, segment)?;
+            if next.next_commit() > self.base {
+                let detail = "commits are missing: the next segment starts after them";
+                return Err(reader.bad_end(detail));
+            }
+            reader = self.segment(files, segment)?;
+        }
+        let flush = self.frozen.take().zip(image).map(|(keys, image)| Flush {
+            memtable: Arc::new(RwLock::new(keys)),
+            image,
+            first_segment: self.first_segment,
+            next_segment: last,
+        });
+        Ok((reader, flush))
+    }
+
+    /// Reads one segment, which must start with commit `self.base`.
+    fn segment(&mut self, files: &dyn Files, segment: u64) -> Result<SegmentReader, StoreError> {
+        let mut reader = SegmentReader::open(files, segment)?;
+        if reader.next_commit() != self.base {
+            return Err(reader.bad_end("the segment does not start with the next commit"));
+        }
+        let mut numbers = Vec::new();
+        while let Some(commit) = reader.next()? {
+            let (staged, keys) = commit
+                .stage(&self.memtable.tenants, &mut numbers)
+                .ok_or_else(|| reader.bad_record("a commit does not continue the segment"))?;
+            self.memtable.tenants.apply(&staged);
+            if !self.insert(&keys) {
+                return Err(reader.bad_record("a commit adds a key that exists already"));
+            }
+            let position = &mut self.committed.position;
+            for (id, _) in staged.records() {
+                if let Some(part) = position.get((id.partition, id.epoch))? {
+                    position.revive((id.partition, id.epoch), part);
+                }
+            }
+            self.committed.apply(&staged);
+        }
+        reader.check_tail()?;
+        self.base = reader.next_commit();
+        Ok(reader)
+    }
+
+    /// Adds keys to the memtable. Returns whether all were absent.
+    fn insert(&mut self, keys: &[Key]) -> bool {
+        let Memtable {
+            keys: known,
+            tenants,
+        } = &mut self.memtable;
+        known.touch(keys.iter().copied());
+        let mut groups = keys.chunk_by(|one, next| one.tenant() == next.tenant());
+        groups.all(|keys| {
+            let name = keys
+                .first()
+                .and_then(|key| tenants.names().get(key.tenant().0 as usize));
+            let frozen = self.frozen.as_ref().zip(name);
+            keys.iter().all(|key| {
+                let is_frozen = |(frozen, name): (&Memtable, _)| frozen.contains(name, &key.hash());
+                !frozen.is_some_and(is_frozen) && known.insert(*key)
+            })
+        })
+    }
+
+    /// Freezes the keys that were read so far. All segments but the last become one memtable.
+    fn freeze(&mut self) {
+        let partitioning = self.committed.partitioning();
+        let empty = Memtable::with_capacity(self.memtable_keys_max, 0, partitioning);
+        let full = std::mem::replace(&mut self.memtable, empty);
+        let Some(frozen) = &mut self.frozen else {
+            self.frozen = Some(full);
+            return;
+        };
+        for (tenant, hashes) in full.sorted().groups() {
+            for hash in hashes {
+                frozen.insert(tenant, hash);
+            }
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! The state that the writer, the readers and the background threads of one store share.
+//!
+//! Invariant: every committed key is in exactly one place of the version: its memtable, its frozen
+//! memtable or one of its runs. A version that is in use stays complete while the store continues.
+//!
+//! Lock order: manifest, state, committed state, version, keys of a memtable. The locks of the
+//! filters are taken last, or alone, and so are those of older counts, of the generation and of the
+//! growth sample.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
+
+use super::count_cache::CountCache;
+use super::disk_space::DiskSpace;
+use super::meters::Meters;
+use super::recovery::Recovered;
+use crate::disk::DiskOptions;
+use crate::disk::files::generation;
+use crate::disk::files::manifest::Manifest;
+use crate::disk::memtable::{Memtable, SharedMemtable};
+use crate::disk::run::filters::{self, Filters};
+use crate::disk::run::{self, Run};
+use crate::fs::dir_lock::DirLock;
+use crate::fs::vfs::Files;
+use crate::state::checkpoint::{self, Image};
+use crate::state::epoch_file;
+use crate::state::growth_sample::GrowthSample;
+use crate::{CommittedState, StoreError};
+use headcount_model::{KeptGeneration, Partitioning};
+use headcount_runtime::supervisor::{self, Task};
+
+/// A version: the places of the keys of the last commit.
+#[derive(Clone)]
+pub(crate) struct Version {
+    pub(crate) memtable: Arc<SharedMemtable>,
+    /// A full memtable that is being flushed.
+    pub(crate) frozen: Option<Arc<SharedMemtable>>,
+    pub(crate) runs: Vec<Arc<Run>>,
+    /// The generation of [`CountCache`].
+    pub(crate) generation: u64,
+}
+
+impl Version {
+    /// The version of a store whose journal is empty.
+    pub(crate) fn of_runs(runs: Vec<Arc<Run>>, memtable: Memtable) -> Self {
+        Self {
+            memtable: Arc::new(RwLock::new(memtable)),
+            frozen: None,
+            runs,
+            generation: 0,
+        }
+    }
+}
+
+/// A flush that is due or running.
+pub(crate) struct Flush {
+    pub(crate) memtable: Arc<SharedMemtable>,
+    pub(crate) image: Image,
+    /// The first segment to remove after the flush.
+    pub(crate) first_segment: u64,
+    /// The first segment to keep.
+    pub(crate) next_segment: u64,
+}
+
+/// What runs flushes and compactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Background {
+    /// Threads of the store.
+    Threads,
+    /// Whoever waits for them, on its own thread, so that a simulation repeats exactly.
+    #[cfg(any(test, fuzzing, feature = "test-util"))]
+    Waiters,
+}
+
+/// Whether and how the background threads must end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// Continue.
+    No,
+    /// End after the waiting flush.
+    Drained,
+    /// End as soon as possible.
+    Now,
+}
+
+/// The state that the threads coordinate with.
+pub(crate) struct State {
+    pub(crate) flush: Option<Arc<Flush>>,
+    /// Whether the thread of compactions compacts, or reads filters before that.
+    pub(crate) compacting: bool,
+    /// Whether runs are due for compaction but there is no space for it.
+    pub(crate) compaction_waits: bool,
+    /// Whether the flush waits for space. No thread may wait for the flush then.
+    pub(crate) flush_waits: bool,
+    pub(crate) stop: Stop,
+    /// Why the store is poisoned, until the writer has received the error.
+    error: Option<StoreError>,
+}
+
+/// See the module documentation.
+pub(crate) struct Shared {
+    pub(crate) files: Arc<dyn Files>,
+    /// The lock on the data directory, for as long as the store lives. Empty if no other process
+    /// can use the directory, or nothing is written.
+    pub(crate) hold: Weak<DirLock>,
+    pub(crate) options: DiskOptions,
+    pub(crate) partitioning: Partitioning,
+    pub(crate) background: Background,
+    pub(crate) committed: RwLock<CommittedState>,
+    pub(crate) version: RwLock<Arc<Version>>,
+    /// The memtable that the last flush made for the next freeze.
+    pub(crate) spare_memtable: Mutex<Option<Memtable>>,
+    pub(crate) older_counts: Mutex<CountCache>,
+    pub(crate) filters: Filters,
+    /// Merged runs, which the current version lacks, until the background has removed their files.
+    pub(crate) obsolete: Mutex<Vec<Arc<Run>>>,
+    pub(crate) manifest: Mutex<Manifest>,
+    /// The content of the file `GENERATION`.
+    pub(crate) generation: Mutex<Option<KeptGeneration>>,
+    pub(crate) growth: Mutex<GrowthSample>,
+    pub(crate) meters: Meters,
+    next_number: AtomicU64,
+    state: Mutex<State>,
+    changed: Condvar,
+    poisoned: AtomicBool,
+    stopping: AtomicBool,
+    /// Sizes in bytes: of the segment that is being written, of the segments that wait for a flush,
+    /// and of the checkpoint.
+    pub(crate) journal_bytes: AtomicU64,
+    pub(crate) frozen_journal_bytes: AtomicU64,
+    pub(crate) checkpoint_bytes: AtomicU64,
+    /// Size in bytes of the file of cold epochs.
+    pub(crate) epochs_bytes: AtomicU64,
+    /// Size in bytes of the spare segment; 0 if there is none.
+    pub(crate) spare_bytes: AtomicU64,
+    /// Size in bytes of the runs of an open ingest.
+    pub(crate) ingest_bytes: AtomicU64,
+    pub(crate) disk_space: DiskSpace,
+    /// The number of keys that compactions have written.
+    pub(crate) rewritten_keys: AtomicU64,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        files: Arc<dyn Files>,
+        hold: Weak<DirLock>,
+        options: DiskOptions,
+        recovered: Recovered,
+        background: Background,
+    ) -> Result<Self, StoreError> {
+        let manifest = recovered.manifest;
+        let checkpoint_bytes = match manifest.checkpoint {
+            0 => 0,
+            number => files.open_file(&checkpoint::name(number))?.len()?,
+        };
+        let epochs = recovered.committed.position.file.as_ref();
+        let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
+        Ok(Self {
+            epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
+            hold,
+            options,
+            partitioning: manifest.partitioning,
+            background,
+            committed: RwLock::new(recovered.committed),
+            version: RwLock::new(Arc::new(recovered.version)),
+            spare_memtable: Mutex::default(),
+            older_counts: Mutex::new(CountCache::new(options.counts_bytes_max())),
+            filters: recovered.filters,
+            obsolete: Mutex::default(),
+            next_number: AtomicU64::new(manifest.next_number),
+            manifest: Mutex::new(manifest),
+            generation: Mutex::new(generation::read(&*files)?),
+            growth: Mutex::new(GrowthSample::new(Instant::now())),
+            meters: Meters::new(),
+            files,
+            state: Mutex::new(State {
+                flush: recovered.flush.map(Arc::new),
+                compacting: has_unloaded,
+                compaction_waits: false,
+                flush_waits: false,
+                stop: Stop::No,
+                error: None,
+            }),
+            changed: Condvar::new(),
+            poisoned: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            journal_bytes: AtomicU64::new(0),
+            frozen_journal_bytes: AtomicU64::new(0),
+            checkpoint_bytes: AtomicU64::new(checkpoint_bytes),
+            spare_bytes: AtomicU64::new(0),
+            ingest_bytes: AtomicU64::new(0),
+            disk_space: DiskSpace::default(),
+            rewritten_keys: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the current version.
+    pub(crate) fn version(&self) -> Arc<Version> {
+        Arc::clone(&self.version.read())
+    }
+
+    /// Checks that this process still holds the data directory. Called before files in it are made,
+    /// written or removed, and after every write that is acknowledged.
+    pub(crate) fn look(&self) -> Result<(), StoreError> {
+        DirLock::look_if_held(&self.hold)
+    }
+
+    /// Like [`Self::look`], but skips the check if a recent one succeeded: consecutive commits
+    /// check after each write already.
+    pub(crate) fn look_before_append(&self) -> Result<(), StoreError> {
+        DirLock::look_if_stale(&self.hold)
+    }
+
+    /// Replaces the manifest by what `change` makes of it, on disk first. Files that it no longer
+    /// contains may be removed afterwards. The manifest is locked as long as the result lives.
+    pub(crate) fn change_manifest(
+        &self,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<MutexGuard<'_, Manifest>, StoreError> {
+        let mut manifest = self.manifest.lock();
+        let mut next = manifest.clone();
+        change(&mut next);
+        next.next_number = self.next_number.load(Ordering::Relaxed);
+        self.look()?;
+        next.write(&*self.files)?;
+        self.look()?;
+        *manifest = next;
+        Ok(manifest)
+    }
+
+    /// Replaces the checkpoint and adds a run. `write` writes both, under the given numbers of run
+    /// and checkpoint, and changes the manifest last. Before that the files are not part of the
+    /// store: if there is no space they are removed. So is a file of epochs, which has the number
+    /// of its first checkpoint.
+    pub(crate) fn replace_checkpoint(
+        &self,
+        write: impl FnOnce(u64, u64) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let old = self.manifest.lock().clone();
+        let (of_run, of_checkpoint) = (self.take_number()?, self.take_number()?);
+        self.or_discard(&run::name(of_run), || {
+            let name = checkpoint::name(of_checkpoint);
+            let write = || self.or_discard(&name, || write(of_run, of_checkpoint));
+            self.or_discard(&epoch_file::name(of_checkpoint), write)
+        })?;
+        let epochs = self.committed.read().position.file.clone();
+        if let Some(epochs) = epochs.filter(|file| file.number != old.epochs) {
+            self.epochs_bytes
+                .store(epochs.disk_bytes(), Ordering::Relaxed);
+            if old.epochs != 0 {
+                self.files.remove_file(&epoch_file::name(old.epochs))?;
+            }
+        }
+        match old.checkpoint {
+            0 => Ok(()),
+            old => self.files.remove_file(&checkpoint::name(old)),
+        }
+    }
+
+    /// Replaces the version by what `change` makes of it.
+    pub(crate) fn change_version(&self, change: impl FnOnce(&mut Version)) {
+        let mut version = self.version.write();
+        let mut next = Version::clone(&version);
+        change(&mut next);
+        let old = std::mem::replace(&mut *version, Arc::new(next));
+        // Its last user frees its memtables, which no reader should wait for.
+        drop(version);
+        drop(old);
+    }
+
+    /// Takes a number for a new run or checkpoint. Checks the lock on the data directory, because
+    /// the caller makes the file next and must not overwrite a file of another process.
+    pub(crate) fn take_number(&self) -> Result<u64, StoreError> {
+        self.look()?;
+        Ok(self.next_number.fetch_add(1, Ordering::Relaxed))
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Waits until the state may have changed.
+    pub(crate) fn wait(&self, state: &mut MutexGuard<'_, State>) {
+        match self.background {
+            Background::Threads => self.changed.wait(state),
+            #[cfg(any(test, fuzzing, feature = "test-util"))]
+            Background::Waiters => {
+                MutexGuard::unlocked(state, || crate::disk::sim_disk::step(self))
+            }
+        }
+    }
+
+    /// Waits until the state may have changed, or until `deadline`. Returns whether the deadline
+    /// has passed.
+    pub(crate) fn wait_until(&self, state: &mut MutexGuard<'_, State>, deadline: Instant) -> bool {
+        self.changed.wait_until(state, deadline).timed_out()
+    }
+
+    /// Wakes all waiting threads.
+    pub(crate) fn notify(&self) {
+        self.changed.notify_all();
+    }
+
+    /// Makes the threads stop.
+    pub(crate) fn stop(&self, stop: Stop) {
+        self.state().stop = stop;
+        self.stopping.store(true, Ordering::Release);
+        self.notify();
+    }
+
+    /// Whether a compaction must be cancelled.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    /// Whether the store is poisoned.
+    pub(crate) fn is_poisoned(&self) -> bool {
+        self.poisoned.load(Ordering::Acquire)
+    }
+
+    /// Poisons the store.
+    pub(crate) fn poison(&self) {
+        self.poisoned.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    /// Poisons the store. The writer's next call returns the error.
+    pub(crate) fn fail(&self, error: StoreError) {
+        tracing::error!(%error, "store failed");
+        self.state().error.get_or_insert(error);
+        self.poison();
+    }
+
+    /// Runs `work` on a background thread. A panic poisons the store, so that no thread waits
+    /// forever for the panicked one.
+    pub(crate) fn watched(&self, task: Task, work: fn(&Self)) {
+        if let Err(detail) = supervisor::catch(task, || work(self)) {
+            let thread = task.name();
+            self.fail(StoreError::Panicked { thread, detail });
+        }
+    }
+
+    /// Returns an error if the store is poisoned: the first time the cause, if the writer has not
+    /// received it yet.
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
+        if self.is_poisoned() {
+            return Err(self.state().error.take().unwrap_or(StoreError::Poisoned));
+        }
+        Ok(())
+    }
+
+    /// Waits until no memtable is frozen, then checks the lock on the data directory, since the
+    /// wait may have been long. Does not wait for a flush that waits for space.
+    pub(crate) fn wait_for_flush(&self) -> Result<(), StoreError> {
+        let mut state = self.state();
+        let is_due = state.flush.is_some();
+        let begun = Instant::now();
+        while state.flush.is_some() && !self.is_poisoned() {
+            if state.flush_waits {
+                self.check_space()?;
+            }
+            self.wait(&mut state);
+        }
+        drop(state);
+        if is_due {
+            self.meters.stalls.record(begun.elapsed());
+        }
+        self.check()?;
+        self.look()
+    }
+
+    /// Adds to the size of the open ingest's runs.
+    pub(crate) fn add_ingest_bytes(&self, bytes: u64) {
+        self.ingest_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Subtracts from the size of the open ingest's runs.
+    pub(crate) fn remove_ingest_bytes(&self, bytes: u64) {
+        self.ingest_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Wakes all waiting threads, including those that are about to wait.
+    pub(crate) fn wake(&self) {
+        // A thread that checked the state under the lock before now waits already, so the
+        // notification reaches it.
+        drop(self.state());
+        self.notify();
+    }
+}

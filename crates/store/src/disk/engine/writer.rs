@@ -1,0 +1,326 @@
+//! The store's single writer: staging and commits.
+//!
+//! Invariant: a staged key is in no memtable and no run. It becomes visible after its record is
+//! synced.
+
+use std::sync::{Arc, atomic::Ordering};
+use std::thread::{self, JoinHandle};
+
+use super::ingest_keys::IngestKeys;
+use super::recovery::recover;
+use super::shared::{Background, Shared, Stop};
+use super::{compaction, flush};
+use crate::data_dir::DataDir;
+use crate::disk::files::generation;
+use crate::disk::files::journal::Journal;
+use crate::disk::memtable::KeySet;
+use crate::disk::run::lookup::Lookups;
+use crate::disk::{DiskOptions, DiskReader};
+use crate::fs::vfs::Files;
+use crate::state::epoch_file::LoadedFrame;
+use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
+use headcount_model::{
+    BatchId, EpochKey, EpochPosition, ItemHash, KeptGeneration, Marks, Partition, Position,
+    TenantItems, TenantName, Verdict, item_count,
+};
+use headcount_runtime::supervisor::Task;
+
+/// A thread of a store, and what it does.
+type BackgroundThread = (Task, fn(&Shared));
+
+/// The threads of a store.
+pub(crate) const BACKGROUND: [BackgroundThread; 2] = [
+    (Task::StoreFlush, flush::work),
+    (Task::StoreCompaction, compaction::work),
+];
+
+/// A [`Store`] on disk. See the [module documentation](crate::disk).
+pub struct DiskStore {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) journal: Journal,
+    /// The number of the last commit.
+    pub(crate) commit: u64,
+    pub(crate) staged: WriteBatch,
+    pub(crate) staged_keys: KeySet,
+    /// The epochs of the staged batches, with everything that was applied of them.
+    pub(crate) staged_position: Position,
+    /// Those of them that the last commit has, as it has them. Any may be cold at the next commit.
+    pub(crate) continued: Vec<(EpochKey, EpochPosition)>,
+    /// The number of epochs that became live since the last freeze, or before the opening.
+    pub(crate) epochs_added: usize,
+    /// The open ingest, if there is one.
+    pub(crate) ingest: Option<IngestKeys>,
+    /// The keys of the last insert that were absent.
+    pub(crate) fresh: Vec<Key>,
+    /// The numbers in the memtable, committed or staged, of the tenants of the last insert that had
+    /// items.
+    pub(crate) numbers: Vec<TenantNumber>,
+    pub(crate) lookups: Lookups,
+    threads: Vec<JoinHandle<()>>,
+    /// Holds the lock on the data directory as long as the store lives.
+    dir: Option<DataDir>,
+}
+
+impl DiskStore {
+    /// Opens the store in a data directory, or makes a new one there.
+    ///
+    /// # Errors
+    /// Any [`StoreError`]. Damage that no crash can explain is never repaired.
+    pub fn open(dir: DataDir, shape: StoreShape, options: DiskOptions) -> Result<Self, StoreError> {
+        let files = dir.files();
+        dir.identity().check_store(&*files)?;
+        let mut store = Self::open_files(files, Some(dir), shape, options)?;
+        let dir = store.dir.as_mut();
+        dir.map_or(Ok(()), DataDir::note_store_made)?;
+        Ok(store)
+    }
+
+    pub(crate) fn open_files(
+        files: Arc<dyn Files>,
+        dir: Option<DataDir>,
+        shape: StoreShape,
+        options: DiskOptions,
+    ) -> Result<Self, StoreError> {
+        let mut store = Self::recover_files(files, dir, shape, options, Background::Threads)?;
+        for (task, work) in BACKGROUND {
+            store.start_thread(task, work)?;
+        }
+        Ok(store)
+    }
+
+    /// Opens the store without its threads.
+    pub(crate) fn recover_files(
+        files: Arc<dyn Files>,
+        dir: Option<DataDir>,
+        shape: StoreShape,
+        options: DiskOptions,
+        background: Background,
+    ) -> Result<Self, StoreError> {
+        let hold = dir.as_ref().map(DataDir::hold).unwrap_or_default();
+        let (recovered, journal, commit) = recover(&files, &hold, shape, &options)?;
+        let shared = Shared::new(files, hold, options, recovered, background)?;
+        let journal_bytes = &shared.journal_bytes;
+        journal_bytes.store(journal.disk_bytes(), Ordering::Relaxed);
+        if let Err(error) = shared.take_reserve() {
+            match error.is_full() {
+                true => shared.note_full(&error),
+                false => return Err(error),
+            }
+        }
+        let epochs_added = shared.committed.read().position().live().len();
+        Ok(Self {
+            shared: Arc::new(shared),
+            journal,
+            commit,
+            staged: WriteBatch::default(),
+            staged_keys: KeySet::with_capacity(0),
+            staged_position: Position::default(),
+            continued: Vec::new(),
+            epochs_added,
+            ingest: None,
+            fresh: Vec::new(),
+            numbers: Vec::new(),
+            lookups: Lookups::default(),
+            threads: Vec::new(),
+            dir,
+        })
+    }
+
+    fn start_thread(&mut self, task: Task, work: fn(&Shared)) -> Result<(), StoreError> {
+        let shared = Arc::clone(&self.shared);
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a panic of the store's threads poisons the store"
+        )]
+        let thread = thread::Builder::new()
+            .name(task.name().to_owned())
+            .spawn(move || shared.watched(task, work))
+            .map_err(StoreError::io(
+                "start a thread for",
+                self.shared.files.dir_path(),
+            ))?;
+        self.threads.push(thread);
+        Ok(())
+    }
+
+    /// Runs `work` unless the store is poisoned. An error poisons the store, except a lack of
+    /// space: the operation that found none has undone itself.
+    fn guarded<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.shared.check()?;
+        let done = work(self);
+        if done.as_ref().is_err_and(|error| !error.is_full()) {
+            self.shared.poison();
+        }
+        done
+    }
+
+    /// What the last commit has of an epoch, and whether that is live. An error poisons the store.
+    fn committed_part(&self, key: EpochKey) -> (Option<EpochPosition>, bool) {
+        let file = {
+            let committed = self.shared.committed.read();
+            match committed.position().live().get(key.0, key.1) {
+                Some(part) => return (Some(part.into_owned()), true),
+                None => committed.position.file.clone(),
+            }
+        };
+        let read = file.map_or(Ok(None), |file| file.get(key, &mut LoadedFrame::default()));
+        (
+            read.map_err(|error| self.shared.fail(error))
+                .unwrap_or_default(),
+            false,
+        )
+    }
+
+    pub(crate) fn join(&mut self, stop: Stop) {
+        self.shared.stop(stop);
+        #[cfg(any(test, fuzzing, feature = "test-util"))]
+        if self.shared.background == Background::Waiters {
+            crate::disk::sim_disk::step(&self.shared);
+        }
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                self.shared.poison();
+            }
+        }
+    }
+}
+
+impl Store for DiskStore {
+    type Reader = DiskReader;
+
+    fn insert_all(
+        &mut self,
+        _: Partition,
+        items: &[TenantItems],
+        marks: Option<&mut Marks>,
+    ) -> Result<u64, StoreError> {
+        let added = self.guarded(|store| store.stage(items))?;
+        if let Some(marks) = marks {
+            let count = item_count(items);
+            match added {
+                0 => {}
+                // The common case, since few items are duplicates.
+                all if all == count as u64 => marks.mark_first(count),
+                _ => self.mark_fresh(items, marks),
+            }
+        }
+        Ok(added)
+    }
+
+    fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
+        match self.staged_position.get(id.partition, id.epoch) {
+            Some(_) => self.staged_position.judge(id, checksum),
+            None => {
+                let (part, _) = self.committed_part((id.partition, id.epoch));
+                part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
+            }
+        }
+    }
+
+    fn record(&mut self, id: BatchId, checksum: u32) {
+        let (partition, epoch) = (id.partition, id.epoch);
+        if self.staged_position.get(partition, epoch).is_none() {
+            let (part, is_live) = self.committed_part((partition, epoch));
+            self.epochs_added += usize::from(!is_live);
+            if let Some(part) = part {
+                self.staged_position.set(partition, epoch, part.clone());
+                self.continued.push(((partition, epoch), part));
+            }
+        }
+        self.staged_position.record(id, checksum);
+        self.staged.record(id, checksum);
+    }
+
+    fn set_complete(&mut self, complete: bool) {
+        self.staged.set_complete(complete);
+    }
+
+    fn commit(&mut self) -> Result<(), StoreError> {
+        if self.staged.is_empty() {
+            // Nothing is written, but the caller acknowledges items that were committed earlier.
+            // The check ensures that the next start will find them.
+            return self.guarded(|store| store.look());
+        }
+        self.guarded(Self::commit_staged)
+    }
+
+    fn checkpoint(&mut self) -> Result<(), StoreError> {
+        self.guarded(|store| {
+            if store.journal.is_empty() {
+                return Ok(());
+            }
+            // A store that commits as long as there is room must not become full by a backup.
+            let bytes = {
+                let version = store.shared.version();
+                let memtable = version.memtable.read();
+                let of_keys = store.shared.flush_bytes(memtable.keys.len() as u64);
+                of_keys.saturating_add(memtable.tenants.bytes() as u64)
+            };
+            if store.shared.is_full() || !store.shared.has_space(bytes)? {
+                let full = std::io::ErrorKind::StorageFull.into();
+                let dir = store.shared.files.dir_path();
+                return Err(StoreError::writing("write a checkpoint in", dir)(full));
+            }
+            store.freeze()
+        })
+    }
+
+    fn begin_ingest(&mut self) -> Result<(), StoreError> {
+        self.start_ingest();
+        self.shared.check()
+    }
+
+    fn ingest(&mut self, tenant: &TenantName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+        self.guarded(|store| store.stage_ingest(tenant, hashes))
+    }
+
+    fn finish_ingest(&mut self, position: &Position, complete: bool) -> Result<(), StoreError> {
+        self.guarded(|store| store.commit_ingest(position, complete))
+    }
+
+    fn abandon_ingest(&mut self) {
+        self.drop_ingest();
+    }
+
+    fn set_generation(&mut self, kept: KeptGeneration) -> Result<(), StoreError> {
+        self.guarded(|store| {
+            store.shared.look()?;
+            let written = generation::write(&*store.shared.files, kept);
+            written.inspect_err(|error| store.note_if_full(error))?;
+            store.look()?;
+            *store.shared.generation.lock() = Some(kept);
+            Ok(())
+        })
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.shared.check()?;
+        match &self.dir {
+            Some(dir) if dir.is_look_due() => self.look().inspect_err(|_| self.shared.poison()),
+            _ => Ok(()),
+        }
+    }
+
+    fn reader(&self) -> DiskReader {
+        DiskReader {
+            shared: Arc::clone(&self.shared),
+        }
+    }
+
+    fn full(&self) -> Option<String> {
+        self.shared.check_space().err().map(|why| why.to_string())
+    }
+
+    fn close(mut self) -> Result<(), StoreError> {
+        self.guarded(Self::settle_and_end)
+    }
+}
+
+impl Drop for DiskStore {
+    fn drop(&mut self) {
+        self.join(Stop::Now);
+    }
+}

@@ -1,0 +1,211 @@
+//! The manifest: the list of the files that make up the store.
+//!
+//! Invariant: the manifest is replaced atomically, after everything that it contains is on disk,
+//! and before any file that it no longer contains is removed.
+//!
+//! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
+//! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
+//! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
+//! on the file of epochs (u64, not 0), CRC-32 (u32) of all preceding bytes.
+
+use crate::StoreError;
+use crate::disk::run::Run;
+use crate::fs::vfs::Files;
+use crate::util::bytes::{Format, append_checksum, layout};
+use headcount_model::Partitioning;
+
+/// The name of the file.
+pub(crate) use crate::data_dir::MANIFEST as NAME;
+/// Version 2: tenants are in runs, and checkpoints have none.
+const FORMAT: Format = Format {
+    magic: b"HCMF",
+    version: 2,
+    what: "a manifest",
+};
+/// Version 3: there is a file of cold epochs. Stores without one keep version 2, which earlier
+/// releases read.
+const WITH_EPOCHS: Format = Format {
+    version: 3,
+    ..FORMAT
+};
+/// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
+const FORMER: Format = Format {
+    version: 1,
+    ..FORMAT
+};
+/// Size in bytes above which the manifest is damaged: compaction keeps the number of runs far below
+/// that.
+const BYTES_MAX: u64 = 1 << 20;
+
+layout! {
+    /// A run in the manifest.
+    pub(crate) struct RunEntry {
+        number: u64,
+        keys: u64,
+    }
+}
+
+impl From<&Run> for RunEntry {
+    fn from(run: &Run) -> Self {
+        Self {
+            number: run.number,
+            keys: run.keys,
+        }
+    }
+}
+
+/// The content of the manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Manifest {
+    /// Whether all files are those of version 1.
+    pub(crate) is_former: bool,
+    pub(crate) partitioning: Partitioning,
+    /// The last commit that the runs and the checkpoint contain; 0 for none.
+    pub(crate) commit: u64,
+    /// The number of the checkpoint; 0 if there is none yet.
+    pub(crate) checkpoint: u64,
+    /// The number of the file of cold epochs; 0 if there is none.
+    pub(crate) epochs: u64,
+    /// The segment that starts with the next commit.
+    pub(crate) first_segment: u64,
+    /// Greater than the number of every run and checkpoint that a manifest ever contained.
+    pub(crate) next_number: u64,
+    pub(crate) runs: Vec<RunEntry>,
+}
+
+impl Manifest {
+    /// Makes the manifest of a new store.
+    pub(crate) fn new(partitioning: Partitioning) -> Self {
+        Self {
+            is_former: false,
+            partitioning,
+            commit: 0,
+            checkpoint: 0,
+            epochs: 0,
+            first_segment: 1,
+            next_number: 1,
+            runs: Vec::new(),
+        }
+    }
+
+    /// Names a new checkpoint, and the file of epochs with its number if one was written.
+    pub(crate) fn set_checkpoint(&mut self, number: u64, has_new_epochs: bool) {
+        self.checkpoint = number;
+        if has_new_epochs {
+            self.epochs = number;
+        }
+    }
+
+    /// Replaces the manifest on disk.
+    pub(crate) fn write(&self, files: &dyn Files) -> Result<(), StoreError> {
+        // The names of the files in the manifest must be durable before the name of the manifest
+        // is.
+        files.sync_names()?;
+        files.replace(NAME, &self.encode())
+    }
+
+    /// Reads the manifest from disk.
+    pub(crate) fn read(files: &dyn Files) -> Result<Self, StoreError> {
+        let file = files.open_file(NAME)?;
+        match file.read_small(&FORMAT, BYTES_MAX, Self::decode) {
+            Err(StoreError::Version { found, .. }) if found == FORMER.version => {
+                file.read_small(&FORMER, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_EPOCHS.version => {
+                file.read_small(&WITH_EPOCHS, BYTES_MAX, Self::decode)
+            }
+            read => read,
+        }
+    }
+
+    /// Refuses a store that was not converted yet.
+    pub(crate) fn refuse_former(&self, files: &dyn Files) -> Result<(), StoreError> {
+        if !self.is_former {
+            return Ok(());
+        }
+        let detail =
+            "an earlier release wrote this store; start the service once, which converts it";
+        Err(StoreError::Foreign {
+            path: files.path(NAME),
+            detail: detail.to_owned(),
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let format = match (self.is_former, self.epochs) {
+            (true, _) => FORMER,
+            (false, 0) => FORMAT,
+            (false, _) => WITH_EPOCHS,
+        };
+        let mut out = format.start();
+        out.extend_from_slice(&self.partitioning.count().to_le_bytes());
+        out.extend_from_slice(&self.commit.to_le_bytes());
+        out.extend_from_slice(&self.checkpoint.to_le_bytes());
+        out.extend_from_slice(&self.first_segment.to_le_bytes());
+        out.extend_from_slice(&self.next_number.to_le_bytes());
+        out.extend_from_slice(&(self.runs.len() as u32).to_le_bytes());
+        for run in &self.runs {
+            out.extend_from_slice(&run.encode());
+        }
+        if self.epochs != 0 {
+            out.extend_from_slice(&self.epochs.to_le_bytes());
+        }
+        append_checksum(&mut out);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut formats = [FORMAT, WITH_EPOCHS, FORMER].into_iter();
+        let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
+        let mut manifest = Self {
+            is_former: version == FORMER.version,
+            partitioning: Partitioning::new(cursor.u16()?)?,
+            commit: cursor.u64()?,
+            checkpoint: cursor.u64()?,
+            epochs: 0,
+            first_segment: cursor.u64()?,
+            next_number: cursor.u64()?,
+            runs: Vec::new(),
+        };
+        for _ in 0..cursor.count(RunEntry::BYTES)? {
+            manifest.runs.push(RunEntry::decode(&mut cursor)?);
+        }
+        if version == WITH_EPOCHS.version {
+            manifest.epochs = cursor.u64().filter(|number| *number != 0)?;
+        }
+        (cursor.remaining() == 0).then_some(manifest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn manifests_survive_the_round_trip_and_damage_is_noticed(
+            numbers: [u64; 4],
+            is_former: bool,
+            epochs in 0_u64..3,
+            runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
+            at: prop::sample::Index,
+            flip in 1_u8..=255,
+        ) {
+            let [commit, checkpoint, first_segment, next_number] = numbers;
+            let runs = runs.into_iter().map(|(number, keys)| RunEntry { number, keys }).collect();
+            let partitioning = Partitioning::SINGLE;
+            let epochs = if is_former { 0 } else { epochs };
+            let manifest = Manifest {
+                is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
+                runs,
+            };
+            let mut bytes = manifest.encode();
+            prop_assert_eq!(Manifest::decode(&bytes), Some(manifest));
+            let at = at.index(bytes.len());
+            bytes[at] ^= flip;
+            prop_assert_eq!(Manifest::decode(&bytes), None);
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Support for the fuzz targets: the files of a small store, repair of checksums after damage, and
+//! a store that is exercised.
+//!
+//! Invariant: this module is compiled for fuzzing only, and uses no real disk.
+
+use super::DiskStore;
+use super::engine::disk_space;
+use super::engine::migrate;
+use super::files::{generation, journal, manifest, record};
+use super::run::block::{self, BLOCK_BYTES};
+use super::run::{FOOT_BYTES, Foot};
+use super::sample::{ITEMS, count, open, tenant};
+use super::sim_disk::SimFiles;
+use crate::fs::vfs::Files;
+use crate::state::frames;
+use crate::verify::recount;
+use crate::{Store, StoreError, StoreReader};
+use headcount_model::{Generation, ItemHash, KeptGeneration, Position};
+
+/// Names and contents of a store's files.
+pub type StoreFiles = Vec<(String, Vec<u8>)>;
+
+/// Sets a generation.
+fn renew(store: &mut DiskStore, byte: u8) -> Result<(), StoreError> {
+    store.set_generation(KeptGeneration {
+        generation: Generation([byte; _]),
+        is_placed: true,
+    })
+}
+
+/// Returns the files of a killed store, by name: a run, a checkpoint, some commits in the journal.
+/// Generation and cold epochs come last, so that the indexes of the other files do not change.
+///
+/// # Errors
+/// Only errors of the simulated disk, which reports none.
+pub fn sample() -> Result<StoreFiles, StoreError> {
+    let sim = SimFiles::new();
+    let mut store = sample::sample(&sim)?;
+    renew(&mut store, 1)?;
+    let files: &dyn Files = &sim;
+    let mut all = Vec::new();
+    for name in files.names()? {
+        if name == disk_space::reserve_name() {
+            continue;
+        }
+        let bytes = files.open_file(&name)?.read_all(u64::MAX)?;
+        all.push((name, bytes));
+    }
+    all.sort_by_cached_key(|(name, _)| {
+        (
+            name.starts_with("epochs-"),
+            name == generation::NAME,
+            name.clone(),
+        )
+    });
+    Ok(all)
+}
+
+/// Decodes and encodes the index of a backup. `None` when the bytes are not one.
+#[must_use]
+pub fn backup_index_again(bytes: &[u8]) -> Option<Vec<u8>> {
+    super::backup::index_again(bytes)
+}
+
+/// Corrects every checksum of the file `name` that can be located, so that damage of other fields
+/// is not hidden by a checksum error.
+pub fn seal(name: &str, bytes: &mut [u8]) {
+    if name == manifest::NAME || name == generation::NAME {
+        seal_end(bytes);
+    } else if name.starts_with("checkpoint-") || name.starts_with("epochs-") {
+        seal_checkpoint(bytes);
+    } else if name.starts_with("journal-") {
+        seal_journal(bytes);
+    } else if name.starts_with("run-") && number(bytes, 4) == Some(2_u32.to_le_bytes()) {
+        seal_former_run(bytes);
+    } else if name.starts_with("run-") {
+        seal_run(bytes);
+    }
+}
+
+/// Sets the last four bytes to the checksum of the bytes before.
+fn seal_end(bytes: &mut [u8]) {
+    if let Some((body, crc)) = bytes.split_last_chunk_mut::<4>() {
+        *crc = crc32fast::hash(body).to_le_bytes();
+    }
+}
+
+/// Sets the last four of the first `end` bytes to the checksum of the bytes before.
+fn seal_start(bytes: &mut [u8], end: usize) {
+    if let Some(start) = bytes.get_mut(..end) {
+        seal_end(start);
+    }
+}
+
+fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..)?.first_chunk().copied()
+}
+
+fn put(bytes: &mut [u8], at: usize, new: &[u8]) {
+    if let Some(old) = bytes.get_mut(at..at.saturating_add(new.len())) {
+        old.copy_from_slice(new);
+    }
+}
+
+fn seal_checkpoint(bytes: &mut [u8]) {
+    seal_start(bytes, frames::HEAD_BYTES);
+    let mut at = frames::HEAD_BYTES;
+    while let Some(length) = number(bytes, at).map(u32::from_le_bytes) {
+        let Some(content) = bytes
+            .get(at + 8..)
+            .and_then(|rest| rest.get(..length as usize))
+        else {
+            return;
+        };
+        let frame = frames::frame(at as u64, content);
+        put(bytes, at, &frame);
+        at += frame.len();
+    }
+}
+
+fn seal_journal(bytes: &mut [u8]) {
+    seal_start(bytes, journal::HEAD_FIELDS_BYTES + 4);
+    let mut at = journal::HEAD_BYTES;
+    // The zeros after the last record must remain zeros.
+    while number(bytes, at) == Some(record::MAGIC)
+        && let Some(length) = number(bytes, at + 20).map(u32::from_le_bytes)
+    {
+        let content_at = at + record::HEAD_BYTES;
+        let content = bytes
+            .get(content_at..)
+            .and_then(|rest| rest.get(..length as usize));
+        if let Some(content) = content {
+            let crc = crc32fast::hash(content).to_le_bytes();
+            put(bytes, at + 24, &crc);
+        }
+        if let Some(head) = bytes.get_mut(at..content_at) {
+            seal_end(head);
+        }
+        at += (record::HEAD_BYTES + length as usize).next_multiple_of(record::ALIGN_BYTES);
+    }
+}
+
+fn seal_run(bytes: &mut [u8]) {
+    seal_start(bytes, 20);
+    let Some(foot_at) = bytes.len().checked_sub(FOOT_BYTES as usize) else {
+        return;
+    };
+    seal_end(&mut bytes[foot_at..]);
+    let Some(foot) = Foot::unseal(&bytes[foot_at..]) else {
+        return;
+    };
+    let Some((index_at, filter_at)) = foot.index_at().zip(foot.filter_at()) else {
+        return;
+    };
+    let (index_at, filter_at) = (index_at as usize, filter_at as usize);
+    for (from, to, crc_at) in [(index_at, filter_at, 44), (filter_at, foot_at, 48)] {
+        if let Some(section) = bytes.get(from..to) {
+            let crc = crc32fast::hash(section).to_le_bytes();
+            put(bytes, foot_at + crc_at, &crc);
+        }
+    }
+    seal_end(&mut bytes[foot_at..]);
+    seal_blocks(bytes, foot.run, index_at);
+}
+
+/// A conversion reads neither index nor filter.
+fn seal_former_run(bytes: &mut [u8]) {
+    seal_start(bytes, 20);
+    let foot_at = bytes.len().saturating_sub(migrate::run::FOOT_BYTES);
+    seal_end(&mut bytes[foot_at..]);
+    let field = |at| number(bytes, foot_at + at).map(u64::from_le_bytes);
+    if let Some((run, blocks)) = field(4).zip(field(12)) {
+        let end = (blocks as usize).saturating_add(1);
+        seal_blocks(bytes, run, end.saturating_mul(BLOCK_BYTES).min(foot_at));
+    }
+}
+
+fn seal_blocks(bytes: &mut [u8], run: u64, end: usize) {
+    let blocks = bytes.get_mut(BLOCK_BYTES..end).unwrap_or_default();
+    for (number, block) in (0..).zip(blocks.chunks_exact_mut(BLOCK_BYTES)) {
+        let crc = block::checksum(run, number, &block[4..]).to_le_bytes();
+        put(block, 0, &crc);
+    }
+}
+
+/// Opens a store with these files, reads all of it, adds to it in every way, and opens it again.
+///
+/// # Errors
+/// If the store rejects the files, which is a valid result.
+pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
+    let sim = SimFiles::new();
+    let dir: &dyn Files = &sim;
+    for (name, bytes) in files {
+        let file = dir.create_file(name)?;
+        file.write_at(bytes, 0)?;
+        file.sync()?;
+    }
+    dir.sync_names()?;
+    let mut store = open(&sim)?;
+    let reader = store.reader();
+    // The differences are ignored: a store with corrected checksums may contain anything.
+    recount(&reader)?;
+    reader.committed().position().whole()?;
+    for item in (0..2 * ITEMS).step_by(7) {
+        if let Some(tenant) = tenant(item) {
+            reader.contains(&tenant, &ItemHash::of_id(&item.to_string()))?;
+        }
+    }
+    for item in ITEMS..2 * ITEMS {
+        count(&mut store, item)?;
+    }
+    store.begin_ingest()?;
+    for item in (0..3 * ITEMS).step_by(5) {
+        if let Some(tenant) = tenant(item) {
+            store.ingest(&tenant, &[ItemHash::of_id(&item.to_string())])?;
+        }
+    }
+    store.finish_ingest(&Position::default(), true)?;
+    renew(&mut store, 2)?;
+    store.settle()?;
+    let items = reader.committed().items();
+    drop((store, reader));
+    let reopened = open(&sim)?;
+    assert_eq!(
+        reopened.reader().committed().items(),
+        items,
+        "the store opens at its last state"
+    );
+    reopened.close()
+}

@@ -1,0 +1,234 @@
+//! The memtable: the committed keys that are not in a run yet, and their tenants.
+//!
+//! Invariant: within its capacity a set of keys never grows, so no insertion pauses to move
+//! existing keys.
+
+pub(crate) mod sorting;
+pub(crate) mod view;
+
+use parking_lot::RwLock;
+
+use super::DiskOptions;
+use super::run::block::DecodedKeys;
+use crate::state::tenants::Tenants;
+use crate::util::hash::{fold, random};
+use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
+use crate::{KEY_BYTES, Key};
+use headcount_model::{ItemHash, Partitioning, TenantName};
+use sorting::sort_keys;
+
+/// Bytes per slot of the index, which has seven keys for eight slots.
+pub(crate) const SLOT_BYTES: usize = hash_index::SLOT_BYTES + KEY_BYTES * 7 / 8;
+
+/// A set that is cleared keeps its memory unless it has room for this many times its keys.
+const SPARSE: usize = 16;
+
+/// Hashes a key. `seeds` prevent clients from choosing ids that collide.
+#[inline]
+fn mix(key: &Key, seeds: (u64, u64)) -> u64 {
+    let wide = u128::from_be_bytes(key.0);
+    fold((wide >> 64) as u64 ^ seeds.0, wide as u64 ^ seeds.1)
+}
+
+/// The content of a memtable.
+pub(crate) struct Memtable {
+    pub(crate) keys: KeySet,
+    pub(crate) tenants: Tenants,
+}
+
+impl Memtable {
+    /// Makes a memtable that holds `keys` keys and `tenants` tenants before it grows.
+    pub(crate) fn with_capacity(keys: usize, tenants: usize, partitioning: Partitioning) -> Self {
+        Self {
+            keys: KeySet::with_capacity(keys),
+            tenants: Tenants::with_capacity(tenants, partitioning),
+        }
+    }
+
+    /// Makes an empty memtable for as many tenants as this one has, with indexes whose memory the
+    /// system has provided already. Otherwise the first commit would wait for all of it while it
+    /// locks readers out: 2 ms for each MB on a virtual machine.
+    pub(crate) fn successor(&self, options: &DiskOptions) -> Self {
+        let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
+        let mut next = Self::with_capacity(keys, tenants.len(), tenants.partitioning());
+        if self.is_busy(options) {
+            next.keys.index.populate();
+            next.tenants.populate();
+        }
+        next
+    }
+
+    /// Whether it has more than the few commits between two backups, which touch few pages.
+    pub(crate) fn is_busy(&self, options: &DiskOptions) -> bool {
+        self.keys.len() >= options.memtable_keys_max() / SPARSE
+    }
+
+    /// Whether it has this item of a tenant.
+    pub(crate) fn contains(&self, tenant: &TenantName, hash: &ItemHash) -> bool {
+        let number = self.tenants.number(tenant.as_str());
+        number.is_some_and(|number| self.keys.contains(&Key::new(number, hash)))
+    }
+
+    /// Memory of the memtable in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.keys.bytes() + self.tenants.bytes()
+    }
+
+    /// Adds an item of a tenant. Returns whether it was absent.
+    pub(crate) fn insert(&mut self, tenant: &TenantName, hash: &ItemHash) -> bool {
+        let tenants = &mut self.tenants;
+        let known = tenants.number(tenant.as_str());
+        let number = known.unwrap_or_else(|| tenants.add(tenant.clone()));
+        let is_new = self.keys.insert(Key::new(number, hash));
+        if is_new {
+            let of_tenant = tenants.partitioning().of_tenant(tenant.as_str());
+            tenants.count(number, of_tenant.of(hash), 1);
+        }
+        is_new
+    }
+
+    /// Its keys, in the order of a run.
+    pub(crate) fn sorted(&self) -> DecodedKeys {
+        sort_keys(self.tenants.names(), self.keys.as_slice())
+    }
+}
+
+/// A set of keys, in the order in which they were added.
+pub(crate) struct KeySet {
+    keys: Vec<Key>,
+    index: HashIndex,
+    seeds: (u64, u64),
+}
+
+impl KeySet {
+    /// Makes a set that holds `capacity` keys before it grows.
+    pub(crate) fn with_capacity(capacity: usize) -> Self {
+        Self {
+            keys: Vec::with_capacity(capacity),
+            index: HashIndex::new(capacity, []),
+            seeds: (random(), random()),
+        }
+    }
+
+    /// Loads what the lookups of these keys need into the processor's cache.
+    #[inline]
+    pub(crate) fn touch(&self, keys: impl Iterator<Item = Key>) {
+        self.index.touch(keys.map(|key| mix(&key, self.seeds)));
+    }
+
+    /// Removes those from `keys` that the set has, under the numbers that `numbered` gives them.
+    #[inline]
+    pub(crate) fn remove_from(&self, keys: &mut Vec<Key>, numbered: impl Fn(&Key) -> Key) {
+        let mut kept = 0;
+        for first in (0..keys.len()).step_by(TOUCHED_AT_ONCE) {
+            let part = first..keys.len().min(first + TOUCHED_AT_ONCE);
+            self.touch(keys[part.clone()].iter().map(&numbered));
+            for at in part {
+                let key = keys[at];
+                keys[kept] = key;
+                kept += usize::from(!self.contains(&numbered(&key)));
+            }
+        }
+        keys.truncate(kept);
+    }
+
+    #[inline(always)]
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        let is_at = |place: usize| self.keys[place] == *key;
+        self.index.find(mix(key, self.seeds), is_at).is_some()
+    }
+
+    /// Adds keys, which must be absent and differ from each other.
+    pub(crate) fn insert_absent(&mut self, keys: &[Key]) {
+        debug_assert!(!keys.iter().any(|key| self.contains(key)), "inserted again");
+        self.reserve(keys.len());
+        let hashes = keys.iter().map(|key| mix(key, self.seeds));
+        self.index.extend(self.keys.len(), hashes);
+        self.keys.extend_from_slice(keys);
+    }
+
+    /// Adds `key`. Returns whether it was absent.
+    // Inlining makes a loop over the keys of a commit one seventh cheaper. Without the attribute,
+    // the compiler's choice depends on unrelated changes.
+    #[inline(always)]
+    pub(crate) fn insert(&mut self, key: Key) -> bool {
+        if self.contains(&key) {
+            return false;
+        }
+        self.reserve(1);
+        self.index.insert(mix(&key, self.seeds), self.keys.len());
+        self.keys.push(key);
+        true
+    }
+
+    /// Makes room for `more` keys.
+    #[inline]
+    pub(crate) fn reserve(&mut self, more: usize) {
+        let needed = self.keys.len() + more;
+        if needed > self.index.capacity() {
+            self.grow(2 * needed);
+        }
+    }
+
+    #[cold]
+    fn grow(&mut self, capacity: usize) {
+        let hashes = self.keys.iter().map(|key| mix(key, self.seeds));
+        self.index = HashIndex::new(capacity, hashes);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Memory of the set in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.keys.capacity() * KEY_BYTES + self.index.bytes()
+    }
+
+    pub(crate) fn as_slice(&self) -> &[Key] {
+        &self.keys
+    }
+
+    /// Removes all keys, in a time that is linear in their number. Keeps memory for about
+    /// `capacity_kept` keys at most.
+    pub(crate) fn clear(&mut self, capacity_kept: usize) {
+        let (keys, capacity) = (self.keys.len(), self.index.capacity());
+        if keys > capacity_kept || capacity > SPARSE * (keys + SPARSE) {
+            *self = Self::with_capacity(keys.min(capacity_kept));
+        } else {
+            self.keys.clear();
+            self.index.clear();
+        }
+    }
+}
+
+/// The committed keys that are not in a run yet. Only the writer adds keys to a memtable, until it
+/// is frozen.
+pub(crate) type SharedMemtable = RwLock<Memtable>;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn behaves_like_a_plain_set(keys in prop::collection::vec(0_u8..32, 0..100)) {
+            let mut set = KeySet::with_capacity(4);
+            let mut model = BTreeSet::new();
+            for byte in keys {
+                let key = Key([byte; KEY_BYTES]);
+                prop_assert_eq!(set.contains(&key), model.contains(&key));
+                prop_assert_eq!(set.insert(key), model.insert(key));
+            }
+            let mut keys = set.as_slice().to_vec();
+            keys.sort_unstable();
+            prop_assert_eq!(keys, model.into_iter().collect::<Vec<_>>());
+            set.clear(20);
+            prop_assert!((0..32).all(|byte| set.insert(Key([byte; KEY_BYTES]))));
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! A memtable as it was at one commit, which is read while later commits add to it.
+//!
+//! Invariant: a view shows nothing of a later commit, and holds the memtable's lock for one slice
+//! of it at a time. Keys and tenants are only appended, so their numbers at that commit define it.
+
+use std::collections::BinaryHeap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use super::SharedMemtable;
+use crate::{Key, TenantCounts};
+use headcount_model::{TenantName, TenantRange};
+
+/// Names or keys that are read under one lock: a few milliseconds at worst.
+const SLICE: usize = 1 << 14;
+
+/// See the module documentation.
+pub(crate) struct MemtableView {
+    memtable: Arc<SharedMemtable>,
+    keys: usize,
+    tenants: usize,
+}
+
+impl MemtableView {
+    /// The view of the present commit.
+    pub(crate) fn of(memtable: &Arc<SharedMemtable>) -> Self {
+        let present = memtable.read();
+        Self {
+            memtable: Arc::clone(memtable),
+            keys: present.keys.len(),
+            tenants: present.tenants.len(),
+        }
+    }
+
+    /// Whether a listing takes too long for a thread that serves others.
+    pub(crate) fn has_many_tenants(&self) -> bool {
+        self.tenants > SLICE
+    }
+
+    /// Copies the keys.
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        let mut keys = Vec::with_capacity(self.keys);
+        for slice in slices(0..self.keys) {
+            keys.extend_from_slice(&self.memtable.read().keys.as_slice()[slice]);
+        }
+        keys
+    }
+
+    /// Copies the names of the tenants, by number.
+    pub(crate) fn names(&self) -> Vec<TenantName> {
+        let mut names = Vec::with_capacity(self.tenants);
+        for slice in slices(0..self.tenants) {
+            names.extend_from_slice(&self.memtable.read().tenants.names()[slice]);
+        }
+        names
+    }
+
+    /// The first tenants from the beginning of `range` on, ascending.
+    pub(crate) fn list(&self, range: &TenantRange) -> Vec<TenantCounts> {
+        let mut least = BinaryHeap::new();
+        // If names came in descending order, each would displace one before it. In this order
+        // (van der Corput's), only those of a few slices do.
+        let mut scattered = Vec::from_iter(slices(0..self.tenants));
+        scattered.sort_unstable_by_key(|slice| (slice.start / SLICE).reverse_bits());
+        for slice in scattered {
+            let tenants = &self.memtable.read().tenants;
+            tenants.keep_least(
+                slice,
+                |name| range.begins_after(name),
+                (&mut least, range.limit),
+            );
+        }
+        let least = least.into_sorted_vec();
+        let places: HashMap<_, usize> = least.iter().map(|(_, number)| *number).zip(0..).collect();
+        let present = self.memtable.read();
+        let (later, partitioning) = (
+            self.keys..present.keys.len(),
+            present.tenants.partitioning(),
+        );
+        let counted = |(name, number)| (name, present.tenants.counts_of(number).into());
+        let mut listed: Vec<TenantCounts> = least.into_iter().map(counted).collect();
+        drop(present);
+        // These counts include the keys of later commits.
+        for slice in slices(later) {
+            for key in &self.memtable.read().keys.as_slice()[slice] {
+                if let Some(place) = places.get(&key.tenant()) {
+                    let (name, counts) = &mut listed[*place];
+                    let partition = partitioning.of_tenant(name.as_str()).of(&key.hash());
+                    counts[usize::from(partition.0)] -= 1;
+                }
+            }
+        }
+        listed
+    }
+}
+
+fn slices(all: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let end = all.end;
+    all.step_by(SLICE)
+        .map(move |first| first..end.min(first + SLICE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::memtable::Memtable;
+    use headcount_model::{ItemHash, Partitioning};
+
+    #[test]
+    fn a_view_of_several_slices_shows_nothing_that_was_added_later() {
+        let partitioning = Partitioning::new(4).expect("valid");
+        let memtable = Arc::new(SharedMemtable::new(Memtable::with_capacity(
+            0,
+            0,
+            partitioning,
+        )));
+        let add = |tenants: usize, id| {
+            let hash = ItemHash::of_id(id);
+            for tenant in 0..tenants {
+                let name = TenantName::new(&tenant.to_string()).expect("valid");
+                memtable.write().insert(&name, &hash);
+            }
+        };
+        add(SLICE + 100, "before");
+        let range = TenantRange {
+            prefix: String::new(),
+            after: Some("163".to_owned()),
+            limit: 300,
+        };
+        let listed = memtable
+            .read()
+            .tenants
+            .list(|name| range.begins_after(name), range.limit);
+        let (view, keys) = (
+            MemtableView::of(&memtable),
+            memtable.read().keys.as_slice().to_vec(),
+        );
+        add(SLICE + 200, "later");
+        assert_eq!(view.list(&range), listed);
+        assert_eq!(view.keys(), keys);
+        assert_eq!(view.names(), memtable.read().tenants.names()[..SLICE + 100]);
+    }
+}

@@ -1,0 +1,267 @@
+//! Examination of the files of a stopped store: reads every byte, and continues after damage.
+//!
+//! Invariant: it only reads. If it finds nothing, every key of a run is in the block to which the
+//! index leads, and passes the filter. An index or a filter that is wrong and has a valid checksum
+//! would let a duplicate count twice, and no other check would notice.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::salvage::{open_segment, read_intact};
+use crate::StoreError;
+use crate::data_dir::ReadOnlyDir;
+use crate::disk::DiskOptions;
+use crate::disk::files::file_kind::last_segment;
+use crate::disk::files::manifest::Manifest;
+use crate::disk::run::block::DecodedKeys;
+use crate::disk::run::filter::{self, FilterPart, Fingerprint};
+use crate::disk::run::{self, Run};
+use crate::fs::vfs::Files;
+use crate::state::checkpoint;
+use crate::state::epoch_file::EpochFile;
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use headcount_model::{ItemHash, TenantName};
+
+/// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
+const DESCRIBED_MAX: usize = 100_000;
+
+const MISPLACED: &str = "the keys of a block are not where the index says";
+const DENIED: &str = "the filter does not know a key of this block, which could count twice";
+
+/// What was found in the files of a store.
+#[derive(Debug, Clone, Default)]
+pub struct Examination {
+    /// The number of items in intact blocks.
+    pub items: u64,
+    /// The number of items in damaged blocks.
+    pub items_lost: u64,
+    /// The first damage of the journal, which costs an unknown number of items in addition.
+    pub journal_damage: Option<StoreError>,
+    /// The number of damaged places.
+    pub damaged: u64,
+    /// Descriptions of the first 100,000 of them.
+    pub places: Vec<String>,
+}
+
+/// One line for each described place, and one for all.
+impl fmt::Display for Examination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for place in &self.places {
+            writeln!(f, "{place}")?;
+        }
+        let places = if self.damaged == 1 {
+            "place is"
+        } else {
+            "places are"
+        };
+        let (damaged, lost) = (self.damaged, self.items_lost);
+        let all = self.items + lost;
+        let later = match self.journal_damage {
+            Some(_) => ", nor those that the journal has after its damage",
+            None => "",
+        };
+        writeln!(
+            f,
+            "{damaged} {places} damaged; {lost} of {all} items cannot be read{later}."
+        )
+    }
+}
+
+/// Examines all files of a stopped store. `options` limit the memory for filters; a larger
+/// filter is compared in parts, each of which reads the run once more.
+///
+/// # Errors
+/// When the list of the runs cannot be read.
+pub fn examine(dir: &ReadOnlyDir, options: &DiskOptions) -> Result<Examination, StoreError> {
+    let files = dir.files();
+    dir.identity().check_store(&*files)?;
+    examine_files(&files, options.filters_bytes_max())
+}
+
+pub(crate) fn examine_files(
+    files: &Arc<dyn Files>,
+    filter_bytes_max: u64,
+) -> Result<Examination, StoreError> {
+    let mut found = Examination::default();
+    if !files.has(crate::disk::files::manifest::NAME)? {
+        // The process died before it had made the store.
+        return Ok(found);
+    }
+    let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
+    let manifest = Manifest::read(&**files)?;
+    manifest.refuse_former(&**files)?;
+    for entry in &manifest.runs {
+        let items_before = found.items;
+        match Run::open(Arc::clone(files), entry.number, entry.keys) {
+            Ok(run) => found.examine_run(&run, part_bytes),
+            Err(error) => {
+                found.note(error);
+                found.examine_without_index(&**files, entry.number);
+            }
+        }
+        let intact = found.items - items_before;
+        found.items_lost += entry.keys.saturating_sub(intact);
+    }
+    found.examine_position(&**files, &manifest);
+    let mut base = Some(manifest.commit.saturating_add(1));
+    for segment in manifest.first_segment..=last_segment(&**files)?.max(manifest.first_segment) {
+        base = found.examine_segment(&**files, segment, base);
+    }
+    Ok(found)
+}
+
+impl Examination {
+    fn note(&mut self, place: impl fmt::Display) {
+        self.damaged += 1;
+        if self.places.len() < DESCRIBED_MAX {
+            self.places.push(place.to_string());
+        }
+    }
+
+    /// Examines the checkpoint and the cold epochs.
+    fn examine_position(&mut self, files: &dyn Files, manifest: &Manifest) {
+        let of_checkpoint = (manifest.checkpoint != 0).then(|| {
+            let (number, commit) = (manifest.checkpoint, manifest.commit);
+            checkpoint::read(files, number, commit, manifest.partitioning).err()
+        });
+        let of_epochs = (manifest.epochs != 0)
+            .then(|| EpochFile::open(files, manifest.epochs, |_, _| {}).err());
+        for error in [of_checkpoint, of_epochs].into_iter().flatten().flatten() {
+            self.note(format_args!("{error}; it has no items"));
+        }
+    }
+
+    /// Examines a segment that must begin with the commit `base`, if that is known. Returns the
+    /// same for the next one.
+    fn examine_segment(
+        &mut self,
+        files: &dyn Files,
+        segment: u64,
+        base: Option<u64>,
+    ) -> Option<u64> {
+        let read = open_segment(files, segment, base).and_then(|mut reader| {
+            while reader.next()?.is_some() {}
+            reader.check_tail().map(|()| reader.next_commit())
+        });
+        let noted = read.inspect_err(|error| {
+            self.note(error);
+            self.journal_damage.get_or_insert_with(|| error.clone());
+        });
+        noted.ok()
+    }
+
+    /// Examines the blocks of a run that does not open, by their own checksums.
+    fn examine_without_index(&mut self, files: &dyn Files, number: u64) {
+        let damaged = read_intact(files, number, |_, hashes| {
+            self.items += hashes.len() as u64;
+            Ok(())
+        });
+        // An error is the one that kept the run from opening.
+        for block in damaged.into_iter().flatten().flatten() {
+            self.note(StoreError::Damaged {
+                path: files.path(&run::name(number)),
+                offset: run::block_at(block),
+                detail: run::BAD_BLOCK.to_owned(),
+            });
+        }
+    }
+
+    fn examine_run(&mut self, run: &Run, part_bytes: u64) {
+        let filter_bytes = match run.read_filter(0, || false) {
+            Ok(_) => run.stored_share().bytes,
+            Err(error) => {
+                // The bits of a damaged filter say nothing about the keys.
+                self.note(error);
+                0
+            }
+        };
+        let mut from = 0;
+        loop {
+            let mut bytes = vec![0; part_bytes.min(filter_bytes - from) as usize];
+            if let Err(error) = run.read_filter_part(&mut bytes, from) {
+                return self.note(error);
+            }
+            self.examine_blocks(
+                run,
+                &FilterPart {
+                    blocks: filter_bytes as usize / filter::BLOCK_BYTES,
+                    first: from as usize / filter::BLOCK_BYTES,
+                    bytes: &bytes,
+                },
+            );
+            from += part_bytes;
+            if from >= filter_bytes {
+                return;
+            }
+        }
+    }
+
+    /// Compares every key with a part of the filter. With the first part, it also checks that the
+    /// blocks are intact and that the index leads to their keys.
+    fn examine_blocks(&mut self, run: &Run, part: &FilterPart<'_>) {
+        let is_first = part.first == 0;
+        let (mut bytes, mut keys) = (Vec::new(), DecodedKeys::default());
+        let mut last = None;
+        for number in 0..run.blocks() {
+            keys.clear();
+            let decoded = run.read_blocks(number, 1, &mut bytes).and_then(|()| {
+                let decoded = keys.append(&bytes);
+                decoded.ok_or_else(|| run.bad_block(number))
+            });
+            match decoded {
+                Err(error) if is_first => {
+                    self.note(format_args!("{error}; {}", describe_lost(run, number)));
+                }
+                Err(_) => continue,
+                Ok(()) if !is_first => {}
+                Ok(()) if is_in_place(run, number, &keys, last.as_ref()) => {
+                    self.items += keys.hashes.len() as u64;
+                }
+                Ok(()) => self.note(run.wrong_block(number, MISPLACED)),
+            }
+            last = keys.last().or(last);
+            if keys
+                .groups()
+                .any(|(tenant, hashes)| denies(part, tenant, hashes))
+            {
+                self.note(run.wrong_block(number, DENIED));
+            }
+        }
+    }
+}
+
+/// Whether a part of a filter rules out one of these keys.
+fn denies(part: &FilterPart<'_>, tenant: &TenantName, hashes: &[ItemHash]) -> bool {
+    let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
+    let mut hashes = hashes.iter();
+    hashes.any(|hash| part.denies(Fingerprint::of(of_tenant, hash)))
+}
+
+/// Whether the index leads to the keys of a block and has their number, and they come after the
+/// `last` key.
+fn is_in_place(
+    run: &Run,
+    number: u64,
+    keys: &DecodedKeys,
+    last: Option<&(TenantName, ItemHash)>,
+) -> bool {
+    let first = keys.groups().next();
+    let first = first.and_then(|(tenant, hashes)| Some((tenant, *hashes.first()?)));
+    let begin = run.index.begin(number);
+    begin <= first
+        && begin > last.map(|(tenant, hash)| (tenant, *hash))
+        && keys.hashes.len() as u64 == run.index.keys_of(number)
+        && keys.follow(last)
+}
+
+/// What a block had, from the index.
+fn describe_lost(run: &Run, number: u64) -> String {
+    let name = |block| run.index.begin(block).map(|(tenant, _)| tenant.as_str());
+    let tenants = match (name(number), name(number + 1)) {
+        (Some(first), Some(next)) if first == next => format!("the tenant {first:?}"),
+        (Some(first), Some(next)) => format!("tenants from {first:?} to {next:?}"),
+        (first, _) => format!("tenants from {:?} on", first.unwrap_or_default()),
+    };
+    let items = run.index.keys_of(number);
+    format!("it had {items} items, of {tenants}")
+}

@@ -1,0 +1,350 @@
+//! Salvage: makes a store again without the blocks that cannot be read.
+//!
+//! Invariant: the damaged store is only read. The new one has every item of its intact blocks and
+//! of its journal, and a manifest only once all of it is on disk.
+//!
+//! Blocks have checksums of their own, so a damaged index, filter or footer loses nothing. Of the
+//! journal, the commits before its first damage are kept, because later ones build on earlier ones.
+//! Without the checkpoint the store forgets which batches it has applied. That is harmless alone:
+//! no log delivers them again.
+//!
+//! A wrong filter lets an item in a second time. Of such an item only one key is kept.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
+use crate::disk::DiskOptions;
+use crate::disk::engine::ingest_keys::KeyBuffer;
+use crate::disk::files::file_kind::last_segment;
+use crate::disk::files::journal::{self, Journal, SegmentReader};
+use crate::disk::files::manifest::{Manifest, RunEntry};
+use crate::disk::run::block::{self, BLOCK_BYTES, DecodedKeys};
+use crate::disk::run::filters::Filters;
+use crate::disk::run::lookup::Lookups;
+use crate::disk::run::merge_iter::KEYS_AT_ONCE;
+use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{self, Run, block_at};
+use crate::fs::vfs::Files;
+use crate::state::checkpoint::{self, Image};
+use crate::state::epoch_file;
+use crate::{CommittedState, StoreError};
+use headcount_model::{EpochPosition, ItemHash, KEYS_FILE, Position, Sequences, TenantName};
+
+/// Bytes that are copied at once.
+const COPIED_BYTES: u64 = 1 << 20;
+
+/// What a salvage could not read.
+#[derive(Debug, Clone, Default)]
+pub struct Salvaged {
+    /// The number of items in damaged blocks.
+    pub items_lost: u64,
+    /// The number of keys that were dropped because the store had their item twice.
+    pub items_doubled: u64,
+    /// Why the checkpoint or the cold epochs could not be read, which costs no item.
+    pub position_lost: Option<StoreError>,
+    /// Why the journal was not read to its end. Nobody can know how many items followed.
+    pub damaged: Vec<StoreError>,
+}
+
+/// Makes a data directory at `to`, which must be missing or empty, with everything in `from` that
+/// can be read, and its API keys.
+///
+/// # Errors
+/// When `to` is not empty or cannot be written, and when the manifest of `from` is damaged.
+pub fn salvage(
+    from: &ReadOnlyDir,
+    to: &Path,
+    options: &DiskOptions,
+) -> Result<Salvaged, StoreError> {
+    let identity = from.identity();
+    identity.check_store(&*from.files())?;
+    // Before `to` is made, which would then refuse the next attempt.
+    let manifest = Manifest::read(&*from.files())?;
+    manifest.refuse_former(&*from.files())?;
+    let owner = ExpectedOwner {
+        cluster: Some(identity.cluster),
+        counter: identity.counter.clone(),
+        adopt: false,
+        partitioning: identity.partitioning,
+        now_ms: identity.created_at_ms,
+    };
+    let mut dir = DataDir::create(to, &owner)?;
+    // Until the manifest is written, no node may take the directory for a new one.
+    dir.note_store_made()?;
+    if from.files().has(KEYS_FILE)? {
+        copy(&*from.files(), &*dir.files(), KEYS_FILE, None)?;
+    }
+    salvage_files(&from.files(), manifest, &dir.files(), options)
+}
+
+pub(crate) fn salvage_files(
+    from: &Arc<dyn Files>,
+    manifest: Manifest,
+    to: &Arc<dyn Files>,
+    options: &DiskOptions,
+) -> Result<Salvaged, StoreError> {
+    let mut journaled = Journaled::default();
+    let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
+    journaled
+        .keys
+        .values_mut()
+        .for_each(|hashes| hashes.sort_unstable());
+    let filters = Filters::new(options.filters_bytes_max());
+    let mut copies = Copies {
+        journaled: journaled.keys,
+        runs: Vec::new(),
+        lookups: Lookups::default(),
+        committed: CommittedState::new(manifest.partitioning),
+        keys_read: 0,
+    };
+    for entry in &manifest.runs {
+        let filter = filters.make(entry.keys);
+        let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
+        let run = copies.copy(&**from, entry.number, writer)?;
+        match run.keys {
+            0 => to.remove_file(&run::name(entry.number))?,
+            _ => copies.runs.push(run),
+        }
+    }
+    let runs = copies.runs.iter().map(RunEntry::from).collect();
+    let mut committed = copies.committed;
+    let keys: u64 = manifest.runs.iter().map(|run| run.keys).sum();
+    let mut salvaged = Salvaged {
+        items_lost: keys.saturating_sub(copies.keys_read),
+        items_doubled: copies.keys_read - committed.items(),
+        position_lost: None,
+        damaged: of_journal.into_iter().collect(),
+    };
+    let mut epochs = 0;
+    if manifest.checkpoint > 0 {
+        match copy_position(&**from, &**to, &manifest, &mut committed)? {
+            None => epochs = manifest.epochs,
+            Some(damage) => {
+                salvaged.position_lost = Some(damage);
+                // The runs have the batches before those of the journal.
+                committed.end_ingest(&journaled.position, true)?;
+            }
+        }
+        Image::of(&committed, manifest.commit).write(&**to, manifest.checkpoint)?;
+    }
+    Manifest {
+        runs,
+        epochs,
+        ..manifest
+    }
+    .write(&**to)?;
+    Ok(salvaged)
+}
+
+/// What the intact commits of the journal have.
+#[derive(Default)]
+struct Journaled {
+    /// Their batches, and all earlier ones of their epochs.
+    position: Position,
+    keys: BTreeMap<TenantName, Vec<ItemHash>>,
+}
+
+/// The runs of the new store.
+struct Copies {
+    /// The keys of the journal, ascending.
+    journaled: BTreeMap<TenantName, Vec<ItemHash>>,
+    runs: Vec<Run>,
+    lookups: Lookups,
+    committed: CommittedState,
+    /// The number of keys in intact blocks.
+    keys_read: u64,
+}
+
+impl Copies {
+    /// Writes the intact keys of the run `number` that neither the journal nor an earlier run has.
+    fn copy(
+        &mut self,
+        from: &dyn Files,
+        number: u64,
+        mut writer: RunWriter,
+    ) -> Result<Run, StoreError> {
+        let mut buffer = KeyBuffer::default();
+        read_intact(from, number, |tenant, hashes| {
+            self.keys_read += hashes.len() as u64;
+            let journaled = self.journaled.get(tenant).map_or(&[][..], Vec::as_slice);
+            let mut hashes = hashes.to_vec();
+            hashes.retain(|hash| journaled.binary_search(hash).is_err());
+            buffer.push(tenant, &hashes);
+            match buffer.keys.len() < KEYS_AT_ONCE {
+                true => Ok(()),
+                false => self.write_absent(&mut buffer, &mut writer),
+            }
+        })?;
+        self.write_absent(&mut buffer, &mut writer)?;
+        writer.finish()
+    }
+
+    /// Empties `buffer`, and writes those of its keys that no earlier run has.
+    fn write_absent(
+        &mut self,
+        buffer: &mut KeyBuffer,
+        writer: &mut RunWriter,
+    ) -> Result<(), StoreError> {
+        let mut keys = std::mem::take(&mut buffer.keys);
+        self.lookups
+            .remove_known(&buffer.asked(), &mut keys, &self.runs)?;
+        buffer.keys = keys;
+        for (tenant, hashes) in buffer.groups() {
+            self.committed.add_ingested(tenant, hashes.len() as u64);
+            writer.push(tenant, &hashes)?;
+        }
+        buffer.clear();
+        Ok(())
+    }
+}
+
+/// Adds the live epochs to `committed`, and copies the file of the cold ones. Returns the damage
+/// that prevents one of them.
+fn copy_position(
+    from: &dyn Files,
+    to: &dyn Files,
+    manifest: &Manifest,
+    committed: &mut CommittedState,
+) -> Result<Option<StoreError>, StoreError> {
+    let (number, commit) = (manifest.checkpoint, manifest.commit);
+    let mut before = match checkpoint::read(from, number, commit, manifest.partitioning) {
+        Ok(before) => before,
+        Err(damage) => return Ok(Some(damage)),
+    };
+    committed.end_ingest(before.position().live(), before.complete())?;
+    if manifest.epochs != 0 {
+        if let Err(damage) = before.position.open_cold(from, manifest.epochs) {
+            return Ok(Some(damage));
+        }
+        copy(from, to, &epoch_file::name(manifest.epochs), None)?;
+    }
+    Ok(None)
+}
+
+/// Copies the journal up to its first damage, which is returned.
+fn copy_journal(
+    from: &dyn Files,
+    to: &dyn Files,
+    manifest: &Manifest,
+    options: &DiskOptions,
+    journaled: &mut Journaled,
+) -> Result<Option<StoreError>, StoreError> {
+    let mut base = manifest.commit.saturating_add(1);
+    for segment in manifest.first_segment..=last_segment(from)?.max(manifest.first_segment) {
+        let opened = open_segment(from, segment, Some(base));
+        let mut reader = match opened {
+            Ok(reader) => reader,
+            Err(damage) => {
+                Journal::create(to, segment, base, options.journal_ahead_bytes, None)?;
+                return Ok(Some(damage));
+            }
+        };
+        let read = read_commits(&mut reader, journaled);
+        copy(from, to, &journal::name(segment), Some(reader.position))?;
+        if let Err(damage) = read {
+            return Ok(Some(damage));
+        }
+        base = reader.next_commit();
+    }
+    Ok(None)
+}
+
+/// Opens a segment that must begin with the commit `base`, if that is known.
+pub(crate) fn open_segment(
+    files: &dyn Files,
+    segment: u64,
+    base: Option<u64>,
+) -> Result<SegmentReader, StoreError> {
+    let reader = SegmentReader::open(files, segment)?;
+    match base.is_none_or(|base| base == reader.next_commit()) {
+        true => Ok(reader),
+        false => Err(reader.bad_end("commits are missing before this segment")),
+    }
+}
+
+fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result<(), StoreError> {
+    let mut tenants = Vec::new();
+    while let Some(commit) = reader.next()? {
+        tenants.extend(commit.tenants);
+        for key in commit.keys {
+            // The opening of the new store refuses a key without a tenant.
+            if let Some(tenant) = tenants.get(key.tenant().0 as usize) {
+                journaled
+                    .keys
+                    .entry(tenant.clone())
+                    .or_default()
+                    .push(key.hash());
+            }
+        }
+        for (id, last_checksum) in commit.records {
+            let sequences = Sequences::up_to(id.sequence);
+            journaled.position.set(
+                id.partition,
+                id.epoch,
+                EpochPosition {
+                    sequences,
+                    last_checksum,
+                },
+            );
+        }
+    }
+    reader.check_tail()
+}
+
+/// Passes the keys of the intact blocks of a run to `take`. A missing run has none. Returns the
+/// numbers of the damaged blocks that an intact one follows.
+pub(crate) fn read_intact(
+    from: &dyn Files,
+    run: u64,
+    mut take: impl FnMut(&TenantName, &[ItemHash]) -> Result<(), StoreError>,
+) -> Result<Vec<Range<u64>>, StoreError> {
+    let (mut damaged, mut next) = (Vec::new(), 0);
+    if !from.has(&run::name(run))? {
+        return Ok(damaged);
+    }
+    let file = from.open_file(&run::name(run))?;
+    let places = file.len()? / BLOCK_BYTES as u64;
+    let (mut bytes, mut keys) = (vec![0; BLOCK_BYTES], DecodedKeys::default());
+    let mut last = None;
+    // What follows the blocks never passes for one.
+    for number in 0..places.saturating_sub(1) {
+        keys.clear();
+        let is_read = file.read_at(&mut bytes, block_at(number)).is_ok()
+            && block::is_intact(&bytes, run, number)
+            && keys.append(&bytes).is_some()
+            && keys.follow(last.as_ref());
+        if !is_read {
+            continue;
+        }
+        for (tenant, hashes) in keys.groups() {
+            take(tenant, hashes)?;
+        }
+        last = keys.last();
+        damaged.extend((next < number).then_some(next..number));
+        next = number + 1;
+    }
+    Ok(damaged)
+}
+
+/// Copies a file. Its bytes from the offset `intact_bytes` on become zeros.
+fn copy(
+    from: &dyn Files,
+    to: &dyn Files,
+    name: &str,
+    intact_bytes: Option<u64>,
+) -> Result<(), StoreError> {
+    let (source, target) = (from.open_file(name)?, to.create_file(name)?);
+    let length = source.len()?;
+    let end = intact_bytes.map_or(length, |bytes| bytes.min(length));
+    let mut part = vec![0; COPIED_BYTES.min(end) as usize];
+    for at in (0..end).step_by(COPIED_BYTES as usize) {
+        part.truncate((end - at) as usize);
+        source.read_at(&mut part, at)?;
+        target.write_at(&part, at)?;
+    }
+    target.write_zeros(end, length)?;
+    target.sync()
+}

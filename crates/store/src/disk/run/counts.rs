@@ -1,0 +1,250 @@
+//! Counts of tenants in a run, and lists of them.
+//!
+//! Invariant: a count is the difference of two places in the order of the run's keys, so it cannot
+//! differ from the number of keys, as long as the index is right.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+use super::Run;
+use super::block::{self, DecodedKeys, Place};
+use crate::state::tenants::add_up;
+use crate::{StoreError, TenantCounts};
+use headcount_model::{ITEM_HASH_BYTES, ItemHash, Partitioning, TenantName, TenantPartitioning};
+
+/// The greatest hash.
+const LAST_HASH: ItemHash = ItemHash([u8::MAX; ITEM_HASH_BYTES]);
+
+/// A block that was read.
+#[derive(Default)]
+pub(crate) struct LoadedBlock {
+    /// The run and the block.
+    number: Option<(u64, u64)>,
+    bytes: Vec<u8>,
+}
+
+impl LoadedBlock {
+    fn load(&mut self, run: &Run, block: u64) -> Result<(), StoreError> {
+        if self.number != Some((run.number, block)) {
+            self.number = None;
+            run.read_blocks(block, 1, &mut self.bytes)?;
+            self.number = Some((run.number, block));
+        }
+        Ok(())
+    }
+}
+
+impl Run {
+    /// Adds the counts of a tenant to `sum`, which has one for each partition.
+    pub(crate) fn add_counts(
+        &self,
+        tenant: &TenantName,
+        partitioning: Partitioning,
+        (sum, loaded): (&mut [u64], &mut LoadedBlock),
+    ) -> Result<(), StoreError> {
+        let first = self.index.block_of(tenant, &ItemHash([0; _]));
+        if let Some(block) = first
+            && first == self.index.block_of(tenant, &LAST_HASH)
+        {
+            // Nearly all tenants: one look at one block.
+            loaded.load(self, block)?;
+            let found = block::hashes_of(&loaded.bytes, tenant);
+            let (_, hashes) = found.ok_or_else(|| self.bad_block(block))?;
+            let of_tenant = partitioning.of_tenant(tenant.as_str());
+            count(hashes.iter().copied().map(ItemHash), of_tenant, sum);
+            return Ok(());
+        }
+        let mut from = self.place(tenant, &ItemHash([0; _]), loaded)?.before;
+        let mut ranges = partitioning.of_tenant(tenant.as_str()).ranges().peekable();
+        while let Some((partition, _)) = ranges.next() {
+            let to = match ranges.peek() {
+                Some((_, first)) => self.place(tenant, first, loaded)?.before,
+                None => {
+                    let last = self.place(tenant, &LAST_HASH, loaded)?;
+                    last.before + u64::from(last.is_there)
+                }
+            };
+            if let Some(sum) = sum.get_mut(usize::from(partition.0)) {
+                // Only damage that no checksum notices makes this negative.
+                *sum += to.saturating_sub(from);
+            }
+            from = to;
+        }
+        Ok(())
+    }
+
+    /// The place of a key among all keys of the run.
+    fn place(
+        &self,
+        tenant: &TenantName,
+        hash: &ItemHash,
+        loaded: &mut LoadedBlock,
+    ) -> Result<Place, StoreError> {
+        let Some(number) = self.index.block_of(tenant, hash) else {
+            return Ok(Place::default());
+        };
+        loaded.load(self, number)?;
+        let place = block::find(&loaded.bytes, tenant, hash);
+        let place = place.ok_or_else(|| self.bad_block(number))?;
+        Ok(Place {
+            before: self.index.before(number) + place.before,
+            ..place
+        })
+    }
+}
+
+/// Counts the hashes of each partition.
+fn count(
+    hashes: impl ExactSizeIterator<Item = ItemHash>,
+    of_tenant: TenantPartitioning,
+    sums: &mut [u64],
+) {
+    match sums {
+        [sum] => *sum += hashes.len() as u64,
+        sums => hashes.for_each(|hash| sums[usize::from(of_tenant.of(&hash).0)] += 1),
+    }
+}
+
+/// Lists the tenants of a run, ascending.
+struct RunTenants {
+    run: Arc<Run>,
+    partitioning: Partitioning,
+    loaded: LoadedBlock,
+    keys: DecodedKeys,
+    /// The next block, and the next group of the present one.
+    next_block: u64,
+    group: usize,
+}
+
+impl RunTenants {
+    /// Begins with the first tenant for which `is_before` is false.
+    fn new(
+        run: Arc<Run>,
+        partitioning: Partitioning,
+        is_before: &impl Fn(&str) -> bool,
+    ) -> Result<Self, StoreError> {
+        let mut tenants = Self {
+            next_block: run.index.last_before(is_before),
+            run,
+            partitioning,
+            loaded: LoadedBlock::default(),
+            keys: DecodedKeys::default(),
+            group: 0,
+        };
+        while tenants.load()? && is_before(tenants.keys.ends[tenants.group].0.as_str()) {
+            tenants.group += 1;
+        }
+        Ok(tenants)
+    }
+
+    /// Loads the next block if the present one has no more groups. Returns `false` at the end.
+    fn load(&mut self) -> Result<bool, StoreError> {
+        while self.group >= self.keys.ends.len() {
+            if self.next_block >= self.run.blocks() {
+                return Ok(false);
+            }
+            self.loaded.load(&self.run, self.next_block)?;
+            self.keys.clear();
+            let decoded = self.keys.append(&self.loaded.bytes);
+            decoded.ok_or_else(|| self.run.bad_block(self.next_block))?;
+            self.next_block += 1;
+            self.group = 0;
+        }
+        Ok(true)
+    }
+
+    fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+        if !self.load()? {
+            return Ok(None);
+        }
+        let (tenant, hashes) = self.keys.group(self.group);
+        let tenant = tenant.clone();
+        self.group += 1;
+        let mut counts = self.partitioning.zeros();
+        if self.group < self.keys.ends.len() {
+            let of_tenant = self.partitioning.of_tenant(tenant.as_str());
+            count(hashes.iter().copied(), of_tenant, &mut counts);
+            return Ok(Some((tenant, counts)));
+        }
+        // The last tenant of a block may have more keys in the next ones.
+        let sums = (&mut counts[..], &mut self.loaded);
+        self.run.add_counts(&tenant, self.partitioning, sums)?;
+        let last = self.run.index.block_of(&tenant, &LAST_HASH);
+        if let Some(last) = last.filter(|last| *last >= self.next_block) {
+            self.next_block = last;
+            // Its first group has the rest of this tenant.
+            self.load()?;
+            self.group = 1;
+        }
+        Ok(Some((tenant, counts)))
+    }
+}
+
+/// An ascending source of tenants.
+enum Source {
+    Run(Box<RunTenants>),
+    Memory(std::vec::IntoIter<TenantCounts>),
+}
+
+impl Source {
+    fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+        match self {
+            Self::Run(tenants) => tenants.next(),
+            Self::Memory(tenants) => Ok(tenants.next()),
+        }
+    }
+}
+
+/// The tenants of several parts of a store, ascending, with the sums of their counts.
+pub(crate) struct TenantsIter {
+    sources: Vec<Source>,
+    heads: BinaryHeap<Reverse<(TenantCounts, usize)>>,
+}
+
+impl TenantsIter {
+    /// Merges `in_memory`, each ascending, with the tenants of `runs` for which `is_before` is
+    /// false.
+    pub(crate) fn new(
+        in_memory: Vec<Vec<TenantCounts>>,
+        runs: &[Arc<Run>],
+        partitioning: Partitioning,
+        is_before: impl Fn(&str) -> bool,
+    ) -> Result<Self, StoreError> {
+        let in_memory = in_memory.into_iter().map(Vec::into_iter);
+        let mut tenants = Self {
+            sources: in_memory.map(Source::Memory).collect(),
+            heads: BinaryHeap::new(),
+        };
+        for run in runs {
+            let of_run = RunTenants::new(Arc::clone(run), partitioning, &is_before)?;
+            tenants.sources.push(Source::Run(Box::new(of_run)));
+        }
+        for at in 0..tenants.sources.len() {
+            tenants.advance(at)?;
+        }
+        Ok(tenants)
+    }
+
+    fn advance(&mut self, at: usize) -> Result<(), StoreError> {
+        let next = self.sources[at].next()?;
+        self.heads.extend(next.map(|next| Reverse((next, at))));
+        Ok(())
+    }
+
+    /// Returns the next tenant.
+    pub(crate) fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+        let Some(Reverse(((tenant, mut sums), at))) = self.heads.pop() else {
+            return Ok(None);
+        };
+        self.advance(at)?;
+        while let Some(Reverse(((other, _), _))) = self.heads.peek()
+            && *other == tenant
+            && let Some(Reverse(((_, counts), at))) = self.heads.pop()
+        {
+            add_up(&mut sums, &counts);
+            self.advance(at)?;
+        }
+        Ok(Some((tenant, sums)))
+    }
+}

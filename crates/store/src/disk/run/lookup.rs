@@ -1,0 +1,154 @@
+//! Lookups of many keys at once in the runs.
+//!
+//! Invariant: whether a key is known depends on its block only. Filters save reads of blocks.
+//!
+//! Old duplicates need a block for nearly every key. The blocks that the system has in its cache
+//! are read one after the other. The disk gets the requests for all others before the first of them
+//! is waited for: it answers dozens of requests in the time of one.
+
+use smallvec::SmallVec;
+
+use super::filter::Fingerprint;
+use super::search::Search;
+use super::{Run, block};
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use crate::{Key, StoreError};
+use headcount_model::TenantName;
+
+/// Number of keys that are searched in an index together: as many cache misses as a processor has
+/// outstanding.
+const SEARCHED_AT_ONCE: usize = 32;
+
+/// A tenant whose keys are looked up. Their numbers are places in a list of such tenants.
+#[derive(Clone, Copy)]
+pub(crate) struct AskedTenant<'t> {
+    pub(crate) name: &'t TenantName,
+    hash: u64,
+}
+
+impl<'t> AskedTenant<'t> {
+    pub(crate) fn new(name: &'t TenantName) -> Self {
+        let hash = name_hash(name.as_str(), STORED_SEEDS);
+        Self { name, hash }
+    }
+}
+
+/// The tenant of a key.
+fn tenant_of<'t>(tenants: &[AskedTenant<'t>], key: &Key) -> AskedTenant<'t> {
+    tenants[key.tenant().0 as usize]
+}
+
+/// The number of a block, and the index of a key that only this block of the run can contain.
+type Candidate = (u64, usize);
+
+/// What is looked up: tenants, and keys of them.
+type Asked<'a> = (&'a [AskedTenant<'a>], &'a [Key]);
+
+/// Looks keys up. It keeps its buffers, so that a lookup allocates nothing.
+#[derive(Default)]
+pub(crate) struct Lookups {
+    fingerprints: Vec<Fingerprint>,
+    /// The indexes of the keys that the filter lets pass.
+    passed: Vec<usize>,
+    candidates: Vec<Candidate>,
+    /// Those whose blocks the disk has to read.
+    uncached: Vec<Candidate>,
+    /// The indexes of the keys that the run contains.
+    known: Vec<usize>,
+    block: Vec<u8>,
+}
+
+impl Lookups {
+    /// Removes the keys that `runs` contain from `keys`, and keeps the order of the others.
+    pub(crate) fn remove_known<'r>(
+        &mut self,
+        tenants: &[AskedTenant<'_>],
+        keys: &mut Vec<Key>,
+        runs: impl IntoIterator<Item = &'r Run>,
+    ) -> Result<(), StoreError> {
+        let fingerprint = |key: &Key| Fingerprint::of(tenant_of(tenants, key).hash, &key.hash());
+        self.fingerprints.clear();
+        self.fingerprints.extend(keys.iter().map(fingerprint));
+        for run in runs {
+            self.find_candidates(run, (tenants, keys));
+            if self.candidates.is_empty() {
+                continue;
+            }
+            self.find_known(run, (tenants, keys))?;
+            self.known.sort_unstable();
+            remove(keys, &self.known);
+            remove(&mut self.fingerprints, &self.known);
+            if keys.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the keys that `run` may contain, in the order of its blocks.
+    fn find_candidates(&mut self, run: &Run, (tenants, keys): Asked<'_>) {
+        self.candidates.clear();
+        self.passed.clear();
+        match &*run.filter.read() {
+            Some(filter) => filter.ask(&self.fingerprints, &mut self.passed),
+            None => self.passed.extend(0..keys.len()),
+        }
+        for passed in self.passed.chunks(SEARCHED_AT_ONCE) {
+            let keys = passed.iter().map(|at| &keys[*at]);
+            let mut searches: SmallVec<[_; SEARCHED_AT_ONCE]> = keys
+                .map(|key| Search::new(tenant_of(tenants, key).name, key.hash()))
+                .collect();
+            let blocks = run.index.blocks_of(&mut searches).zip(passed);
+            self.candidates
+                .extend(blocks.filter_map(|(block, at)| Some((block?, *at))));
+        }
+        self.candidates.sort_unstable();
+    }
+
+    /// Finds the candidates that `run` contains.
+    fn find_known(&mut self, run: &Run, asked: Asked<'_>) -> Result<(), StoreError> {
+        self.known.clear();
+        self.uncached.clear();
+        for of_block in self.candidates.chunk_by(is_same_block) {
+            match run.read_cached_block(of_block[0].0, &mut self.block)? {
+                true => note_known(run, &self.block, (asked, of_block), &mut self.known)?,
+                false => self.uncached.extend_from_slice(of_block),
+            }
+        }
+        for of_block in self.uncached.chunk_by(is_same_block) {
+            run.read_blocks(of_block[0].0, 1, &mut self.block)?;
+            note_known(run, &self.block, (asked, of_block), &mut self.known)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_same_block(one: &Candidate, other: &Candidate) -> bool {
+    one.0 == other.0
+}
+
+/// Adds the indexes of those keys to `known` that the block `bytes` contains.
+fn note_known(
+    run: &Run,
+    bytes: &[u8],
+    ((tenants, keys), of_block): (Asked<'_>, &[Candidate]),
+    known: &mut Vec<usize>,
+) -> Result<(), StoreError> {
+    for (number, at) in of_block {
+        let key = &keys[*at];
+        let place = block::find(bytes, tenant_of(tenants, key).name, &key.hash());
+        if place.ok_or_else(|| run.bad_block(*number))?.is_there {
+            known.push(*at);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the values at the ascending `indexes`.
+fn remove<T: Copy>(values: &mut Vec<T>, indexes: &[usize]) {
+    for (removed, at) in indexes.iter().enumerate() {
+        let end = indexes.get(removed + 1).copied().unwrap_or(values.len());
+        values.copy_within(at + 1..end, at - removed);
+    }
+    values.truncate(values.len() - indexes.len());
+}

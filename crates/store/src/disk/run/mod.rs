@@ -1,0 +1,367 @@
+//! A run: an immutable file of keys in ascending order.
+//!
+//! Invariant: the file of a run never changes once a manifest contains it. It is removed when it is
+//! obsolete and its last user has released it.
+//!
+//! Layout, little-endian: a header block ([`BLOCK_BYTES`]: magic `HCRN`, version u32, run u64,
+//! CRC-32 of these, zeros); the blocks (see [`block`]); their index (see [`index`]);
+//! the filter's words (see [`filter`]; none if there was no room for it); the footer,
+//! [`FOOT_BYTES`]: magic `HCRF`, run u64, blocks u64, keys u64, index bytes u64, filter bytes u64,
+//! CRC-32 of the index, CRC-32 of the filter, CRC-32 of the preceding footer bytes.
+
+pub(crate) mod block;
+pub(crate) mod budget;
+pub(crate) mod counts;
+pub(crate) mod filter;
+pub(crate) mod filters;
+pub(crate) mod index;
+pub(crate) mod lookup;
+pub(crate) mod merge_iter;
+pub(crate) mod name_heads;
+pub(crate) mod search;
+pub(crate) mod writer;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::fs::vfs::{DiskFile, Files};
+use crate::util::bytes::{Cursor, Format, append_checksum, layout};
+use crate::{KEY_BYTES, StoreError};
+use block::BLOCK_BYTES;
+use budget::Share;
+use filter::Filter;
+use filters::RunFilter;
+use index::Index;
+
+/// Version 2: the bits of filters are fields of the fingerprint. Version 3: blocks have the names
+/// of tenants instead of their numbers.
+pub(crate) const FORMAT: Format = Format {
+    magic: b"HCRN",
+    version: 3,
+    what: "a run",
+};
+const FOOT_MAGIC: [u8; 4] = *b"HCRF";
+pub(crate) const FOOT_BYTES: u64 = (FOOT_MAGIC.len() + Foot::BYTES + 4) as u64;
+
+/// Number of bytes per read of a filter: a multiple of its block size.
+pub(crate) const FILTER_READ_BYTES: u64 = 1 << 18;
+
+/// What is wrong with a damaged block.
+pub(crate) const BAD_BLOCK: &str = "a block does not match its checksum";
+
+/// Returns the file name of a run.
+pub(crate) fn name(run: u64) -> String {
+    format!("run-{run:016x}")
+}
+
+/// An open run. Its index and its filter, as far as the budget allows, are in memory; its blocks
+/// are on disk.
+pub(crate) struct Run {
+    pub(crate) number: u64,
+    pub(crate) keys: u64,
+    file: DiskFile,
+    foot: Foot,
+    pub(crate) index: Index,
+    pub(crate) filter: Arc<RunFilter>,
+    files: Arc<dyn Files>,
+    obsolete: AtomicBool,
+}
+
+layout! {
+    /// The footer of a run, without its magic bytes and its checksum.
+    pub(crate) struct Foot {
+        run: u64,
+        blocks: u64,
+        keys: u64,
+        index_bytes: u64,
+        filter_bytes: u64,
+        index_crc: u32,
+        filter_crc: u32,
+    }
+}
+
+impl Foot {
+    /// The whole footer.
+    pub(crate) fn seal(&self) -> Vec<u8> {
+        let mut out = [&FOOT_MAGIC[..], &self.encode()].concat();
+        append_checksum(&mut out);
+        out
+    }
+
+    /// Decodes the whole footer. Returns `None` if it is damaged.
+    pub(crate) fn unseal(bytes: &[u8]) -> Option<Self> {
+        let mut cursor = Cursor::checked(bytes)?;
+        cursor.array().filter(|magic| *magic == FOOT_MAGIC)?;
+        Self::decode(&mut cursor).filter(|_| cursor.remaining() == 0)
+    }
+
+    /// The offset of the index.
+    pub(crate) fn index_at(&self) -> Option<u64> {
+        self.blocks.checked_add(1)?.checked_mul(BLOCK_BYTES as u64)
+    }
+
+    /// The offset of the filter.
+    pub(crate) fn filter_at(&self) -> Option<u64> {
+        self.index_at()?.checked_add(self.index_bytes)
+    }
+
+    /// The length of the whole file.
+    pub(crate) fn file_bytes(&self) -> Option<u64> {
+        self.filter_at()?
+            .checked_add(self.filter_bytes)?
+            .checked_add(FOOT_BYTES)
+    }
+}
+
+impl Run {
+    /// Makes a run from a file that was just written.
+    pub(crate) fn new(
+        files: Arc<dyn Files>,
+        file: DiskFile,
+        foot: Foot,
+        index: Index,
+        filter: Arc<RunFilter>,
+    ) -> Self {
+        Self {
+            number: foot.run,
+            keys: foot.keys,
+            file,
+            foot,
+            index,
+            filter,
+            files,
+            obsolete: AtomicBool::new(false),
+        }
+    }
+
+    /// Opens a run of a manifest and reads its index. [`Self::read_filter`] reads its filter.
+    pub(crate) fn open(files: Arc<dyn Files>, number: u64, keys: u64) -> Result<Self, StoreError> {
+        let file = files.open_file(&name(number))?;
+        let len = file.len()?;
+        if len < BLOCK_BYTES as u64 + FOOT_BYTES {
+            return Err(file.damaged(len, "the file is shorter than any run"));
+        }
+        file.check_numbered_head(&FORMAT, number)?;
+        let foot_at = len - FOOT_BYTES;
+        let mut bytes = [0; FOOT_BYTES as usize];
+        file.read_at(&mut bytes, foot_at)?;
+        let foot = Foot::unseal(&bytes)
+            .filter(|foot| (foot.run, foot.keys) == (number, keys))
+            .filter(|foot| foot.file_bytes() == Some(len))
+            .filter(|foot| foot.filter_bytes.is_multiple_of(filter::BLOCK_BYTES as u64))
+            .ok_or_else(|| file.damaged(foot_at, "the footer is corrupt"))?;
+        let index_at = foot.index_at().unwrap_or_default();
+        let filter_at = foot.filter_at().unwrap_or_default();
+        // The footer's lengths add up to the length of the file, so the index cannot need much more
+        // memory than the file has bytes.
+        let mut index = vec![0; (filter_at - index_at) as usize];
+        file.read_at(&mut index, index_at)?;
+        if crc32fast::hash(&index) != foot.index_crc {
+            return Err(file.damaged(index_at, "the index does not match its checksum"));
+        }
+        let index = Index::decode(&index)
+            .filter(|index| (index.blocks(), index.keys()) == (foot.blocks, foot.keys))
+            .ok_or_else(|| file.damaged(index_at, "the index has an invalid field"))?;
+        let filter = RunFilter::new(keys);
+        Ok(Self::new(files, file, foot, index, filter))
+    }
+
+    /// The share of the filter with the size that it has in the file.
+    pub(crate) fn stored_share(&self) -> Share {
+        Share {
+            keys: self.keys,
+            bytes: self.foot.filter_bytes,
+            is_fixed: false,
+        }
+    }
+
+    /// Reads the filter and folds it to `bytes`. If `bytes` is 0, only verifies its checksum.
+    /// Returns none once `is_cancelled`.
+    pub(crate) fn read_filter(
+        &self,
+        bytes: u64,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<Option<Filter>, StoreError> {
+        let stored_bytes = self.foot.filter_bytes;
+        let folds = filter::folds(stored_bytes, bytes);
+        let start = self.foot.filter_at().unwrap_or_default();
+        let mut filter = (bytes > 0).then(|| Filter::new(bytes));
+        let mut crc = crc32fast::Hasher::new();
+        let mut part = vec![0; stored_bytes.min(FILTER_READ_BYTES) as usize];
+        for from in (0..stored_bytes).step_by(FILTER_READ_BYTES as usize) {
+            if is_cancelled() {
+                return Ok(None);
+            }
+            part.truncate((stored_bytes - from) as usize);
+            self.read_filter_part(&mut part, from)?;
+            crc.update(&part);
+            if let Some(filter) = &mut filter {
+                filter.add_folded(&part, from as usize / filter::BLOCK_BYTES, folds);
+            }
+        }
+        if crc.finalize() != self.foot.filter_crc {
+            let detail = "the filter does not match its checksum";
+            return Err(self.file.damaged(start, detail));
+        }
+        Ok(filter)
+    }
+
+    /// Reads a part of the stored filter, from the start of a block. It is not verified.
+    pub(crate) fn read_filter_part(&self, bytes: &mut [u8], from: u64) -> Result<(), StoreError> {
+        let start = self.foot.filter_at().unwrap_or_default();
+        self.file.read_at(bytes, start + from)
+    }
+
+    /// Identifies the content of the run: two runs of one store that have the same fingerprint have
+    /// the same keys.
+    pub(crate) fn fingerprint(&self) -> String {
+        let Foot {
+            run,
+            keys,
+            index_crc,
+            filter_crc,
+            ..
+        } = self.foot;
+        format!("{run:x}-{keys:x}-{index_crc:08x}{filter_crc:08x}")
+    }
+
+    /// Reads bytes of the file, from the start of a block, and verifies the blocks among them.
+    pub(crate) fn read_intact_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
+        self.file.read_at(bytes, offset)?;
+        let index_at = self.foot.index_at().unwrap_or_default();
+        for (at, block) in (offset..)
+            .step_by(BLOCK_BYTES)
+            .zip(bytes.chunks(BLOCK_BYTES))
+        {
+            let number = (at / BLOCK_BYTES as u64).checked_sub(1);
+            let number = number.filter(|_| at < index_at);
+            if let Some(number) = number
+                && !block::is_intact(block, self.number, number)
+            {
+                return Err(self.bad_block(number));
+            }
+        }
+        Ok(())
+    }
+
+    /// Size of the file in bytes.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.foot.file_bytes().unwrap_or_default()
+    }
+
+    /// The number of keys, or more if long names make them larger than most. Compactions compare
+    /// runs by it, because they take as long as there are bytes.
+    pub(crate) fn weight(&self) -> u64 {
+        let full_blocks = self.blocks().saturating_sub(1);
+        self.keys
+            .max(full_blocks * (BLOCK_BYTES / KEY_BYTES) as u64)
+    }
+
+    /// The number of blocks.
+    pub(crate) fn blocks(&self) -> u64 {
+        self.index.blocks()
+    }
+
+    /// Marks the run as obsolete: no manifest contains it any more, and its last user removes its
+    /// file.
+    pub(crate) fn retire(&self) {
+        self.obsolete.store(true, Ordering::Release);
+        self.filter.retire();
+    }
+
+    /// Reads a block into `bytes` and verifies its checksum, if the system has it in its cache.
+    /// Otherwise returns `false`, and the system begins to read it.
+    pub(crate) fn read_cached_block(
+        &self,
+        number: u64,
+        bytes: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        bytes.resize(BLOCK_BYTES, 0);
+        if !self.file.read_cached_at(bytes, block_at(number))? {
+            return Ok(false);
+        }
+        match block::is_intact(bytes, self.number, number) {
+            true => Ok(true),
+            false => Err(self.bad_block(number)),
+        }
+    }
+
+    /// Reads `count` blocks, starting with block `first`, into `bytes`, and verifies their
+    /// checksums.
+    pub(crate) fn read_blocks(
+        &self,
+        first: u64,
+        count: u64,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        bytes.resize(count as usize * BLOCK_BYTES, 0);
+        self.file.read_at(bytes, block_at(first))?;
+        for (number, block) in (first..).zip(bytes.chunks(BLOCK_BYTES)) {
+            if !block::is_intact(block, self.number, number) {
+                return Err(self.bad_block(number));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the error for a damaged block.
+    pub(crate) fn bad_block(&self, number: u64) -> StoreError {
+        self.wrong_block(number, BAD_BLOCK)
+    }
+
+    /// Makes the error for a block with this fault.
+    pub(crate) fn wrong_block(&self, number: u64, detail: &'static str) -> StoreError {
+        self.file.damaged(block_at(number), detail)
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        if self.obsolete.load(Ordering::Acquire) {
+            // If the removal fails, the next opening removes the file, because no manifest contains
+            // it. A file of that name that another process made is not removed.
+            let name = name(self.number);
+            let is_ours = self.file.id().is_ok_and(|id| {
+                let checked = self.files.check_name(&name, &self.file, id);
+                checked.is_ok()
+            });
+            if is_ours {
+                let _ = self.files.remove(&name);
+                self.file.free();
+            }
+        }
+    }
+}
+
+/// The offset of a block.
+pub(crate) fn block_at(number: u64) -> u64 {
+    (number + 1) * BLOCK_BYTES as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn feet_survive_the_round_trip_and_damage_is_noticed(
+            numbers: [u64; 5],
+            crcs: [u32; 2],
+            at in 0..FOOT_BYTES as usize,
+            flip in 1_u8..=255,
+        ) {
+            let [run, blocks, keys, index_bytes, filter_bytes] = numbers;
+            let [index_crc, filter_crc] = crcs;
+            let foot = Foot {
+                run, blocks, keys, index_bytes, filter_bytes, index_crc, filter_crc,
+            };
+            let mut bytes = foot.seal();
+            prop_assert_eq!(Foot::unseal(&bytes), Some(foot));
+            let _ = foot.file_bytes();
+            bytes[at] ^= flip;
+            prop_assert_eq!(Foot::unseal(&bytes), None);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Writes a run.
+//!
+//! Invariant: a run that [`RunWriter::finish`] returns is on disk completely. Its name becomes
+//! durable when the manifest is written.
+
+use std::sync::Arc;
+
+use super::block::{BLOCK_BYTES, BlockBuilder};
+use super::filter::{Filter, Fingerprint};
+use super::filters::RunFilter;
+use super::index::{Index, between};
+use super::{FORMAT, Foot, Run, name};
+use crate::StoreError;
+use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use headcount_model::{ItemHash, TenantName};
+
+/// Size in bytes of the write buffer.
+const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
+
+/// Number of keys that are added to the filter at once.
+const FINGERPRINTS_AT_ONCE: usize = 256;
+
+/// Writes ascending keys as a run. Beyond the index and the filter of the run, its memory is
+/// bounded.
+pub(crate) struct RunWriter {
+    files: Arc<dyn Files>,
+    file: DiskFile,
+    number: u64,
+    block: BlockBuilder,
+    buffer: Vec<u8>,
+    written: u64,
+    synced: u64,
+    index: Index,
+    /// The last tenant of the block before.
+    last_tenant: Option<TenantName>,
+    filter: Arc<RunFilter>,
+    /// The fingerprints of keys that are not in the filter yet.
+    fingerprints: Vec<Fingerprint>,
+}
+
+impl RunWriter {
+    /// Starts the run `number` with an empty filter.
+    pub(crate) fn create(
+        files: Arc<dyn Files>,
+        number: u64,
+        filter: Arc<RunFilter>,
+    ) -> Result<Self, StoreError> {
+        let file = files.create_file(&name(number))?;
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES + BLOCK_BYTES);
+        buffer.extend(FORMAT.numbered_head(number));
+        buffer.resize(BLOCK_BYTES, 0);
+        Ok(Self {
+            files,
+            file,
+            number,
+            block: BlockBuilder::new(),
+            buffer,
+            written: 0,
+            synced: 0,
+            index: Index::default(),
+            last_tenant: None,
+            filter,
+            fingerprints: Vec::with_capacity(FINGERPRINTS_AT_ONCE),
+        })
+    }
+
+    /// Appends the next keys, which are of one tenant.
+    pub(crate) fn push(
+        &mut self,
+        tenant: &TenantName,
+        mut hashes: &[ItemHash],
+    ) -> Result<(), StoreError> {
+        let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
+        for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {
+            let fingerprints = hashes.iter().map(|hash| Fingerprint::of(of_tenant, hash));
+            self.fingerprints.extend(fingerprints);
+            if self.fingerprints.len() >= FINGERPRINTS_AT_ONCE {
+                self.add_to_filter();
+            }
+        }
+        while let Some(first) = hashes.first() {
+            if self.block.is_empty() {
+                let (name, hash) = between(self.last_tenant.as_ref(), tenant, *first);
+                self.index.push(&name, hash);
+            }
+            let taken = self.block.push(tenant, hashes);
+            self.index.add_keys(taken);
+            hashes = &hashes[taken..];
+            if !hashes.is_empty() {
+                self.end_block()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the rest and syncs the file.
+    pub(crate) fn finish(mut self) -> Result<Run, StoreError> {
+        if !self.block.is_empty() {
+            self.end_block()?;
+        }
+        self.add_to_filter();
+        let mut index_crc = crc32fast::Hasher::new();
+        let mut index_bytes = 0;
+        for block in 0..self.index.blocks() {
+            let entry = self.index.encode(block);
+            index_crc.update(&entry);
+            index_bytes += entry.len() as u64;
+            self.put(&entry)?;
+        }
+        let (filter_bytes, filter_crc) = self.put_filter()?;
+        let foot = Foot {
+            run: self.number,
+            blocks: self.index.blocks(),
+            keys: self.index.keys(),
+            index_bytes,
+            filter_bytes,
+            index_crc: index_crc.finalize(),
+            filter_crc,
+        };
+        self.put(&foot.seal())?;
+        self.flush()?;
+        debug_assert_eq!(Some(self.written), foot.file_bytes());
+        self.file.sync()?;
+        self.index.finish();
+        Ok(Run::new(
+            self.files,
+            self.file,
+            foot,
+            self.index,
+            self.filter,
+        ))
+    }
+
+    /// Writes the filter. Returns its length and checksum.
+    fn put_filter(&mut self) -> Result<(u64, u32), StoreError> {
+        let filter = Arc::clone(&self.filter);
+        let written = {
+            let filter = filter.read();
+            let bytes = filter.as_ref().map_or(&[][..], Filter::bytes);
+            for part in bytes.chunks(BUFFER_BYTES) {
+                self.put(part)?;
+            }
+            (bytes.len() as u64, crc32fast::hash(bytes))
+        };
+        filter.end_building();
+        Ok(written)
+    }
+
+    fn add_to_filter(&mut self) {
+        self.filter.add(&self.fingerprints);
+        self.fingerprints.clear();
+    }
+
+    fn end_block(&mut self) -> Result<(), StoreError> {
+        let number = self.index.blocks().saturating_sub(1);
+        self.last_tenant = self.block.finish(self.number, number, &mut self.buffer);
+        self.flush_if_full()
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.buffer.extend_from_slice(bytes);
+        self.flush_if_full()
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), StoreError> {
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), StoreError> {
+        self.file.write_at(&self.buffer, self.written)?;
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
+        if self.written - self.synced >= SYNC_BYTES {
+            self.file.sync()?;
+            self.synced = self.written;
+        }
+        Ok(())
+    }
+}

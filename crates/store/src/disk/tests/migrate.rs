@@ -1,0 +1,103 @@
+//! The conversion of a store of an earlier release, interrupted at every operation.
+//!
+//! Invariant: see [`crate::disk::engine::migrate`].
+
+use std::fs;
+use std::sync::Arc;
+
+use crate::disk::engine::shared::Background;
+use crate::disk::sample::{ITEMS, count, options};
+use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::{DiskOptions, DiskStore};
+use crate::fs::vfs::Files;
+use crate::verify::recount;
+use crate::{Store, StoreError, StoreReader, StoreShape};
+use headcount_model::Partitioning;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
+
+/// The files of a killed store that must be converted.
+fn former() -> SimFiles {
+    fixture("124013a")
+}
+
+fn fixture(release: &str) -> SimFiles {
+    let files = SimFiles::new();
+    for entry in fs::read_dir(format!("{FIXTURES}/{release}/folder")).expect("a fixture") {
+        let path = entry.expect("a file").path();
+        let name = path.file_name().expect("a name").to_string_lossy();
+        let file = files.create(&name).expect("made");
+        let bytes = fs::read(&path).expect("read");
+        file.write_at(&bytes, 0).expect("written");
+        file.sync().expect("synced");
+    }
+    files.sync_dir().expect("synced");
+    files
+}
+
+fn open(files: &SimFiles) -> Result<DiskStore, StoreError> {
+    open_with(files, options())
+}
+
+fn open_with(files: &SimFiles, options: DiskOptions) -> Result<DiskStore, StoreError> {
+    let shape = StoreShape {
+        partitioning: Partitioning::SINGLE,
+    };
+    let files = Arc::new(files.clone());
+    DiskStore::recover_files(files, None, shape, options, Background::Waiters)
+}
+
+#[test]
+fn an_interrupted_conversion_begins_again() {
+    let well = former();
+    let before = well.operations();
+    let items = open(&well).expect("converted").reader().committed().items();
+    let operations = well.operations() - before;
+    assert!(items > 100 && operations > 20, "{items}, {operations}");
+    for at in 1..=operations {
+        let files = former();
+        files.inject(Some((Fault::Crash, at)));
+        drop(open(&files));
+        files.crash(&mut Random(at));
+        files.inject(None);
+        let store = open(&files).expect("converted");
+        let report = recount(&store.reader()).expect("recounted");
+        assert_eq!((report.items, report.differences), (items, vec![]), "{at}");
+    }
+}
+
+#[test]
+fn a_store_without_its_journal_is_not_converted() {
+    let files = former();
+    let names = files.list().expect("listed").into_iter();
+    for name in names.filter(|name| name.starts_with("journal-")) {
+        files.remove(&name).expect("removed");
+    }
+    let refused = open(&files).err().expect("commits are missing");
+    assert!(refused.to_string().contains("journal-"), "{refused}");
+}
+
+#[test]
+fn a_store_with_names_in_runs_and_cold_epochs_knows_its_items() {
+    let mut store = open(&fixture("440f09e")).expect("opened");
+    let position = store.reader().committed().position().clone();
+    assert!(position.cold().is_some());
+    assert_eq!(position.whole().expect("read").len(), 11);
+    for item in 0..=ITEMS {
+        count(&mut store, item).expect("counted");
+    }
+    let report = recount(&store.reader()).expect("recounted");
+    assert_eq!((report.items, report.differences), (ITEMS + 1, vec![]));
+}
+
+#[test]
+fn a_conversion_moves_epochs_out_of_memory() {
+    let none_live = DiskOptions {
+        live_epochs_max: 0,
+        ..options()
+    };
+    let store = open_with(&former(), none_live).expect("converted");
+    let position = store.reader().committed().position().clone();
+    assert!(position.cold().is_some());
+    assert_eq!(position.whole().expect("read").len(), 2);
+}

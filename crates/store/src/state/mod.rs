@@ -1,0 +1,16 @@
+//! What a store knows besides its keys: the staged batch, the committed totals and position, and
+//! the files that keep them.
+//!
+//! Invariant: nothing here knows runs or memtables.
+
+pub(crate) mod checkpoint;
+pub(crate) mod committed_state;
+pub(crate) mod distinct;
+pub(crate) mod epoch_file;
+pub(crate) mod frames;
+pub(crate) mod growth_sample;
+pub(crate) mod key;
+pub(crate) mod recent_epochs;
+pub(crate) mod stored_position;
+pub(crate) mod tenants;
+pub(crate) mod write_batch;

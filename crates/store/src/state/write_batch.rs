@@ -1,0 +1,168 @@
+//! The write batch: the changes that a store has staged since its last commit, except the keys
+//! themselves.
+//!
+//! Invariant: the numbers of new tenants continue those of the memtable, in order and without gaps.
+
+use hashbrown::HashMap;
+
+use headcount_model::{BatchId, Partition, TenantName};
+
+use super::tenants::Tenants;
+use crate::{Key, StoreError, TenantNumber};
+
+/// Changes that the next commit makes: tenants that are new in the memtable, added counts, applied
+/// batches.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WriteBatch {
+    tenants: Vec<TenantName>,
+    numbers: HashMap<TenantName, TenantNumber>,
+    added: Vec<(TenantNumber, Partition, u64)>,
+    records: Vec<(BatchId, u32)>,
+    complete: Option<bool>,
+}
+
+impl WriteBatch {
+    /// Returns the number of a tenant that `committed` does not have. A new tenant gets the next
+    /// one.
+    ///
+    /// # Errors
+    /// [`StoreError::TenantsExhausted`] when all numbers are taken.
+    pub(crate) fn number_or_new(
+        &mut self,
+        committed: &Tenants,
+        tenant: &TenantName,
+    ) -> Result<TenantNumber, StoreError> {
+        if let Some(number) = self.numbers.get(tenant) {
+            return Ok(*number);
+        }
+        let next = committed.len() + self.tenants.len();
+        let number = TenantNumber(u32::try_from(next).map_err(|_| StoreError::TenantsExhausted)?);
+        self.tenants.push(tenant.clone());
+        self.numbers.insert(tenant.clone(), number);
+        Ok(number)
+    }
+
+    /// Gives the tenants of `keys`, which are those of the write batch, the numbers that they have
+    /// in an empty memtable. Their present numbers are those in `committed`.
+    pub(crate) fn renumber(&mut self, committed: &Tenants, keys: &mut [Key]) {
+        let staged = std::mem::take(&mut self.tenants);
+        self.numbers.clear();
+        let mut numbers = HashMap::new();
+        let mut renumber = |number: &mut TenantNumber| {
+            let next = TenantNumber(numbers.len() as u32);
+            let present = *number;
+            *number = *numbers.entry(present).or_insert_with(|| {
+                let name = name_of(present, committed, &staged);
+                self.tenants.extend(name.cloned());
+                next
+            });
+        };
+        for key in keys {
+            let mut number = key.tenant();
+            renumber(&mut number);
+            *key = key.with(number);
+        }
+        for (number, ..) in &mut self.added {
+            renumber(number);
+        }
+        let numbers = self.tenants.iter().cloned().zip((0..).map(TenantNumber));
+        self.numbers.extend(numbers);
+    }
+
+    /// Adds to a tenant's count.
+    #[inline]
+    pub(crate) fn add(&mut self, number: TenantNumber, partition: Partition, added: u64) {
+        match self.added.last_mut() {
+            _ if added == 0 => {}
+            Some((last, of, sum)) if (*last, *of) == (number, partition) => *sum += added,
+            _ => self.added.push((number, partition, added)),
+        }
+    }
+
+    /// Adds keys to the counts of their tenants. A key counts for the partition that its item
+    /// belongs to, in which a recount finds it.
+    pub(crate) fn count_keys(&mut self, committed: &Tenants, keys: &[Key]) {
+        let partitioning = committed.partitioning();
+        if let Some(only) = partitioning.only() {
+            for key in keys {
+                self.add(key.tenant(), only, 1);
+            }
+            return;
+        }
+        for keys in keys.chunk_by(|one, next| one.tenant() == next.tenant()) {
+            let Some(number) = keys.first().map(Key::tenant) else {
+                continue;
+            };
+            let name = name_of(number, committed, &self.tenants).map(TenantName::as_str);
+            let of_tenant = partitioning.of_tenant(name.unwrap_or_default());
+            for key in keys {
+                self.add(number, of_tenant.of(&key.hash()), 1);
+            }
+        }
+    }
+
+    /// Records an applied batch.
+    pub(crate) fn record(&mut self, id: BatchId, checksum: u32) {
+        self.records.push((id, checksum));
+    }
+
+    /// Sets whether the store is complete.
+    pub(crate) fn set_complete(&mut self, complete: bool) {
+        self.complete = Some(complete);
+    }
+
+    /// New tenants, in order of their numbers, which continue those of the memtable.
+    pub(crate) fn tenants(&self) -> &[TenantName] {
+        &self.tenants
+    }
+
+    /// Added counts, in any order. Several entries of one tenant and partition add up.
+    pub(crate) fn added(&self) -> impl Iterator<Item = (TenantNumber, Partition, u64)> {
+        self.added.iter().copied()
+    }
+
+    /// Added counts with the names of the tenants, which `committed` has by now.
+    pub(crate) fn added_by_name<'t>(
+        &'t self,
+        committed: &'t Tenants,
+    ) -> impl Iterator<Item = (&'t TenantName, u64)> {
+        let name = |number: TenantNumber| committed.names().get(number.0 as usize);
+        self.added()
+            .filter_map(move |(number, _, added)| Some((name(number)?, added)))
+    }
+
+    /// Applied batches with their checksums, in the order in which they were applied.
+    pub(crate) fn records(&self) -> &[(BatchId, u32)] {
+        &self.records
+    }
+
+    /// The new completeness, if it changes.
+    pub(crate) fn complete(&self) -> Option<bool> {
+        self.complete
+    }
+
+    /// Whether the write batch is empty.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.records.is_empty() && self.complete.is_none()
+    }
+
+    /// Empties the write batch. Its memory is kept for the next one.
+    pub(crate) fn clear(&mut self) {
+        self.tenants.clear();
+        self.numbers.clear();
+        self.added.clear();
+        self.records.clear();
+        self.complete = None;
+    }
+}
+
+/// The name of a tenant, which is in the memtable or among the `staged` ones.
+fn name_of<'t>(
+    number: TenantNumber,
+    committed: &'t Tenants,
+    staged: &'t [TenantName],
+) -> Option<&'t TenantName> {
+    let (names, at) = (committed.names(), number.0 as usize);
+    let new = || staged.get(at.checked_sub(names.len())?);
+    names.get(at).or_else(new)
+}
