@@ -7,42 +7,18 @@
     allow(clippy::disallowed_methods, reason = "tests spawn tasks directly")
 )]
 
-mod answer;
-mod anti_entropy;
-mod apply;
-mod backup;
-mod barriers;
 pub mod catch_up;
-mod cold_epochs;
-#[cfg(test)]
-mod commit_delay_tests;
-mod control;
-mod executor;
-mod fetch;
-mod full;
-#[cfg(test)]
-mod full_tests;
-#[cfg(test)]
-mod halt_tests;
-mod handover;
-mod local;
-mod loss_acceptance;
-#[cfg(test)]
-mod loss_acceptance_tests;
-mod meters;
-mod peer;
-mod pending;
-mod progress;
+mod query;
+mod replication;
 pub mod snapshot;
 mod task;
-mod waiting;
 
-pub use anti_entropy::{AntiEntropy, AntiEntropyOptions, Cluster, NotReached, Peers};
-pub use apply::{Applied, apply};
-pub use backup::{BackupChunks, Backups, CopyFiles, PassBarriers};
-pub use barriers::{Barriers, NoBarrier};
-pub use control::{ControlError, CounterControl};
-pub use executor::host;
-pub use handover::{Handover, NotHandedOver};
-pub use local::{Disconnected, LocalCounter};
+pub use query::local::{Disconnected, LocalCounter};
+pub use replication::anti_entropy::{AntiEntropy, AntiEntropyOptions, Cluster, NotReached, Peers};
+pub use replication::backup::{BackupChunks, Backups, CopyFiles, PassBarriers};
+pub use replication::barriers::{Barriers, NoBarrier};
+pub use replication::handover::{Handover, NotHandedOver};
+pub use task::apply::{Applied, apply};
+pub use task::control::{ControlError, CounterControl};
+pub use task::executor::host;
 pub use task::{CounterError, CounterTask};

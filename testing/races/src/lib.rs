@@ -12,5 +12,5 @@ pub mod wake_ups;
 
 /// The index of queries that wait for a commit. The counter does not export it.
 #[cfg_attr(not(test), expect(dead_code, reason = "no scenario needs all of it"))]
-#[path = "../../../crates/counter/src/waiting.rs"]
+#[path = "../../../crates/counter/src/query/waiting.rs"]
 mod waiting;

@@ -19,16 +19,16 @@ use headcount_model::{BatchId, Sequence};
 use headcount_telemetry as telemetry;
 
 /// Maximum queries that wait for batches or for completeness; further ones are rejected.
-pub(super) const WAITING_MAX: usize = 2_048;
+pub(crate) const WAITING_MAX: usize = 2_048;
 
 /// Maximum queries that wait for barriers; further ones are rejected. Their limit is separate,
 /// because a counter that covers nothing leaves the other queries waiting but can still prove a
 /// barrier.
-pub(super) const PROVING_MAX: usize = 256;
+pub(crate) const PROVING_MAX: usize = 256;
 
 /// One thing that a query lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lack {
+pub(crate) enum Lack {
     /// Completeness: the counter has everything that it should have.
     Completeness,
     /// The commit of this batch.
@@ -39,7 +39,7 @@ pub(super) enum Lack {
 
 /// The task has ended: nothing more will arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TaskEnded;
+pub(crate) struct TaskEnded;
 
 /// The waiters, by what they lack and a unique number.
 type Index = BTreeMap<(Lack, u64), oneshot::Sender<()>>;
@@ -52,7 +52,7 @@ struct WaiterIndex {
 }
 
 /// The queries that wait for a counter's task.
-pub(super) struct Waiters {
+pub(crate) struct Waiters {
     state: Mutex<WaiterIndex>,
     /// Number of entries in the index. Changed under its lock, read without it.
     registered: AtomicUsize,
@@ -62,13 +62,13 @@ pub(super) struct Waiters {
 }
 
 /// A permit to wait, released when it is dropped.
-pub(super) struct WaitPermit<'w> {
+pub(crate) struct WaitPermit<'w> {
     taken: &'w AtomicUsize,
     gauge: &'w Gauge,
 }
 
 /// A registered waiter, until it is woken or dropped.
-pub(super) struct Registered<'w> {
+pub(crate) struct Registered<'w> {
     waiters: &'w Waiters,
     key: (Lack, u64),
     woken: oneshot::Receiver<()>,

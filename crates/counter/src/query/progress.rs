@@ -16,7 +16,7 @@ use headcount_model::{BatchId, Epoch, LossId, Partition, Sequence};
 
 /// Counters of this incarnation.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct TaskStats {
+pub(crate) struct TaskStats {
     /// Age of the last applied batch when it was committed, in milliseconds.
     pub lag_ms: u64,
     /// When that was.
@@ -39,7 +39,7 @@ pub(super) struct TaskStats {
 
 impl TaskStats {
     /// Adds a commit to the mean, with the weight of a round trip in that of TCP (RFC 6298).
-    pub(super) fn add_commit(&mut self, duration: Duration) {
+    pub(crate) fn add_commit(&mut self, duration: Duration) {
         let commit_us = duration.as_micros() as u64;
         self.commit_us = match self.commit_us {
             0 => commit_us,
@@ -107,11 +107,11 @@ struct Shared {
 }
 
 /// The task's end. Dropping it reports to all waiters that the task has ended.
-pub(super) struct Progress(Arc<Shared>);
+pub(crate) struct Progress(Arc<Shared>);
 
 /// The queries' end; cheap to clone.
 #[derive(Clone)]
-pub(super) struct Watching(Arc<Shared>);
+pub(crate) struct Watching(Arc<Shared>);
 
 impl Progress {
     pub(crate) fn new() -> (Self, Watching) {

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::CounterTask;
-use crate::control::Command;
-use crate::waiting::WAITING_MAX;
+use crate::query::waiting::WAITING_MAX;
+use crate::task::control::Command;
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
     Acceptance, Batch, BatchId, Epoch, ItemHash, Partition, PartitionCounts, Partitioning,
@@ -20,7 +20,6 @@ use headcount_model::{
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
 
-#[path = "busy_reader_tests.rs"]
 mod busy_reader;
 use busy_reader::Busy;
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::batch;
 use crate::apply;
-use crate::local::CommittedGuard;
+use crate::query::local::CommittedGuard;
 use headcount_model::{ItemHash, KeptGeneration, PartitionCounts, TenantName, TenantRange};
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{

@@ -8,7 +8,7 @@ use headcount_model::{Acceptance, AcceptanceEffect, LossId};
 use headcount_store::{Store, StoreReader};
 
 /// The identity of this counter.
-pub(super) struct Own {
+pub(crate) struct Own {
     pub name: String,
     /// The incarnation: random, new at every start.
     pub life: u64,

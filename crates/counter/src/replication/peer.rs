@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 
-use super::LocalCounter;
-use super::snapshot::SnapshotEncoder;
+use crate::LocalCounter;
+use crate::snapshot::SnapshotEncoder;
 use headcount_rpc::{Peer, QueryError, SnapshotStream};
 use headcount_store::{StoreError, StoreReader};
 
@@ -26,7 +26,7 @@ impl<R: StoreReader> Peer for LocalCounter<R> {
 }
 
 /// Streams the frames that `begin` returns, once that has succeeded.
-pub(super) async fn stream<I>(
+pub(crate) async fn stream<I>(
     begin: impl FnOnce() -> Result<I, StoreError> + Send + 'static,
 ) -> Result<SnapshotStream, QueryError>
 where

@@ -3,6 +3,9 @@
 //! Invariant: it reads only the last committed state of its store and never waits for the task that
 //! writes.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +25,14 @@ use headcount_rpc::{
 };
 use headcount_store::{Reading, StoreReader};
 
-/// The query handle of a [`CounterTask`](super::CounterTask); cheap to clone.
+/// The query handle of a [`CounterTask`](crate::CounterTask); cheap to clone.
 #[derive(Clone)]
 pub struct LocalCounter<R> {
     name: Arc<str>,
-    pub(super) life: u64,
-    pub(super) reader: R,
-    pub(super) progress: Watching,
-    pub(super) is_alone: bool,
+    pub(crate) life: u64,
+    pub(crate) reader: R,
+    pub(crate) progress: Watching,
+    pub(crate) is_alone: bool,
     disk_reads: Arc<Semaphore>,
     disconnected: Disconnected,
 }
@@ -44,7 +47,7 @@ const DISK_READS_MAX: usize = 64;
 const DISK_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<R: StoreReader> LocalCounter<R> {
-    pub(super) fn new(name: String, life: u64, reader: R, progress: Watching) -> Self {
+    pub(crate) fn new(name: String, life: u64, reader: R, progress: Watching) -> Self {
         Self {
             name: name.into(),
             life,
@@ -78,13 +81,13 @@ impl<R: StoreReader> LocalCounter<R> {
 
     /// The same counter with another reader of its store.
     #[cfg(test)]
-    pub(super) fn reading<T: StoreReader>(self, reader: T) -> LocalCounter<T> {
+    pub(crate) fn reading<T: StoreReader>(self, reader: T) -> LocalCounter<T> {
         LocalCounter::new(self.name.to_string(), self.life, reader, self.progress)
     }
 
     /// Waits until `barriers` have passed through the counter's queue in this incarnation, or until
     /// `deadline`. Returns whether they have passed.
-    pub(super) async fn passed(&self, barriers: &[BatchId], deadline: Instant) -> bool {
+    pub(crate) async fn passed(&self, barriers: &[BatchId], deadline: Instant) -> bool {
         while let Some(unseen) = self.progress.unseen(barriers) {
             let mut registered = self.progress.waiters().register(Lack::Barrier(unseen));
             if self.progress.unseen(&[unseen]).is_some() {
@@ -99,18 +102,18 @@ impl<R: StoreReader> LocalCounter<R> {
 
     /// Whether the counter takes nothing from its log, for the rest of this incarnation or while
     /// its disk is full.
-    pub(super) fn is_halted(&self) -> bool {
+    pub(crate) fn is_halted(&self) -> bool {
         self.progress.problem().is_some()
     }
 
     /// Records what the counter does, or waits for, to become complete.
-    pub(super) fn set_catch_up(&self, what: Option<String>) {
+    pub(crate) fn set_catch_up(&self, what: Option<String>) {
         self.progress.set_catch_up(what);
     }
 
     /// Records that the counter has received `items` items from the counter `peer`. It lacked them
     /// because of a loss that its log reported, or because of a hole.
-    pub(super) fn has_caught_up(&self, peer: &str, items: u64, after_loss: bool) {
+    pub(crate) fn has_caught_up(&self, peer: &str, items: u64, after_loss: bool) {
         let why = self.progress.doubt().filter(|_| after_loss);
         let why = why.map(|(why, _)| why);
         let why = why.unwrap_or_else(|| "batches were missing in its queue".to_owned());
@@ -119,12 +122,12 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     /// How often the log has reported a possible loss in this incarnation.
-    pub(super) fn losses(&self) -> u64 {
+    pub(crate) fn losses(&self) -> u64 {
         self.progress.stats().losses
     }
 
     /// Finishes a read, on disk where necessary.
-    pub(super) async fn finish<T: Send + 'static>(
+    pub(crate) async fn finish<T: Send + 'static>(
         &self,
         reading: Reading<T>,
     ) -> Result<T, QueryError> {
@@ -270,7 +273,3 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
         std::future::ready(Ok(self.reader.growth(GROWTH_TENANTS))).boxed()
     }
 }
-
-#[cfg(test)]
-#[path = "local_tests.rs"]
-mod tests;

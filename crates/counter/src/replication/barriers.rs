@@ -11,14 +11,14 @@ use futures_util::future::select_all;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::LocalCounter;
+use crate::LocalCounter;
 use headcount_log::Log;
 use headcount_model::{BarrierEpochs, Batch, BatchId, Partitioning};
 use headcount_runtime::clock;
 use headcount_store::StoreReader;
 
 /// Timeout for a barrier to pass through the queue.
-pub(super) const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the first barrier before another one is sent. The pause doubles with each,
 /// so that a long queue gets few.
@@ -59,7 +59,7 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
 
     /// Gives barriers up after this time.
     #[cfg(test)]
-    pub(super) fn within(self, timeout: Duration) -> Self {
+    pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 

@@ -8,14 +8,14 @@ use std::borrow::Cow;
 use parking_lot::RwLockReadGuard;
 use tokio::time::Instant;
 
-use super::LocalCounter;
 use super::waiting::{Lack, TaskEnded};
+use crate::LocalCounter;
 use headcount_model::{EpochsDigest, LossId, Requirement};
 use headcount_rpc::{Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision};
 use headcount_store::{CommittedState, Reading, StoreReader};
 
 /// A read guard on the committed state. No commit finishes while it is held.
-pub(super) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
+pub(crate) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
 
 /// What a query that was not answered at once waits for.
 struct Wanted<'r> {
@@ -42,7 +42,7 @@ impl<R: StoreReader> LocalCounter<R> {
     /// The read is begun under the lock of the state that the coverage describes, so both belong to
     /// the same commit, however long the read takes. An item of a later commit would be shown
     /// although no later read has to cover it, and could disappear again.
-    pub(super) async fn answer<T: Send + 'static>(
+    pub(crate) async fn answer<T: Send + 'static>(
         &self,
         requirement: &ReadRequirement,
         value: impl Fn(&CommittedGuard<'_>) -> Reading<T>,

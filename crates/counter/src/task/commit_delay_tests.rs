@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::mpsc;
 
-use super::{CounterControl, CounterTask, LocalCounter};
+use crate::{CounterControl, CounterTask, LocalCounter};
 use headcount_log::{
     Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, LocalDeliveries, LocalLog, Log,
     local,

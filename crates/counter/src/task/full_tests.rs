@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::halt_tests::{count, tenant};
-use super::{CounterTask, LocalCounter};
+use crate::{CounterTask, LocalCounter};
 use headcount_log::{
     AppendError, Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, Log, local,
 };

@@ -6,7 +6,7 @@
 //! acknowledgement covers, batches and events alike.
 //!
 //! Deliveries that find no room on the disk are refused, and the task continues: see
-//! [`super::full`].
+//! [`crate::task`].
 //!
 //! A batch that can't be decoded ends consumption, but not the task: the counter answers queries
 //! until it is stopped.
@@ -15,6 +15,27 @@
 //! commits are delayed so that deliveries share a commit with those that follow. A query that waits
 //! for one of these batches, or a barrier among them, causes the commit at once: the delay costs no
 //! reader anything.
+//!
+//! On a full disk, a delivery that fails with `ENOSPC` is not acknowledged and leaves no trace. The
+//! counter answers queries meanwhile, and resumes automatically once its store has space. Where
+//! appends wait for the commit, they get an error. Behind a broker, all unacknowledged deliveries
+//! return to the queue, and nothing is consumed until there is room: a delivery that is held for
+//! long would exceed the broker's `consumer_timeout`.
+
+pub(crate) mod apply;
+#[cfg(test)]
+mod commit_delay_tests;
+pub(crate) mod control;
+pub(crate) mod executor;
+#[cfg(test)]
+mod full_tests;
+#[cfg(test)]
+mod halt_tests;
+pub(crate) mod loss_acceptance;
+#[cfg(test)]
+mod loss_acceptance_tests;
+pub(crate) mod meters;
+pub(crate) mod pending;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +44,16 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::control::{CounterControl, Ordered};
-use super::loss_acceptance::Own;
-use super::meters::Meters;
-use super::pending::Pending;
-use super::progress::Progress;
-use super::{Applied, LocalCounter, apply};
-use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError};
+use crate::query::progress::Progress;
+use crate::{Applied, LocalCounter};
+use control::{CounterControl, Ordered};
+use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
 use headcount_model::{Batch, BatchId, Epoch};
 use headcount_runtime::clock::now_ms;
 use headcount_store::{Store, StoreError, StoreReader};
+use loss_acceptance::Own;
+use meters::Meters;
+use pending::Pending;
 
 /// Interval at which the store is checked for failures, also while nothing is delivered.
 const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -129,7 +150,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     }
 
     /// Applies and acknowledges deliveries until the log ends, then closes the store. It blocks on
-    /// the disk on the thread that polls it; [`host`](super::host()) chooses that thread.
+    /// the disk on the thread that polls it; [`host`](crate::host()) chooses that thread.
     ///
     /// # Errors
     /// If the store fails, or the log can't continue. Deliveries since the last commit are not
@@ -251,7 +272,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     fn apply_all(&mut self, batches: &[Arc<Batch>]) -> Result<(), CounterError> {
         let pending = &mut self.pending;
         for batch in batches {
-            let (applied, new) = apply(&mut self.store, batch)?;
+            let (applied, new) = apply::apply(&mut self.store, batch)?;
             self.deliveries.tell(batch.id(), new);
             match applied {
                 Applied::Barrier => pending.barriers.push(batch.id()),
@@ -369,4 +390,49 @@ fn tell_fork(epoch: Epoch) {
         "two coordinators share an epoch, as after a running machine was cloned; restart both \
          coordinators (no count is wrong)"
     );
+}
+
+impl<S: Store, D: Deliveries> CounterTask<S, D> {
+    /// Refuses the pending deliveries, which the store has discarded because of `why`: no room.
+    pub(super) fn refuse(&mut self, pending: &Pending, why: &str) {
+        self.recorded.clear();
+        self.progress.set_pending(None);
+        self.meters.interrupted();
+        let is_final = self.note_full(pending.up_to, why);
+        if is_final {
+            // Nothing before these barriers waits for room.
+            self.progress.note(&pending.barriers, |_| {});
+        }
+        // The batches may be committed even if the generation is not.
+        self.progress.changed();
+    }
+
+    /// Records that the disk is full and refuses deliveries. Returns whether they are dropped, not
+    /// redelivered.
+    fn note_full(&mut self, up_to: DeliveryTag, why: &str) -> bool {
+        let told = format!("{why}; the counter resumes automatically once there is room");
+        self.progress.set_full(Some(told));
+        self.meters.full.set(1.0);
+        self.deliveries.refuse(up_to, why)
+    }
+
+    /// Records whether the store has room, which the store detects.
+    pub(super) async fn look_at_room(&mut self) -> Result<(), CounterError> {
+        match (self.store.full(), self.progress.is_full()) {
+            (Some(why), false) => {
+                // The pending deliveries find no room either, and are refused.
+                self.commit_pending().await?;
+                if !self.progress.is_full() {
+                    self.note_full(DeliveryTag::default(), &why);
+                }
+            }
+            (None, true) => {
+                self.progress.set_full(None);
+                self.meters.full.set(0.0);
+                self.deliveries.resume();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }

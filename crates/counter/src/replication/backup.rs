@@ -11,9 +11,9 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Semaphore;
 
 use super::barriers::NoBarrier;
-use super::control::{Command, ControlError, CounterControl};
 use super::peer::stream;
-use super::{LocalCounter, Peers};
+use crate::task::control::{Command, ControlError, CounterControl};
+use crate::{LocalCounter, Peers};
 use headcount_model::{BatchId, Requirement};
 use headcount_rpc::{
     BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica, SnapshotStream,

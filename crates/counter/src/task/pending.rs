@@ -12,7 +12,7 @@ const COMMIT_ITEMS_MAX: usize = 1 << 16;
 
 /// Deliveries that are applied and wait for a commit. By default there are none.
 #[derive(Default)]
-pub(super) struct Pending {
+pub(crate) struct Pending {
     /// Deadline of the commit; `None` if nothing waits for it.
     pub due: Option<Instant>,
     /// The last delivery that the commit holds.

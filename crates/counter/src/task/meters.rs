@@ -13,7 +13,7 @@ use super::pending::Pending;
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 /// The handles; see the module.
-pub(super) struct Meters {
+pub(crate) struct Meters {
     commit_seconds: Histogram,
     delivery_wait_seconds: Histogram,
     /// When the last commit ended.

@@ -23,7 +23,6 @@ use headcount_rpc::{Answering, Answers, Query, QueryError, SnapshotStream, Statu
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
 
-#[path = "healing_tests.rs"]
 mod healing;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use thiserror::Error;
 
 use super::barriers::NoBarrier;
-use super::{LocalCounter, PassBarriers, Peers};
+use crate::{LocalCounter, PassBarriers, Peers};
 use headcount_model::CounterName;
 use headcount_rpc::{ColdEpochs, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica, Revision};
 use headcount_store::{StoreReader, StoredPosition};
@@ -60,7 +60,7 @@ impl<R: StoreReader> Handover<R> {
 
     /// Gives the successors this time.
     #[cfg(test)]
-    pub(super) fn within(self, timeout: Duration) -> Self {
+    pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{CounterError, CounterTask, LocalCounter};
+use crate::{CounterError, CounterTask, LocalCounter};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
 use headcount_model::{
     Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, TenantItems, TenantName,
@@ -84,7 +84,7 @@ impl Deliveries for Script {
     }
 }
 
-pub(super) fn tenant() -> TenantName {
+pub(crate) fn tenant() -> TenantName {
     TenantName::new("t").expect("valid")
 }
 
@@ -130,7 +130,7 @@ fn undecodable() -> DeliveryError {
 }
 
 /// The count, and whether the answer covers everything up to `sequence`.
-pub(super) async fn count(counter: &LocalCounter<MemoryReader>, sequence: u64) -> (u64, bool) {
+pub(crate) async fn count(counter: &LocalCounter<MemoryReader>, sequence: u64) -> (u64, bool) {
     let mut requirement = ReadRequirement::default();
     requirement.batches.add(Partition(0), Epoch(1), sequence);
     let query = CountsQuery(Arc::new([tenant()]));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::{CounterTask, LocalCounter};
+use crate::{CounterTask, LocalCounter};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
 use headcount_model::{
     Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LossId, NamedLosses, Partition,

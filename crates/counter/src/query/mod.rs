@@ -1,0 +1,8 @@
+//! How a counter answers: from its last commit, or after waiting for a later one.
+//!
+//! Invariant: nothing here changes the store.
+
+pub(crate) mod answer;
+pub(crate) mod local;
+pub(crate) mod progress;
+pub(crate) mod waiting;

@@ -1,0 +1,303 @@
+//! Commands to a running counter: ingest a peer's keys, write a checkpoint, or stop.
+//!
+//! Invariant: a command is executed between two commits, and its sender receives the outcome. No
+//! command carries many more than [`INGEST_ITEMS_MAX`] items.
+
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{CounterError, CounterTask};
+use crate::snapshot::Part;
+use headcount_log::Deliveries;
+use headcount_model::{ItemHash, Position, TenantName};
+use headcount_store::{Store, StoreError};
+
+/// Items per command while a snapshot is ingested.
+const INGEST_ITEMS_MAX: usize = 16_384;
+
+/// Keys of a snapshot, by tenant.
+pub(crate) type SnapshotKeys = Vec<(TenantName, Vec<ItemHash>)>;
+
+/// A command to the task.
+pub(crate) enum Command {
+    /// Begins an ingest; an unfinished one is abandoned.
+    Begin,
+    /// Stages keys for the ingest.
+    Keys(SnapshotKeys),
+    /// Adds all staged keys to the store at once.
+    Finish {
+        /// The position of the snapshot.
+        position: Position,
+        /// Makes the store complete, unless the log has reported another possible loss since: how
+        /// often it had reported one when the round began.
+        completes: Option<u64>,
+    },
+    /// Discards the staged keys.
+    Abandon,
+    /// Begins a checkpoint of everything that is committed.
+    Checkpoint,
+    /// Ends the task.
+    Stop,
+}
+
+/// A command, and where its outcome goes. The error describes what found no room.
+pub(crate) type Ordered = (Command, oneshot::Sender<Result<(), String>>);
+
+/// Why a command failed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ControlError {
+    /// The counter's task has ended.
+    #[error("the counter has stopped")]
+    Ended,
+    /// The disk has no room. An ingest is abandoned.
+    #[error("the disk is full: {0}")]
+    Full(String),
+}
+
+/// Controls a running counter: ingests a peer's keys into its store, or stops it. Cheap to clone;
+/// only one ingest may run at a time.
+#[derive(Clone)]
+pub struct CounterControl(pub(crate) mpsc::Sender<Ordered>);
+
+impl CounterControl {
+    /// Ends the task as the end of the log would: the store is closed, and unacknowledged
+    /// deliveries are redelivered.
+    ///
+    /// # Errors
+    /// If the task has already ended.
+    pub async fn stop(&self) -> Result<(), ControlError> {
+        self.send(Command::Stop).await
+    }
+
+    /// Whether the task has ended.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// Sends a command and waits for its outcome.
+    pub(crate) async fn send(&self, command: Command) -> Result<(), ControlError> {
+        let (done, outcome) = oneshot::channel();
+        let sent = self.0.send((command, done)).await;
+        sent.map_err(|_| ControlError::Ended)?;
+        let outcome = outcome.await.map_err(|_| ControlError::Ended)?;
+        outcome.map_err(ControlError::Full)
+    }
+}
+
+impl<S: Store, D: Deliveries> CounterTask<S, D> {
+    /// Executes a command. Returns whether the task must end.
+    pub(crate) fn carry_out(&mut self, (command, done): Ordered) -> Result<bool, CounterError> {
+        let stop = matches!(command, Command::Stop);
+        let is_of_ingest = !matches!(command, Command::Checkpoint);
+        let outcome = match self.execute(command) {
+            Err(error) if error.is_full() => {
+                if is_of_ingest {
+                    // The staged keys are incomplete; discard them.
+                    self.store.abandon_ingest();
+                }
+                Err(error.to_string())
+            }
+            executed => Ok(executed?),
+        };
+        // The sender may no longer wait for the outcome.
+        let _ = done.send(outcome);
+        Ok(stop)
+    }
+
+    fn execute(&mut self, command: Command) -> Result<(), StoreError> {
+        match command {
+            Command::Begin => self.store.begin_ingest()?,
+            Command::Keys(keys) => {
+                for (tenant, hashes) in keys {
+                    self.store.ingest(&tenant, &hashes)?;
+                }
+            }
+            Command::Finish {
+                position,
+                completes,
+            } => {
+                // A snapshot that was fetched in this round does not repair a loss that was
+                // reported since the round began.
+                let complete = completes == Some(self.progress.losses());
+                self.store.finish_ingest(&position, complete)?;
+                self.progress.note(&[], |stats| stats.snapshots += 1);
+                self.progress.changed();
+            }
+            Command::Abandon => self.store.abandon_ingest(),
+            Command::Checkpoint => self.store.checkpoint()?,
+            Command::Stop => {}
+        }
+        Ok(())
+    }
+}
+
+/// Collects the keys of a snapshot for the commands that carry them.
+#[derive(Default)]
+pub(crate) struct SnapshotCollector {
+    pub position: Option<Position>,
+    pub keys: SnapshotKeys,
+    waiting: usize,
+    pub items: u64,
+}
+
+impl SnapshotCollector {
+    /// Adds a part. Returns the keys to send, once there are enough.
+    pub(crate) fn take(&mut self, part: Part) -> Option<SnapshotKeys> {
+        match part {
+            Part::Head { position, .. } => self.position = Some(position),
+            Part::Keys { tenant, hashes } => {
+                self.waiting += hashes.len();
+                self.items += hashes.len() as u64;
+                self.keys.push((tenant, hashes));
+                if self.waiting >= INGEST_ITEMS_MAX {
+                    self.waiting = 0;
+                    return Some(std::mem::take(&mut self.keys));
+                }
+            }
+            Part::End => {}
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::LocalCounter;
+    use headcount_log::{Delivered, Delivery, DeliveryError, DeliveryTag};
+    use headcount_model::{Batch, BatchId, Epoch, Partition, Partitioning};
+    use headcount_rpc::{ReadRequirement, Replica};
+    use headcount_store::memory::{MemoryReader, MemoryStore};
+    use headcount_store::{StoreReader, StoreShape};
+
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// What a test sends.
+    struct Sent(mpsc::UnboundedReceiver<Delivered>);
+
+    impl Deliveries for Sent {
+        async fn next(&mut self) -> Result<Option<Delivery>, DeliveryError> {
+            let tag = DeliveryTag::default();
+            let delivered = self.0.recv().await;
+            Ok(delivered.map(|delivered| Delivery { tag, delivered }))
+        }
+
+        fn commit_delay_max(&self) -> Duration {
+            Duration::ZERO
+        }
+
+        fn refuse(&mut self, _: DeliveryTag, _: &str) -> bool {
+            false
+        }
+
+        async fn acknowledge(&mut self, _: DeliveryTag) {}
+    }
+
+    /// A counter with an empty store that is not complete, and the log that it consumes.
+    struct World {
+        log: mpsc::UnboundedSender<Delivered>,
+        control: CounterControl,
+        counter: LocalCounter<MemoryReader>,
+    }
+
+    impl World {
+        fn start() -> Self {
+            let store = MemoryStore::new(StoreShape {
+                partitioning: Partitioning::SINGLE,
+            });
+            let (log, deliveries) = mpsc::unbounded_channel();
+            let (task, counter) = CounterTask::new("c".into(), 1, store, Sent(deliveries));
+            let control = task.control();
+            tokio::spawn(task.run());
+            Self {
+                log,
+                control,
+                counter,
+            }
+        }
+
+        /// Finishes an ingest of a round before which the log had reported `losses` possible
+        /// losses.
+        async fn finish(&self, losses: u64) {
+            self.finish_at(Position::default(), losses).await;
+        }
+
+        async fn finish_at(&self, position: Position, losses: u64) {
+            let finish = Command::Finish {
+                position,
+                completes: Some(losses),
+            };
+            self.control.send(finish).await.expect("it runs");
+        }
+
+        /// Whether `barrier` has passed, after at most this time.
+        async fn has_passed(&self, barrier: BatchId, wait: Duration) -> bool {
+            let requirement = ReadRequirement {
+                barriers: vec![barrier],
+                wait,
+                ..ReadRequirement::default()
+            };
+            let coverage = self.counter.coverage(&requirement).await;
+            coverage.expect("it runs").barriers
+        }
+
+        /// The number of items, and whether the counter is complete.
+        async fn state(&self) -> (u64, bool) {
+            let status = self.counter.status().await.expect("it runs");
+            (status.items, status.complete)
+        }
+    }
+
+    #[tokio::test]
+    async fn the_keys_of_a_snapshot_count_only_once_it_is_finished() {
+        let world = World::start();
+        world.control.send(Command::Begin).await.expect("it runs");
+        let tenant = TenantName::new("t").expect("valid");
+        let keys = Command::Keys(vec![(tenant, vec![ItemHash::of_id("1")])]);
+        world.control.send(keys).await.expect("it runs");
+        assert_eq!(world.state().await, (0, false));
+        world.finish(0).await;
+        assert_eq!(world.state().await, (1, true));
+    }
+
+    /// The peer may have applied what was lost only after it sent the snapshot.
+    #[tokio::test]
+    async fn a_snapshot_does_not_repair_a_loss_that_was_reported_during_its_round() {
+        let world = World::start();
+        world.control.send(Command::Begin).await.expect("it runs");
+        let lost = Delivered::PossibleLoss { why: "test".into() };
+        world.log.send(lost).expect("it runs");
+        while world.counter.losses() == 0 {
+            tokio::task::yield_now().await;
+        }
+        world.finish(0).await;
+        assert_eq!(world.state().await, (0, false));
+        world.control.send(Command::Begin).await.expect("it runs");
+        world.finish(1).await;
+        assert_eq!(world.state().await, (0, true), "by the next round");
+    }
+
+    /// docs/testing/schedules.md, 22: a batch from before the barrier may still wait in the queue
+    /// of the counter that ingests.
+    #[tokio::test]
+    async fn a_snapshot_brings_no_barrier() {
+        let (peer, own) = (World::start(), World::start());
+        let barrier = BatchId {
+            partition: Partition(0),
+            epoch: Epoch(1),
+            sequence: 1,
+        };
+        let delivered = || Delivered::Batches(vec![Arc::new(Batch::new(barrier, 0, Vec::new()))]);
+        peer.log.send(delivered()).expect("it runs");
+        assert!(peer.has_passed(barrier, TEST_TIMEOUT).await);
+        let position = peer.counter.reader.committed().position().live().clone();
+        own.control.send(Command::Begin).await.expect("it runs");
+        own.finish_at(position, 0).await;
+        assert!(!own.has_passed(barrier, Duration::ZERO).await);
+        own.log.send(delivered()).expect("it runs");
+        assert!(own.has_passed(barrier, TEST_TIMEOUT).await);
+    }
+}
