@@ -9,56 +9,39 @@
     allow(clippy::disallowed_methods, reason = "tests start what they test")
 )]
 
-mod admission;
-mod barriers;
-mod batcher;
-mod growth;
-mod lag;
-mod losses;
-mod member;
-mod members;
-mod meters;
-mod neighbours;
+mod membership;
 mod partitions;
-mod queue_placement;
 mod read;
 mod repair;
 mod shutdown;
-mod write;
-
 #[cfg(test)]
 mod tests;
-
-pub use admission::{AdmissionLimits, LogState};
-use losses::Planned;
-pub use losses::{Aftermath, StillIncomplete};
-pub use members::{CounterInfo, Moving, ReportedState};
-pub use neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
-pub use partitions::{Divide, PartitionedCoordinator};
-pub use queue_placement::QueuePlacement;
-pub use read::{Combine, Consistency, Read, ReadError, ReadOptions, Selection};
-pub use repair::{AcceptLossError, MaintainOptions};
-pub use shutdown::Fatal;
-pub use write::{Receipt, WriteError};
+mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
+pub use write::admission::{AdmissionLimits, LogState};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::Instant;
 
-use self::admission::Admission;
-use self::barriers::Barriers;
-use self::batcher::Batcher;
-use self::members::Members;
-use self::meters::Meters;
-use self::neighbours::Neighbours;
-use self::read::{ListingTime, PreferredCounter, SessionRequirement};
-use self::shutdown::Shutdown;
 use headcount_log::Log;
-use headcount_model::{BarrierEpochs, BatchId, Epoch, Partitioning};
+use headcount_model::{BarrierEpochs, Epoch, GroupedItems, Growth, Partitioning};
+use headcount_rpc::{Answers, Replica};
 use headcount_runtime::supervisor::{Supervisor, UnaskedEnd};
+use membership::members::Members;
+use read::Reader;
+use repair::losses::Planned;
+use write::Writer;
+
+pub use membership::members::{CounterInfo, Moving, ReportedState};
+pub use membership::neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
+pub use membership::queue_placement::QueuePlacement;
+pub use partitions::{Divide, PartitionedCoordinator};
+pub use read::{Combine, Consistency, Read, ReadError, ReadOptions, Selection};
+pub use repair::losses::{Aftermath, StillIncomplete};
+pub use repair::{AcceptLossError, MaintainOptions};
+pub use shutdown::Fatal;
+pub use write::{Receipt, WriteError};
 
 /// Limits of a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,14 +71,6 @@ impl CoordinatorOptions {
     pub const ACCEPT_TIMEOUT_MAX: Duration = Duration::from_secs(SILENCE_MAX.as_secs() / 2);
 }
 
-/// Barriers that may wait in addition to those of strong reads: for the startup read, maintenance
-/// and loss plans.
-const OTHER_BARRIERS_MAX: usize = 16;
-
-/// Time in which a coordinator of a healthy cluster hears of its counters, which announce
-/// themselves each second, and makes its startup read. Meanwhile reads wait for that.
-const STARTUP: Duration = Duration::from_secs(3);
-
 /// Handle of a coordinator; cheap to clone. Its batchers end when the last handle is dropped.
 #[derive(Clone)]
 pub struct Coordinator {
@@ -103,31 +78,12 @@ pub struct Coordinator {
 }
 
 struct Inner {
-    epoch: Epoch,
-    partitioning: Partitioning,
-    options: CoordinatorOptions,
-    admission: Arc<Mutex<Admission>>,
-    batchers: Vec<Batcher>,
-    /// Whether the log reports which items were new.
-    tells_new: bool,
-    /// Barriers have epochs of their own. Positions do not record barriers, so in the epoch of the
-    /// batches their sequences would look like holes.
-    barriers: Vec<Barriers>,
-    members: Members,
-    neighbours: Mutex<Neighbours>,
-    preferred: PreferredCounter,
-    listing_time: ListingTime,
-    session: SessionRequirement,
-    /// When [`STARTUP`] is over.
-    startup_ends_at: Instant,
-    /// Tells that the startup read has succeeded.
-    started: Notify,
-    strong_reads: Semaphore,
+    writer: Arc<Writer>,
+    members: Arc<Members>,
+    reader: Reader,
     /// The last loss plan.
     planned: Mutex<Planned>,
-    shutdown: Arc<Shutdown>,
     supervisor: Supervisor,
-    meters: Meters,
 }
 
 impl Coordinator {
@@ -144,95 +100,38 @@ impl Coordinator {
         options: CoordinatorOptions,
         supervisor: &Supervisor,
     ) -> Self {
-        let shutdown = Arc::new(Shutdown::new());
-        let batcher = |partition| {
-            let first = BatchId {
-                partition,
-                epoch,
-                sequence: 1,
-            };
-            Batcher::start(
-                log.clone(),
-                first,
-                &options,
-                Arc::clone(&shutdown),
-                supervisor,
-            )
-        };
-        let barriers_max = options.strong_reads_max.saturating_add(OTHER_BARRIERS_MAX);
-        let barriers = |partition| {
-            let (epochs, shutdown) = (barrier_epochs.clone(), Arc::clone(&shutdown));
-            Barriers::start(
-                log.clone(),
-                partition,
-                epochs,
-                barriers_max,
-                shutdown,
-                supervisor,
-            )
-        };
+        let writer = Writer::start(
+            epoch,
+            &barrier_epochs,
+            partitioning,
+            log,
+            options,
+            supervisor,
+        );
+        let (writer, members) = (Arc::new(writer), Arc::new(Members::new(named)));
         Self {
             inner: Arc::new(Inner {
-                epoch,
-                partitioning,
-                options,
-                admission: Arc::new(Mutex::new(Admission::new(options.admission))),
-                tells_new: log.tells_new(),
-                batchers: partitioning.all().map(batcher).collect(),
-                barriers: partitioning.all().map(barriers).collect(),
-                members: Members::new(named),
-                neighbours: Mutex::default(),
-                preferred: PreferredCounter::default(),
-                listing_time: ListingTime::default(),
-                session: SessionRequirement::new(epoch),
-                startup_ends_at: Instant::now() + STARTUP,
-                started: Notify::new(),
-                strong_reads: Semaphore::new(options.strong_reads_max.min(Semaphore::MAX_PERMITS)),
+                reader: Reader::new(Arc::clone(&writer), Arc::clone(&members)),
+                writer,
+                members,
                 planned: Mutex::default(),
-                shutdown,
                 supervisor: supervisor.clone(),
-                meters: Meters::new(),
             }),
         }
-    }
-
-    /// The startup read: determines everything that was acknowledged before this incarnation, so
-    /// that exact reads include it. Its success also proves that the log and a majority of the
-    /// counters work.
-    ///
-    /// # Errors
-    /// If they do not answer within `timeout`. The caller may retry.
-    pub async fn start(&self, timeout: Duration) -> Result<(), ReadError> {
-        let everything = self
-            .everything_acknowledged(Instant::now() + timeout)
-            .await?;
-        self.inner.session.set_floor(everything);
-        self.inner.started.notify_waiters();
-        Ok(())
-    }
-
-    /// Waits for the startup read, at most until `deadline` or the end of [`STARTUP`]. An eventual
-    /// read waits only if there is no counter to ask.
-    async fn wait_for_start(&self, consistency: Consistency, deadline: Instant) {
-        let (inner, started) = (&self.inner, self.inner.started.notified());
-        let has_counter = inner.members.member_set().iter().next().is_some();
-        if self.is_started() || consistency == Consistency::Eventual && has_counter {
-            return;
-        }
-        // After that, the read answers with what there is.
-        let _ = tokio::time::timeout_at(deadline.min(inner.startup_ends_at), started).await;
     }
 
     /// Whether the startup read has succeeded.
     #[must_use]
     pub fn is_started(&self) -> bool {
-        self.inner.session.floor().is_some()
+        self.inner.reader.is_started()
     }
 
     /// Whether posts are admitted.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.admission()
+        self.inner
+            .writer
+            .admission()
             .is_ok_and(|admission| admission.lock().is_open)
     }
 
@@ -252,45 +151,146 @@ impl Coordinator {
     /// Sets the state of the log. Posts are rejected while the log is blocked or a counter is too
     /// far behind.
     pub fn set_log_state(&self, state: LogState) {
-        self.inner.admission.lock().log = state;
+        self.inner.writer.admission.lock().log = state;
     }
 
     /// The state of the log.
     #[must_use]
     pub fn log_state(&self) -> LogState {
-        self.inner.admission.lock().log.clone()
+        self.inner.writer.admission.lock().log.clone()
     }
 
     /// Resolves with the reason once this coordinator must stop; the process must then exit. From
     /// then on the coordinator acknowledges nothing.
     pub async fn fatal(&self) -> Fatal {
-        self.inner.shutdown.fatal().await
+        self.inner.writer.shutdown.fatal().await
     }
 
     /// Stops admission; admitted posts continue. Also ends the background tasks.
     pub fn close(&self) {
-        self.inner.admission.lock().is_open = false;
-        self.inner.shutdown.close();
+        self.inner.writer.admission.lock().is_open = false;
+        self.inner.writer.shutdown.close();
     }
 
-    /// The admission of posts, unless this coordinator must stop.
-    fn admission(&self) -> Result<&Arc<Mutex<Admission>>, WriteError> {
-        match self.inner.shutdown.is_fatal() {
-            true => Err(WriteError::Closed),
-            false => Ok(&self.inner.admission),
-        }
+    /// Adds a counter or replaces it: a new address or a new incarnation comes as a new object.
+    /// With `configured`, its name counts as a configured one.
+    pub fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
+        self.inner.members.set_member(name, replica, configured)
     }
 
-    /// The number of admitted posts that are not durable yet, and the memory of their items in
-    /// bytes.
-    fn waiting(&self) -> (usize, usize) {
-        let admission = self.inner.admission.lock();
-        (admission.posts, admission.bytes)
+    /// Replaces the configured names, while a partition moves. Every batch that is acknowledged
+    /// from now on must have a copy for each of `names`.
+    pub fn set_configured(&self, names: &[String]) {
+        self.inner.members.set_configured(names)
     }
 
-    /// Appends a barrier to every partition and returns their batch ids.
-    async fn append_barriers(&self) -> Result<Vec<BatchId>, WriteError> {
-        let appended = self.inner.barriers.iter().map(Barriers::append);
-        futures_util::future::try_join_all(appended).await
+    /// Stops querying a counter. Call this only for a counter that was removed from the cluster,
+    /// never for one that is merely silent. A configured name stays configured.
+    pub fn remove_member(&self, name: &str) {
+        self.inner.members.remove_member(name)
+    }
+
+    /// Records what is known about a counter without querying it. This is for observation only and
+    /// never affects an answer.
+    pub fn note_reported_state(&self, name: &str, note: impl FnOnce(&mut ReportedState)) {
+        self.inner.members.note_reported_state(name, note)
+    }
+
+    /// The current view of every known counter, by name.
+    pub async fn counters(&self) -> Vec<CounterInfo> {
+        self.inner.members.counters().await
+    }
+
+    /// The counters without a URL: one in this process, and those that were not seen yet. Their
+    /// state needs no request to another node.
+    pub async fn local_counters(&self) -> Vec<CounterInfo> {
+        self.inner.members.local_counters().await
+    }
+
+    /// Queries all counters until one of them is `wanted`; waits for the others only if it is none.
+    ///
+    /// # Errors
+    /// All counters, if none is `wanted`.
+    pub async fn find_counter(
+        &self,
+        wanted: impl Fn(&CounterInfo) -> bool,
+    ) -> Result<(), Vec<CounterInfo>> {
+        self.inner.members.find_counter(wanted).await
+    }
+
+    /// Records which former counters still get batches: their queues grow, also if they are dead.
+    /// This is for observation only.
+    pub fn note_leaving(&self, names: Vec<String>) {
+        *self.inner.members.leaving.lock() = names;
+    }
+
+    /// Records which counters are to be configured next. This is for observation only.
+    pub fn note_planned(&self, names: Vec<String>) {
+        *self.inner.members.planned.lock() = names;
+    }
+
+    /// The names of all known counters, in order.
+    #[must_use]
+    pub fn counter_names(&self) -> Vec<String> {
+        let member_set = self.inner.members.member_set();
+        member_set.names().into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns the tenants that grow fastest, as the counter reports them whose number of new items
+    /// is the median: one that lags reports fewer, and one that catches up reports old ones. `None`
+    /// if no counter answers.
+    pub async fn growth(&self) -> Option<Growth> {
+        self.inner.members.growth().await
+    }
+
+    /// Stores all nodes that announce themselves, including this one.
+    pub fn note_neighbours(&self, nodes: Vec<Neighbour>) {
+        let inner = &self.inner;
+        inner
+            .members
+            .neighbours
+            .lock()
+            .note(inner.writer.epoch, nodes);
+    }
+
+    /// Makes items durable; from then on each of them is counted, once. Returns `Ok` only if all of
+    /// them are durable.
+    ///
+    /// # Errors
+    /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
+    /// unknown outcome.
+    pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+        self.inner.writer.write(items).await
+    }
+
+    /// How the items of the cluster are partitioned. A token names only these partitions.
+    #[must_use]
+    pub fn partitioning(&self) -> Partitioning {
+        self.inner.writer.partitioning
+    }
+
+    /// Answers a query, as of one moment.
+    ///
+    /// # Errors
+    /// If no counter answers in time, or too many reads are waiting.
+    pub async fn read<Q: Combine>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+    ) -> Result<Read<Q::Output>, ReadError>
+    where
+        dyn Replica: Answers<Q>,
+    {
+        self.inner.reader.read(query, options).await
+    }
+
+    /// The startup read: determines everything that was acknowledged before this incarnation, so
+    /// that exact reads include it. Its success also proves that the log and a majority of the
+    /// counters work.
+    ///
+    /// # Errors
+    /// If they do not answer within `timeout`. The caller may retry.
+    pub async fn start(&self, timeout: Duration) -> Result<(), ReadError> {
+        self.inner.reader.start(timeout).await
     }
 }

@@ -19,7 +19,7 @@ use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};
 use tokio::sync::Semaphore;
 
-use super::{Coordinator, CounterInfo, Fatal, LogState};
+use crate::{Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
 use headcount_telemetry as telemetry;
@@ -39,7 +39,7 @@ pub struct PartitionedCoordinator {
 
 /// As many places for posts as the coordinator of one partition allows.
 fn places(part: &Coordinator) -> Arc<Semaphore> {
-    let posts_max = part.inner.options.admission.waiting_posts_max;
+    let posts_max = part.inner.writer.options.admission.waiting_posts_max;
     Arc::new(Semaphore::new(posts_max.min(Semaphore::MAX_PERMITS)))
 }
 
@@ -150,7 +150,7 @@ impl PartitionedCoordinator {
 
     /// Sets the gauges of the process that depend on all partitions.
     pub fn report(&self) {
-        let waiting = self.parts.iter().map(Coordinator::waiting);
+        let waiting = self.parts.iter().map(|it| it.inner.writer.waiting());
         let add =
             |(posts, bytes), (more_posts, more_bytes)| (posts + more_posts, bytes + more_bytes);
         let (posts, bytes) = waiting.fold((0, 0), add);

@@ -103,7 +103,7 @@ impl PartitionedCoordinator {
         };
         if matches!(read, Ok(_) | Err(ReadError::NotCovered)) {
             let exact = read.as_ref().is_ok_and(|read| read.exact);
-            let meters = &self.part(Partition(0)).inner.meters;
+            let meters = &self.part(Partition(0)).inner.reader.meters;
             meters.reads(options.consistency, exact).increment(1);
         }
         read

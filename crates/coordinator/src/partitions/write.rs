@@ -30,7 +30,7 @@ impl PartitionedCoordinator {
         // Before anything is appended: a client sends rejected items again, and each time the other
         // partitions would append theirs once more.
         let admitted = parts.iter().map(|(of, items)| {
-            let ticket = self.part(*of).admit(items)?;
+            let ticket = self.part(*of).inner.writer.admit(items)?;
             Ok(ticket.at(&place))
         });
         let tickets: Result<Vec<_>, _> = admitted.collect();
@@ -38,9 +38,12 @@ impl PartitionedCoordinator {
         let written = parts.into_iter().zip(tickets);
         let written = written.map(async |((partition, items), ticket)| {
             let part = self.part(partition);
-            (partition, part.write_admitted(items, Ok(ticket)).await)
+            (
+                partition,
+                part.inner.writer.write_admitted(items, Ok(ticket)).await,
+            )
         });
-        let epoch = self.part(Partition(0)).inner.epoch;
+        let epoch = self.part(Partition(0)).inner.writer.epoch;
         let receipt = combined(epoch, join_all(written).await);
         receipt.inspect_err(|error| {
             if *error == WriteError::PartlyRejected {

@@ -6,10 +6,9 @@
 
 use tokio::time::Instant;
 
-use super::comparison::{Comparison, Difference};
-use super::{CounterReport, Floor};
-use crate::Coordinator;
-use crate::member::Member;
+use super::{CounterReport, Reader};
+use crate::membership::floor::{Comparison, Difference, Floor};
+use crate::membership::member::Member;
 use headcount_model::{EpochsDigest, Requirement};
 use headcount_rpc::{
     Answer, Answers, ColdEpochs, ColdPages, Query, QueryError, ReadRequirement, Replica,
@@ -65,7 +64,7 @@ pub(super) fn do_without_pages(
 /// The counter of a report and the digest of its cold epochs, if the report leaves some out.
 pub(super) type LeftOut<'m> = Option<(&'m Member, EpochsDigest)>;
 
-impl Coordinator {
+impl Reader {
     /// Adds their cold epochs to reports. A report is left out if that fails.
     ///
     /// Only reads have a `deadline`, and their reports may leave out what the floor has. With one,
@@ -77,7 +76,7 @@ impl Coordinator {
         left_out: Vec<LeftOut<'_>>,
         deadline: Option<Instant>,
     ) -> Vec<CounterReport> {
-        let floor = self.inner.session.floor().unwrap_or_default();
+        let floor = self.session.floor().unwrap_or_default();
         let mut reports: Vec<CounterReport> = Vec::new();
         for (mut report, left_out) in partial.into_iter().zip(left_out) {
             if let Some((member, digest)) = left_out
@@ -170,11 +169,11 @@ impl Coordinator {
                     ..ReadRequirement::default()
                 };
                 let whole = member.replica.coverage(&whole).await?;
-                self.look_for_clone(&whole);
+                self.check_for_clone(&whole);
                 kept.insert(Comparison::new(
                     whole,
                     floor,
-                    self.inner.options.floor_sent_epochs_max,
+                    self.writer.options.floor_sent_epochs_max,
                 ))
             }
         };

@@ -12,10 +12,11 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::cold_epochs::{LeftOut, do_without_pages};
-use super::{Floor, ReadError};
-use crate::member::Member;
-use crate::members::MemberSet;
-use crate::{Coordinator, Fatal};
+use super::{ReadError, Reader};
+use crate::Fatal;
+use crate::membership::floor::Floor;
+use crate::membership::member::Member;
+use crate::membership::members::MemberSet;
 use headcount_model::{LossId, Partition, Requirement};
 use headcount_rpc::{
     Answer, Answers, ColdEpochs, CountsQuery, Coverage, Query, QueryError, ReadRequirement, Replica,
@@ -47,7 +48,7 @@ pub(crate) struct CounterReport {
     pub loss: Option<LossId>,
 }
 
-impl Coordinator {
+impl Reader {
     /// Queries a counter for an answer that also covers the floor, if there is one, and that has no
     /// hole: a batch that is missing below one that the counter holds was acknowledged.
     pub(super) async fn ask<Q: Query>(
@@ -108,7 +109,7 @@ impl Coordinator {
     where
         dyn Replica: Answers<Q>,
     {
-        let sent_max = self.inner.options.floor_sent_epochs_max;
+        let sent_max = self.writer.options.floor_sent_epochs_max;
         if let Some(known) = member.known()
             && (known.floor >= floor.number
                 || known.floor + 1 == floor.number && floor.raised.len() <= sent_max)
@@ -149,7 +150,7 @@ impl Coordinator {
         dyn Replica: Answers<Q>,
     {
         let without_floor = || self.ask_above_long(member, query, asked, floor, deadline);
-        if floor.batches.len() > self.inner.options.floor_sent_epochs_max {
+        if floor.batches.len() > self.writer.options.floor_sent_epochs_max {
             return without_floor().await;
         }
         let mut requirement = ReadRequirement {
@@ -179,7 +180,7 @@ impl Coordinator {
         dyn Replica: Answers<Q>,
     {
         let answer = member.replica.read(query, requirement).await?;
-        self.look_for_clone(&answer.coverage);
+        self.check_for_clone(&answer.coverage);
         Ok(answer)
     }
 
@@ -196,10 +197,10 @@ impl Coordinator {
         above_floor: bool,
         enough: impl Fn(&[CounterReport]) -> bool,
     ) -> Result<Vec<CounterReport>, ReadError> {
-        if !self.log_state().writable {
+        if !self.writer.admission.lock().log.writable {
             return Err(ReadError::NoMajority);
         }
-        let barriers = tokio::time::timeout_at(deadline, self.append_barriers())
+        let barriers = tokio::time::timeout_at(deadline, self.writer.append_barriers())
             .await
             .map_err(|_| ReadError::NoMajority)?
             .map_err(|_| ReadError::NoMajority)?;
@@ -246,7 +247,7 @@ impl Coordinator {
             ..requirement.clone()
         };
         let mut coverage = member.replica.coverage(&requirement).await?;
-        self.look_for_clone(&coverage);
+        self.check_for_clone(&coverage);
         // Otherwise the answer has the whole position.
         if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
             coverage.covered.union_with(&known.beyond_floor);
@@ -267,9 +268,9 @@ impl Coordinator {
     /// reads. It also shows that a counter whose answers always come second holds the floor, so
     /// that reads need not carry the floor. And it shows which counters have halted, so that reads
     /// without a requirement are not sent to those first.
-    pub(crate) async fn look_around(&self, timeout: Duration) {
-        let members = self.inner.members.member_set();
-        let floor = self.inner.session.floor();
+    pub(crate) async fn poll_counters(&self, timeout: Duration) {
+        let members = self.members.member_set();
+        let floor = self.session.floor();
         let nobody = CountsQuery(Arc::new([]));
         let requirement = ReadRequirement {
             // Such a query is sent alone. A group fails if its answers name too many epochs, which
@@ -287,7 +288,7 @@ impl Coordinator {
                 Instant::now(),
             );
             let answer = tokio::time::timeout(timeout, asked);
-            let (answer, ()) = tokio::join!(answer, self.look_at(member));
+            let (answer, ()) = tokio::join!(answer, self.members.poll_status(member));
             if let Ok(Err(error)) = answer {
                 tracing::debug!(%error, "counter query failed");
             }
@@ -297,13 +298,15 @@ impl Coordinator {
 
     /// Stops the coordinator if a counter holds more batches of its epoch than it submitted to the
     /// log.
-    pub(super) fn look_for_clone(&self, coverage: &Coverage) {
-        for (partition, batcher) in (0..).zip(&self.inner.batchers) {
-            let own = coverage.covered.get(Partition(partition), self.inner.epoch);
+    pub(super) fn check_for_clone(&self, coverage: &Coverage) {
+        for (partition, batcher) in (0..).zip(&self.writer.batchers) {
+            let own = coverage
+                .covered
+                .get(Partition(partition), self.writer.epoch);
             // Read after the answer arrived: what a counter holds was submitted before that.
             let (seen, handed) = (own.map_or(0, |own| own.last()), batcher.handed());
             if seen > handed {
-                self.inner.shutdown.fail(Fatal::Cloned { seen, handed });
+                self.writer.shutdown.fail(Fatal::Cloned { seen, handed });
             }
         }
     }

@@ -20,10 +20,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::fanout::ANSWER_GRACE;
-use super::{ReadError, Selection};
-use crate::Coordinator;
-use crate::member::Member;
-use crate::members::MemberSet;
+use super::{ReadError, Reader, Selection};
+use crate::membership::member::Member;
+use crate::membership::members::MemberSet;
 use headcount_rpc::{Answer, QueryError};
 
 /// Hedging delay: how long to wait for the first counter before the others are queried too. It
@@ -73,7 +72,7 @@ impl PreferredCounter {
     }
 }
 
-impl Coordinator {
+impl Reader {
     /// Queries the preferred counter of `members`, and also the others if it fails, covers too
     /// little or exceeds the hedging delay. Collects answers until every partition is covered, or
     /// until the deadline.
@@ -91,10 +90,10 @@ impl Coordinator {
     {
         let deadline = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
-            selection: Selection::new(self.inner.partitioning),
+            selection: Selection::new(self.writer.partitioning),
             is_busy: false,
         };
-        let Some(first) = self.inner.preferred.first_of(members) else {
+        let Some(first) = self.preferred.first_of(members) else {
             return collected.finish();
         };
 
@@ -115,7 +114,7 @@ impl Coordinator {
         if let Ok(answered) = first_answered
             && collected.take(answered)
         {
-            self.inner.preferred.note(first);
+            self.preferred.note(first);
             return collected.finish();
         }
         let mut asked = FuturesUnordered::new();
@@ -132,7 +131,7 @@ impl Coordinator {
         while let Ok(Some((member, answered))) = timeout_at(deadline, asked.next()).await {
             if collected.take(answered) {
                 tracing::debug!(counter = %member.name, "another counter was queried for a read");
-                self.inner.preferred.note(member);
+                self.preferred.note(member);
                 break;
             }
         }

@@ -1,4 +1,4 @@
-//! Reads: [`Coordinator::read`] is the one way through. It determines what the answer must cover
+//! Reads: [`Reader::read`] is the one way through. It determines what the answer must cover
 //! (`requirement.rs`), queries one counter and, if that is not enough, the others (`hedging.rs`,
 //! `fanout.rs`), and combines their answers (`combine.rs`).
 //!
@@ -7,26 +7,29 @@
 
 mod cold_epochs;
 mod combine;
-mod comparison;
 mod fanout;
 mod hedging;
+pub(crate) mod meters;
 mod requirement;
 
 pub use combine::{Combine, Selection};
-pub(super) use comparison::Comparison;
 pub(super) use fanout::CounterReport;
-pub(super) use hedging::{ListingTime, PreferredCounter};
-pub(super) use requirement::{Floor, SessionRequirement};
+use hedging::{ListingTime, PreferredCounter};
+use requirement::SessionRequirement;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::Coordinator;
-use headcount_model::{Partition, Partitioning, Token};
+use crate::membership::members::Members;
+use crate::write::Writer;
+use headcount_model::{Partition, Token};
 use headcount_rpc::{Answers, Replica};
 use hedging::HEDGE_DELAY;
+use meters::Meters;
 
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -95,18 +98,63 @@ pub enum ReadError {
     TooManyStrong,
 }
 
-impl Coordinator {
-    /// How the items of the cluster are partitioned. A token names only these partitions.
-    #[must_use]
-    pub fn partitioning(&self) -> Partitioning {
-        self.inner.partitioning
+/// The reading half of a coordinator.
+pub(crate) struct Reader {
+    writer: Arc<Writer>,
+    members: Arc<Members>,
+    pub session: SessionRequirement,
+    pub meters: Meters,
+    preferred: PreferredCounter,
+    listing_time: ListingTime,
+    /// When [`STARTUP`] is over.
+    startup_ends_at: Instant,
+    /// Tells that the startup read has succeeded.
+    started: Notify,
+    strong_reads: Semaphore,
+}
+
+impl Reader {
+    pub(crate) fn new(writer: Arc<Writer>, members: Arc<Members>) -> Self {
+        let strong_reads_max = writer.options.strong_reads_max;
+        Self {
+            session: SessionRequirement::new(writer.epoch),
+            writer,
+            members,
+            meters: Meters::new(),
+            preferred: PreferredCounter::default(),
+            listing_time: ListingTime::default(),
+            startup_ends_at: Instant::now() + STARTUP,
+            started: Notify::new(),
+            strong_reads: Semaphore::new(strong_reads_max.min(Semaphore::MAX_PERMITS)),
+        }
     }
 
-    /// Answers a query, as of one moment.
-    ///
-    /// # Errors
-    /// If no counter answers in time, or too many reads are waiting.
-    pub async fn read<Q: Combine>(
+    pub(crate) fn is_started(&self) -> bool {
+        self.session.floor().is_some()
+    }
+
+    pub(crate) async fn start(&self, timeout: Duration) -> Result<(), ReadError> {
+        let everything = self
+            .everything_acknowledged(Instant::now() + timeout)
+            .await?;
+        self.session.set_floor(everything);
+        self.started.notify_waiters();
+        Ok(())
+    }
+
+    /// Waits for the startup read, at most until `deadline` or the end of [`STARTUP`]. An eventual
+    /// read waits only if there is no counter to ask.
+    async fn wait_for_start(&self, consistency: Consistency, deadline: Instant) {
+        let started = self.started.notified();
+        let has_counter = self.members.member_set().iter().next().is_some();
+        if self.is_started() || consistency == Consistency::Eventual && has_counter {
+            return;
+        }
+        // After that, the read answers with what there is.
+        let _ = tokio::time::timeout_at(deadline.min(self.startup_ends_at), started).await;
+    }
+
+    pub(crate) async fn read<Q: Combine>(
         &self,
         query: &Q,
         options: &ReadOptions,
@@ -116,12 +164,12 @@ impl Coordinator {
     {
         let now = Instant::now();
         let mut deadline = now + options.timeout;
-        let is_early = now < self.inner.startup_ends_at && !self.is_started();
+        let is_early = now < self.startup_ends_at && !self.is_started();
         if is_early {
             // Boxed because it is rare.
             Box::pin(self.wait_for_start(options.consistency, deadline)).await;
         }
-        let session = &self.inner.session;
+        let session = &self.session;
         let mut requirement = self.requirement(options, deadline).await?;
         if is_early {
             requirement.wait = requirement.wait.min(deadline - Instant::now());
@@ -138,9 +186,9 @@ impl Coordinator {
         // A token from a client may require anything, so such a read shows nothing about the
         // session.
         let is_session = floor.is_some() && options.after.is_none();
-        let members = self.inner.members.member_set();
+        let members = self.members.member_set();
         let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
-        let timed = Q::IS_LISTING.then_some(&self.inner.listing_time);
+        let timed = Q::IS_LISTING.then_some(&self.listing_time);
         let left = || deadline.saturating_duration_since(Instant::now());
         let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
         let gathered = self.hedged_query(&members, (delay, deadline), ask).await;
@@ -174,3 +222,7 @@ impl Coordinator {
         })
     }
 }
+
+/// Time in which a coordinator of a healthy cluster hears of its counters, which announce
+/// themselves each second, and makes its startup read. Meanwhile reads wait for that.
+const STARTUP: Duration = Duration::from_secs(3);

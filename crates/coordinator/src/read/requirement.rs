@@ -4,30 +4,29 @@
 //! a sequence of another epoch that was never acknowledged and that no counter holds any more:
 //! `losses` decides which one, and at most one per epoch is ever removed.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Consistency, CounterReport, ReadError, ReadOptions};
-use crate::Coordinator;
-use crate::batcher::Batcher;
-use headcount_model::{Epoch, EpochsDigest, Partition, Requirement};
+use super::{Consistency, CounterReport, ReadError, ReadOptions, Reader};
+use crate::membership::floor::Floor;
+use crate::write::batcher::Batcher;
+use headcount_model::{Epoch, Partition, Requirement};
 use headcount_rpc::{ColdEpochs, ReadRequirement};
 
-impl Coordinator {
+impl Reader {
     /// What a read that begins now must cover in addition to the floor.
     pub(super) async fn requirement(
         &self,
         options: &ReadOptions,
         deadline: Instant,
     ) -> Result<ReadRequirement, ReadError> {
-        let inner = &self.inner;
         let mut batches = match options.consistency {
             Consistency::Eventual => Requirement::default(),
             Consistency::Session | Consistency::Strong => {
-                inner.session.requirement(&inner.batchers)
+                self.session.requirement(&self.writer.batchers)
             }
         };
         if let Some(token) = &options.after {
@@ -35,7 +34,7 @@ impl Coordinator {
         }
         let wait = match (options.consistency, &options.after) {
             (Consistency::Strong, _) => {
-                let permit = inner.strong_reads.try_acquire();
+                let permit = self.strong_reads.try_acquire();
                 let _permit = permit.map_err(|_| ReadError::TooManyStrong)?;
                 // Boxed, because it would enlarge the future of every read.
                 let everything = Box::pin(self.everything_acknowledged(deadline)).await?;
@@ -62,9 +61,9 @@ impl Coordinator {
         &self,
         deadline: Instant,
     ) -> Result<Requirement, ReadError> {
-        let floor = self.inner.session.floor();
-        let members = self.inner.members.member_set();
-        let others = self.inner.neighbours.lock().named();
+        let floor = self.session.floor();
+        let members = self.members.member_set();
+        let others = self.members.neighbours.lock().named();
         let behind_barrier = |reports: &[CounterReport]| {
             let vouching = reports
                 .iter()
@@ -88,38 +87,6 @@ impl Coordinator {
             Some(floor) => everything.minus(&floor.batches),
             None => everything,
         })
-    }
-}
-
-/// What every exact answer must cover, apart from what was shown since. It has one entry for every
-/// incarnation of any coordinator, so reads do not carry it. A counter that covered it once covers
-/// it for the rest of its incarnation.
-#[derive(Default)]
-pub(crate) struct Floor {
-    /// How often it was raised.
-    pub number: u64,
-    /// What the startup read found, and what raises added.
-    pub batches: Requirement,
-    /// What the last raise added.
-    pub raised: Requirement,
-    digest: OnceLock<EpochsDigest>,
-}
-
-impl Floor {
-    /// The digest of all its epochs.
-    pub(super) fn digest(&self) -> EpochsDigest {
-        *self.digest.get_or_init(|| EpochsDigest::of(&self.batches))
-    }
-
-    /// The digest of its epochs that `named` does not have.
-    pub(super) fn digest_without(&self, named: &Requirement) -> EpochsDigest {
-        let mut digest = self.digest();
-        for (partition, epoch, _) in named.iter() {
-            if let Some(sequences) = self.batches.get(partition, epoch) {
-                digest.remove((partition, epoch), sequences);
-            }
-        }
-        digest
     }
 }
 

@@ -17,7 +17,12 @@ async fn shown_many() -> World {
             counter.apply(&batch(Epoch(epoch), 1));
         }
     }
-    world.coordinator.look_around(Duration::from_secs(5)).await;
+    world
+        .coordinator
+        .inner
+        .reader
+        .poll_counters(Duration::from_secs(5))
+        .await;
     assert_eq!(world.count(Consistency::Session).await, Ok((50, true)));
     world
 }
@@ -28,7 +33,7 @@ async fn is_exact(world: &World) -> bool {
 }
 
 fn raise(world: &World) {
-    world.coordinator.inner.session.raise_floor();
+    world.coordinator.inner.reader.session.raise_floor();
 }
 
 #[tokio::test]
@@ -37,7 +42,12 @@ async fn queries_and_answers_carry_few_epochs_however_many_there_are() {
     assert_eq!(world.count(Consistency::Session).await, Ok((50, true)));
     assert!(world.counters[0].0.lock().carried.0 >= 50);
     raise(&world);
-    world.coordinator.look_around(Duration::from_secs(5)).await;
+    world
+        .coordinator
+        .inner
+        .reader
+        .poll_counters(Duration::from_secs(5))
+        .await;
     world.counters[0].apply(&foreign(1));
     for consistency in [Consistency::Session, Consistency::Strong] {
         assert_eq!(world.count(consistency).await, Ok((51, true)));
@@ -54,8 +64,13 @@ async fn queries_and_answers_carry_few_epochs_however_many_there_are() {
 async fn reads_do_not_carry_what_the_floor_has() {
     let world = shown_many().await;
     raise(&world);
-    world.coordinator.look_around(Duration::from_secs(5)).await;
-    let session = &world.coordinator.inner.session;
+    world
+        .coordinator
+        .inner
+        .reader
+        .poll_counters(Duration::from_secs(5))
+        .await;
+    let session = &world.coordinator.inner.reader.session;
     let floor = session.floor().expect("started");
     session.note_shown(&floor.batches);
     raise(&world);
@@ -74,7 +89,12 @@ async fn a_counter_that_went_back_covers_the_whole_floor_again() {
     }
     assert_eq!(world.count(Consistency::Session).await, Ok((51, true)));
     raise(&world);
-    world.coordinator.look_around(Duration::from_secs(5)).await;
+    world
+        .coordinator
+        .inner
+        .reader
+        .poll_counters(Duration::from_secs(5))
+        .await;
     *world.counters[0].0.lock() = before;
     world.counters[1].set(Mode::Gone);
     world.counters[2].set(Mode::Gone);
@@ -92,7 +112,9 @@ async fn what_was_shown_before_a_raise_is_still_required() {
         if looks {
             world
                 .coordinator
-                .look_around(Duration::from_millis(50))
+                .inner
+                .reader
+                .poll_counters(Duration::from_millis(50))
                 .await;
         }
         world.counters[0].set(Mode::Gone);
@@ -117,7 +139,9 @@ async fn a_counter_that_was_away_covers_the_whole_floor_again() {
         }
         world
             .coordinator
-            .look_around(Duration::from_millis(50))
+            .inner
+            .reader
+            .poll_counters(Duration::from_millis(50))
             .await;
         assert!(is_exact(&world).await);
         raise(&world);
@@ -139,7 +163,12 @@ async fn a_counter_that_was_away_covers_the_whole_floor_again() {
 async fn coordinators_that_post_on_do_not_raise_the_floor() {
     let world = shown_many().await;
     raise(&world);
-    world.coordinator.look_around(Duration::from_secs(5)).await;
+    world
+        .coordinator
+        .inner
+        .reader
+        .poll_counters(Duration::from_secs(5))
+        .await;
     for sequence in 2..6 {
         for epoch in 100..110 {
             world.counters[0].apply(&batch(Epoch(epoch), sequence));
@@ -147,7 +176,12 @@ async fn coordinators_that_post_on_do_not_raise_the_floor() {
         }
         assert!(is_exact(&world).await);
         raise(&world);
-        world.coordinator.look_around(Duration::from_secs(5)).await;
+        world
+            .coordinator
+            .inner
+            .reader
+            .poll_counters(Duration::from_secs(5))
+            .await;
         let (required, named) = world.counters[1].0.lock().carried;
         assert!(required <= 11 && named <= 10, "{required}, {named}");
     }

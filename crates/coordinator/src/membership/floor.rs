@@ -1,15 +1,18 @@
-//! Compares one state of a counter with the read floor, page by page. It does no I/O.
+//! The read floor, and its comparison with a counter.
+//!
+//! A comparison checks one state of a counter with the read floor, page by page. It does no I/O.
 //!
 //! Invariant: after the last page, each epoch of the floor and each epoch of the counter was
 //! compared once. Memory depends on the differences, not on the number of epochs.
 
-use super::Floor;
+use std::sync::OnceLock;
+
 use headcount_model::{Epoch, EpochKey, EpochsDigest, Partition, Requirement, Sequences};
 use headcount_rpc::{ColdPages, Coverage, Revision};
 
 /// How a state of a counter differs from the floor.
 #[derive(Clone)]
-pub(super) struct Difference {
+pub(crate) struct Difference {
     /// The state.
     pub revision: Revision,
     /// The epochs in which it has more.
@@ -24,10 +27,10 @@ pub(super) struct Difference {
 /// later reads use the result.
 pub(crate) struct Comparison {
     /// The floor that is compared.
-    pub(super) floor: EpochsDigest,
-    pub(super) found: Difference,
+    pub(crate) floor: EpochsDigest,
+    pub(crate) found: Difference,
     /// The cold epochs that are still to be compared.
-    pub(super) pages: Option<ColdPages>,
+    pub(crate) pages: Option<ColdPages>,
     live: Requirement,
     /// The last epoch of the last page.
     after: Option<EpochKey>,
@@ -36,7 +39,7 @@ pub(crate) struct Comparison {
 
 impl Comparison {
     /// Begins with an answer that has a whole position.
-    pub(super) fn new(whole: Coverage, floor: &Floor, lacking_max: usize) -> Self {
+    pub(crate) fn new(whole: Coverage, floor: &Floor, lacking_max: usize) -> Self {
         let cold = whole.cold.as_deref().copied().unwrap_or_default();
         let differs = floor.digest_without(&whole.covered) != cold;
         let mut found = Difference {
@@ -60,7 +63,7 @@ impl Comparison {
     }
 
     /// Compares the next page with its part of the floor; with `None`, no page has the rest.
-    pub(super) fn add(&mut self, page: Option<Requirement>, floor: &Floor) {
+    pub(crate) fn add(&mut self, page: Option<Requirement>, floor: &Floor) {
         let page = page.unwrap_or_default();
         let last = page.last_epoch();
         let required = floor
@@ -93,5 +96,38 @@ impl Difference {
         self.lacking
             .union_with(&lacking.by_ref().take(room).collect());
         self.lacks_more |= lacking.next().is_some();
+    }
+}
+
+/// What every exact answer must cover, apart from what was shown since. It has one entry for every
+/// incarnation of any coordinator, so reads do not carry it. A counter that covered it once covers
+/// it for the rest of its incarnation.
+#[derive(Default)]
+pub(crate) struct Floor {
+    /// How often it was raised.
+    pub number: u64,
+    /// What the startup read found, and what raises added.
+    pub batches: Requirement,
+    /// What the last raise added.
+    pub raised: Requirement,
+    /// Empty in a new floor: it is computed at its first use.
+    pub digest: OnceLock<EpochsDigest>,
+}
+
+impl Floor {
+    /// The digest of all its epochs.
+    pub(crate) fn digest(&self) -> EpochsDigest {
+        *self.digest.get_or_init(|| EpochsDigest::of(&self.batches))
+    }
+
+    /// The digest of its epochs that `named` does not have.
+    pub(crate) fn digest_without(&self, named: &Requirement) -> EpochsDigest {
+        let mut digest = self.digest();
+        for (partition, epoch, _) in named.iter() {
+            if let Some(sequences) = self.batches.get(partition, epoch) {
+                digest.remove((partition, epoch), sequences);
+            }
+        }
+        digest
     }
 }

@@ -1,24 +1,21 @@
-//! Metrics that every request updates. They are looked up once, because a lookup by name costs more
+//! Metrics that every read updates. They are looked up once, because a lookup by name costs more
 //! than the update.
 //!
 //! Invariant: create it after the process's metrics recorder is set; otherwise nothing is recorded.
 
 use metrics::Counter;
 
-use super::{Consistency, WriteError};
+use crate::Consistency;
 use headcount_telemetry as telemetry;
 
 /// Handles of the metrics.
-pub(super) struct Meters {
-    /// Acknowledged items.
-    pub accepted: Counter,
+pub(crate) struct Meters {
     /// Reads by consistency; for each, those that were not exact and those that were.
     reads: [[Counter; 2]; 3],
 }
 
 impl Meters {
     pub(crate) fn new() -> Self {
-        WriteError::begin_metric();
         let reads = |consistency: Consistency| {
             ["false", "true"].map(|exact| {
                 metrics::counter!(
@@ -29,7 +26,6 @@ impl Meters {
             })
         };
         Self {
-            accepted: metrics::counter!(telemetry::ITEMS_ACCEPTED),
             reads: [
                 Consistency::Session,
                 Consistency::Strong,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::WriteError;
+use crate::WriteError;
 use headcount_model::{ITEM_HASH_BYTES, TenantItems};
 
 /// Limits on admitted posts that are not durable yet.
@@ -45,7 +45,7 @@ impl Default for LogState {
 
 /// The pure decision: what is admitted now.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(crate) struct Admission {
     limits: AdmissionLimits,
     /// The bytes of admitted posts that are not released.
     pub bytes: usize,
@@ -102,7 +102,7 @@ impl Admission {
 }
 
 /// An admitted post's share of the limits. It is released on drop.
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     admission: Arc<Mutex<Admission>>,
     bytes: usize,
     /// The place of a post among those that wait in several partitions.
@@ -134,7 +134,7 @@ impl Drop for Ticket {
 }
 
 /// Approximate memory of a tenant's items while they wait, in bytes.
-pub(super) fn waiting_bytes(items: &TenantItems) -> usize {
+pub(crate) fn waiting_bytes(items: &TenantItems) -> usize {
     /// The headers of the name and the list, the rounding of allocators, and the entry of the group
     /// in the batch.
     const GROUP_BYTES: usize = 160;

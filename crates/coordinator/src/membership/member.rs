@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::read::{Comparison, Floor};
+use super::floor::{Comparison, Floor};
 use headcount_model::Requirement;
 use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
 
@@ -23,7 +23,7 @@ const STATUS_AGAIN_WAIT: Duration = Duration::from_millis(40);
 
 /// What an answer of a counter showed about its current incarnation: it covered the floor.
 #[derive(Clone)]
-pub(super) struct KnownLife {
+pub(crate) struct KnownLife {
     /// Which floor.
     pub floor: u64,
     /// The state that the answer described. Later answers name only the epochs that changed since.
@@ -33,7 +33,7 @@ pub(super) struct KnownLife {
 }
 
 /// A counter that can be queried.
-pub(super) struct Member {
+pub(crate) struct Member {
     pub name: String,
     pub replica: Arc<dyn Replica>,
     known: Mutex<Option<KnownLife>>,

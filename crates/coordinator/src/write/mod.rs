@@ -3,15 +3,27 @@
 //! Invariant: a post is acknowledged only after the append of each of its batches returned `Ok`. An
 //! error distinguishes a rejection from an unknown outcome.
 
+pub(crate) mod admission;
+pub(crate) mod barriers;
+pub(crate) mod batcher;
+
 use std::pin::pin;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use thiserror::Error;
 
-use super::Coordinator;
-use super::admission::{Ticket, waiting_bytes};
-use super::batcher::{Durable, Payload};
-use headcount_model::{GroupedItems, Partition, Token, TokenEntries, item_count};
+use crate::CoordinatorOptions;
+use crate::shutdown::Shutdown;
+use admission::{Admission, Ticket, waiting_bytes};
+use barriers::Barriers;
+use batcher::{Batcher, Durable, Payload};
+use headcount_log::Log;
+use headcount_model::{
+    BarrierEpochs, BatchId, Epoch, GroupedItems, Partition, Partitioning, Token, TokenEntries,
+    item_count,
+};
+use headcount_runtime::supervisor::Supervisor;
 use headcount_telemetry as telemetry;
 
 /// Why a write is not acknowledged.
@@ -75,7 +87,7 @@ impl WriteError {
 
     /// Makes the metric of posts that were not acknowledged appear with 0 for each kind, so that
     /// its first increase is visible.
-    pub(super) fn begin_metric() {
+    fn begin_metric() {
         for error in Self::KINDS {
             let rejected = metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason());
             rejected.increment(0);
@@ -108,20 +120,101 @@ pub struct Receipt {
     pub new: Option<u64>,
 }
 
-impl Coordinator {
-    /// Makes items durable; from then on each of them is counted, once. Returns `Ok` only if all of
-    /// them are durable.
-    ///
-    /// # Errors
-    /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
-    /// unknown outcome.
-    pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+/// The appending half of a coordinator.
+pub(crate) struct Writer {
+    pub epoch: Epoch,
+    pub partitioning: Partitioning,
+    pub options: CoordinatorOptions,
+    pub admission: Arc<Mutex<Admission>>,
+    pub batchers: Vec<Batcher>,
+    pub shutdown: Arc<Shutdown>,
+    /// Counts acknowledged items.
+    accepted: metrics::Counter,
+    /// Whether the log reports which items were new.
+    tells_new: bool,
+    /// Barriers have epochs of their own. Positions do not record barriers, so in the epoch of the
+    /// batches their sequences would look like holes.
+    barriers: Vec<Barriers>,
+}
+
+impl Writer {
+    pub(crate) fn start(
+        epoch: Epoch,
+        barrier_epochs: &BarrierEpochs,
+        partitioning: Partitioning,
+        log: &impl Log,
+        options: CoordinatorOptions,
+        supervisor: &Supervisor,
+    ) -> Self {
+        WriteError::begin_metric();
+        let shutdown = Arc::new(Shutdown::new());
+        let batcher = |partition| {
+            let first = BatchId {
+                partition,
+                epoch,
+                sequence: 1,
+            };
+            Batcher::start(
+                log.clone(),
+                first,
+                &options,
+                Arc::clone(&shutdown),
+                supervisor,
+            )
+        };
+        let barriers_max = options.strong_reads_max.saturating_add(OTHER_BARRIERS_MAX);
+        let barriers = |partition| {
+            let (epochs, shutdown) = (barrier_epochs.clone(), Arc::clone(&shutdown));
+            Barriers::start(
+                log.clone(),
+                partition,
+                epochs,
+                barriers_max,
+                shutdown,
+                supervisor,
+            )
+        };
+        Self {
+            epoch,
+            partitioning,
+            options,
+            admission: Arc::new(Mutex::new(Admission::new(options.admission))),
+            tells_new: log.tells_new(),
+            batchers: partitioning.all().map(batcher).collect(),
+            barriers: partitioning.all().map(barriers).collect(),
+            shutdown,
+            accepted: metrics::counter!(telemetry::ITEMS_ACCEPTED),
+        }
+    }
+
+    /// The admission of posts, unless this coordinator must stop.
+    pub(crate) fn admission(&self) -> Result<&Arc<Mutex<Admission>>, WriteError> {
+        match self.shutdown.is_fatal() {
+            true => Err(WriteError::Closed),
+            false => Ok(&self.admission),
+        }
+    }
+
+    /// The number of admitted posts that are not durable yet, and the memory of their items in
+    /// bytes.
+    pub(crate) fn waiting(&self) -> (usize, usize) {
+        let admission = self.admission.lock();
+        (admission.posts, admission.bytes)
+    }
+
+    /// Appends a barrier to every partition and returns their batch ids.
+    pub(crate) async fn append_barriers(&self) -> Result<Vec<BatchId>, WriteError> {
+        let appended = self.barriers.iter().map(Barriers::append);
+        futures_util::future::try_join_all(appended).await
+    }
+
+    pub(crate) async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
         if items.is_empty() {
-            let epoch = self.inner.epoch;
+            let epoch = self.epoch;
             let sequences = TokenEntries::new();
             return Ok(Receipt {
                 token: Token { epoch, sequences },
-                new: self.inner.tells_new.then_some(0),
+                new: self.tells_new.then_some(0),
             });
         }
         let admitted = self.admit(&items);
@@ -140,13 +233,13 @@ impl Coordinator {
         items: GroupedItems,
         admitted: Result<Ticket, WriteError>,
     ) -> Result<Receipt, WriteError> {
-        let epoch = self.inner.epoch;
+        let epoch = self.epoch;
         let count = item_count(&items);
         let written = match admitted {
             Ok(ticket) => {
                 // Pinned here because moving the future into the timeout would copy it twice.
                 let durable = pin!(self.enqueue(items, Arc::new(ticket)));
-                let limit = self.inner.options.accept_timeout;
+                let limit = self.options.accept_timeout;
                 let durable = tokio::time::timeout(limit, durable).await;
                 durable.unwrap_or(Err(WriteError::TimedOut))
             }
@@ -155,7 +248,7 @@ impl Coordinator {
         let (sequences, new) = written.inspect_err(|error| {
             metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason()).increment(1);
         })?;
-        self.inner.meters.accepted.increment(count as u64);
+        self.accepted.increment(count as u64);
         for (partition, sequence) in &sequences {
             tracing::debug!(%partition, %epoch, sequence, "post acknowledged");
         }
@@ -171,19 +264,23 @@ impl Coordinator {
         ticket: Arc<Ticket>,
     ) -> Result<(TokenEntries, Option<u64>), WriteError> {
         let enqueue = async |partition: Partition, items, ticket| {
-            let batcher = &self.inner.batchers[usize::from(partition.0)];
+            let batcher = &self.batchers[usize::from(partition.0)];
             let durable = batcher.enqueue(Payload::Items(items), Some(ticket));
             let Durable { sequence, new } = durable.await?;
             Ok(((partition, sequence), new))
         };
-        if let Some(only) = self.inner.partitioning.only() {
+        if let Some(only) = self.partitioning.only() {
             let (entry, new) = enqueue(only, items, ticket).await?;
             return Ok(([entry].into(), new));
         }
-        let parts = items.split(self.inner.partitioning).into_iter();
+        let parts = items.split(self.partitioning).into_iter();
         let durable = parts.map(|(partition, items)| enqueue(partition, items, ticket.clone()));
         let durable = futures_util::future::try_join_all(durable).await?;
         let new = durable.iter().map(|(_, new)| *new).sum();
         Ok((durable.into_iter().map(|(entry, _)| entry).collect(), new))
     }
 }
+
+/// Barriers that may wait in addition to those of strong reads: for the startup read, maintenance
+/// and loss plans.
+const OTHER_BARRIERS_MAX: usize = 16;

@@ -4,6 +4,8 @@
 //! Invariant: this module only carries out what `losses` decides. Its tasks end when the
 //! coordinator is closed.
 
+pub(crate) mod losses;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +13,16 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::batcher::Payload;
-use super::losses::{self, Aftermath, PlanInput};
-use super::neighbours::MayCome;
-use super::{Coordinator, ReadError, WriteError};
+use crate::membership::neighbours::MayCome;
+use crate::write::batcher::Payload;
+use crate::{Coordinator, ReadError, WriteError};
 use headcount_log::wire;
 use headcount_model::{
     Acceptance, BatchId, CounterName, Epoch, LossId, Requirement, Sequence, Token,
 };
 use headcount_rpc::messages::{Loss, LossPlan};
 use headcount_telemetry as telemetry;
+use losses::{Aftermath, PlanInput};
 
 /// Maximum number of sequences in one loss acceptance. A counter needs about a microsecond for
 /// each.
@@ -108,14 +110,14 @@ impl Coordinator {
         };
         tokio::select! {
             () = started => {}
-            () = self.inner.shutdown.over() => {}
+            () = self.inner.writer.shutdown.over() => {}
         }
     }
 
     /// How long reads of this session have been inexact; `None` if the last one was exact.
     #[must_use]
     pub fn uncovered_for(&self) -> Option<Duration> {
-        self.inner.session.uncovered_for()
+        self.inner.reader.session.uncovered_for()
     }
 
     /// Maintains the coordinator until it ends: looks for clones, and checks the read requirement
@@ -124,8 +126,8 @@ impl Coordinator {
         let looks = async {
             loop {
                 tokio::time::sleep(options.interval).await;
-                self.inner.session.raise_floor();
-                self.look_around(options.timeout).await;
+                self.inner.reader.session.raise_floor();
+                self.inner.reader.poll_counters(options.timeout).await;
                 let uncovered = self.uncovered_for();
                 if uncovered.is_some_and(|time| time >= options.uncovered_min) {
                     if let Err(error) = self.drop_unheld(options.timeout).await {
@@ -138,7 +140,7 @@ impl Coordinator {
         };
         tokio::select! {
             () = looks => {}
-            () = self.inner.shutdown.over() => {}
+            () = self.inner.writer.shutdown.over() => {}
         }
     }
 
@@ -153,19 +155,24 @@ impl Coordinator {
         let inner = &self.inner;
         let members = inner.members.member_set();
         let names = members.names();
-        let required = inner.session.requirement_and_floor(&inner.batchers);
+        let required = inner
+            .reader
+            .session
+            .requirement_and_floor(&inner.writer.batchers);
         let reports = self
+            .inner
+            .reader
             .collect_reports(&members, Instant::now() + timeout, false, |_| false)
             .await?;
         // A counter that joined meanwhile may have ingested what another counter held.
         if !Arc::ptr_eq(&members, &inner.members.member_set()) {
             return Ok(0);
         }
-        let dropped = inner.session.dropped();
-        let neighbours = inner.neighbours.lock().clone();
+        let dropped = inner.reader.session.dropped();
+        let neighbours = inner.members.neighbours.lock().clone();
         let may_come = |epoch| neighbours.may_come(epoch).is_some();
         let never = losses::never_acknowledged(
-            inner.epoch,
+            inner.writer.epoch,
             &names,
             &required,
             &reports,
@@ -184,7 +191,7 @@ impl Coordinator {
             );
         }
         if count > 0 {
-            inner.session.drop_all(&never);
+            inner.reader.session.drop_all(&never);
             telemetry::count(telemetry::REQUIREMENTS_DROPPED, count);
         }
         Ok(count)
@@ -198,15 +205,27 @@ impl Coordinator {
     pub async fn loss_plan(&self, timeout: Duration) -> Result<LossPlan, ReadError> {
         let inner = &self.inner;
         let members = inner.members.member_set();
-        let required = inner.session.requirement_and_floor(&inner.batchers);
+        let required = inner
+            .reader
+            .session
+            .requirement_and_floor(&inner.writer.batchers);
         // Everything confirmed so far is ahead of the barrier in every queue.
-        let confirmed: Vec<Sequence> = inner.batchers.iter().map(|own| own.confirmed()).collect();
+        let confirmed: Vec<Sequence> = inner
+            .writer
+            .batchers
+            .iter()
+            .map(|own| own.confirmed())
+            .collect();
         // Two rounds: what one counter receives up to the first barrier, all others must hold at
         // the second.
         let first = self
+            .inner
+            .reader
             .collect_reports(&members, Instant::now() + timeout / 2, false, |_| false)
             .await?;
         let reports = self
+            .inner
+            .reader
             .collect_reports(&members, Instant::now() + timeout / 2, false, |_| false)
             .await?;
         if reports.is_empty() {
@@ -217,7 +236,7 @@ impl Coordinator {
             self.may_come(id, own.unwrap_or_default())
         };
         let may_come = |id| may_come(id).map(|why| why.to_string());
-        let neighbours = inner.neighbours.lock().clone();
+        let neighbours = inner.members.neighbours.lock().clone();
         let passes_by = |name: &str| neighbours.passes_by(name).map(str::to_owned);
         let known = PlanInput {
             names: &members.names(),
@@ -234,9 +253,9 @@ impl Coordinator {
     /// Why a batch that no counter holds may still arrive, if it is the last one of its epoch.
     /// `confirmed` is the last confirmed sequence of this coordinator.
     fn may_come(&self, id: BatchId, confirmed: Sequence) -> Option<MayCome> {
-        match id.epoch == self.inner.epoch {
+        match id.epoch == self.inner.writer.epoch {
             true => (id.sequence > confirmed).then_some(MayCome::InFlightHere),
-            false => self.inner.neighbours.lock().may_come(id.epoch),
+            false => self.inner.members.neighbours.lock().may_come(id.epoch),
         }
     }
 
@@ -258,16 +277,21 @@ impl Coordinator {
         let counters: BTreeMap<_, _> = counters.iter().cloned().collect();
         let counters: Vec<_> = counters.into_iter().collect();
         let mut records = Vec::new();
-        for partition in self.inner.partitioning.all() {
+        for partition in self.inner.writer.partitioning.all() {
             records.push(losses::records(partition, losses, &counters));
         }
         self.check_readers(records.iter().flatten())?;
-        self.admission()?.lock().check_open()?;
+        self.inner.writer.admission()?.lock().check_open()?;
         if !counters.is_empty() {
-            self.inner.session.note_held(&held.closed());
+            self.inner.reader.session.note_held(&held.closed());
         }
         let mut sequences = Vec::new();
-        let partitions = self.inner.partitioning.all().zip(&self.inner.batchers);
+        let partitions = self
+            .inner
+            .writer
+            .partitioning
+            .all()
+            .zip(&self.inner.writer.batchers);
         for ((partition, batcher), records) in partitions.zip(records) {
             let mut last = None;
             for record in records {
@@ -278,14 +302,15 @@ impl Coordinator {
                     "appending loss acceptance record"
                 );
                 let appended = batcher.enqueue(Payload::Acceptance(record), None);
-                let appended = tokio::time::timeout(self.inner.options.accept_timeout, appended);
+                let appended =
+                    tokio::time::timeout(self.inner.writer.options.accept_timeout, appended);
                 let appended = appended.await.map_err(|_| WriteError::TimedOut)?;
                 last = Some(appended?.sequence);
             }
             sequences.extend(last.map(|last| (partition, last)));
         }
         Ok(Token {
-            epoch: self.inner.epoch,
+            epoch: self.inner.writer.epoch,
             sequences: sequences.into(),
         })
     }
@@ -334,7 +359,7 @@ impl Coordinator {
         records: impl Iterator<Item = &'r Acceptance>,
     ) -> Result<(), AcceptLossError> {
         let newest = records.map(|record| wire::version_of(Some(record))).max();
-        let neighbours = self.inner.neighbours.lock();
+        let neighbours = self.inner.members.neighbours.lock();
         match neighbours.cannot_read(newest.unwrap_or_default()) {
             None => Ok(()),
             Some(node) => Err(AcceptLossError::CannotRead {
@@ -357,6 +382,8 @@ impl Coordinator {
         let members = self.inner.members.member_set();
         let deadline = Instant::now() + timeout;
         let reports = self
+            .inner
+            .reader
             .collect_reports(&members, deadline, false, |_| false)
             .await?;
         Ok(losses::aftermath(&members.names(), counters, &reports))

@@ -6,17 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::lag::{LagChange, LagClock};
 use super::member::Member;
-use super::{Coordinator, QueuePlacement};
-use headcount_model::Partition;
+use super::neighbours::Neighbours;
+use super::queue_placement::QueuePlacement;
+use headcount_model::{Growth, Partition};
 use headcount_rpc::{QueryError, Replica, Status};
+
+/// Timeout for a counter to report which tenants grow fastest.
+const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A counter, as seen by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +78,7 @@ pub struct ReportedState {
 
 /// The counters at one moment.
 #[derive(Default)]
-pub(super) struct MemberSet {
+pub(crate) struct MemberSet {
     /// The configured names.
     configured: BTreeSet<String>,
     /// The counters that can be queried, by name.
@@ -111,14 +117,16 @@ impl MemberSet {
 }
 
 /// The current member set.
-pub(super) struct Members {
+pub(crate) struct Members {
     member_set: Mutex<Arc<MemberSet>>,
     reported: Mutex<BTreeMap<String, ReportedState>>,
     lags: Mutex<BTreeMap<String, LagClock>>,
     /// Former counters that still get batches. They are listed, whether or not they are members.
-    leaving: Mutex<Vec<String>>,
+    pub leaving: Mutex<Vec<String>>,
     /// The counters after the last change of the settings. They are listed, too.
-    planned: Mutex<Vec<String>>,
+    pub planned: Mutex<Vec<String>>,
+    /// All nodes that announce themselves.
+    pub neighbours: Mutex<Neighbours>,
 }
 
 impl Members {
@@ -133,6 +141,7 @@ impl Members {
             lags: Mutex::default(),
             leaving: Mutex::default(),
             planned: Mutex::default(),
+            neighbours: Mutex::default(),
         }
     }
 
@@ -149,13 +158,9 @@ impl Members {
         change(&mut next);
         *member_set = Arc::new(next);
     }
-}
 
-impl Coordinator {
-    /// Adds a counter or replaces it: a new address or a new incarnation comes as a new object.
-    /// With `configured`, its name counts as a configured one.
-    pub fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
-        self.inner.members.change(|member_set| {
+    pub(crate) fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
+        self.change(|member_set| {
             if configured {
                 member_set.configured.insert(name.to_owned());
             }
@@ -164,27 +169,21 @@ impl Coordinator {
         });
     }
 
-    /// Replaces the configured names, while a partition moves. Every batch that is acknowledged
-    /// from now on must have a copy for each of `names`.
-    pub fn set_configured(&self, names: &[String]) {
-        self.inner.members.change(|member_set| {
+    pub(crate) fn set_configured(&self, names: &[String]) {
+        self.change(|member_set| {
             member_set.configured = names.iter().cloned().collect();
         });
     }
 
-    /// Stops querying a counter. Call this only for a counter that was removed from the cluster,
-    /// never for one that is merely silent. A configured name stays configured.
-    pub fn remove_member(&self, name: &str) {
-        self.inner.members.change(|member_set| {
+    pub(crate) fn remove_member(&self, name: &str) {
+        self.change(|member_set| {
             member_set.present.remove(name);
         });
-        self.inner.members.lags.lock().remove(name);
+        self.lags.lock().remove(name);
     }
 
-    /// Records what is known about a counter without querying it. This is for observation only and
-    /// never affects an answer.
-    pub fn note_reported_state(&self, name: &str, note: impl FnOnce(&mut ReportedState)) {
-        let mut reported = self.inner.members.reported.lock();
+    pub(crate) fn note_reported_state(&self, name: &str, note: impl FnOnce(&mut ReportedState)) {
+        let mut reported = self.reported.lock();
         let state = reported.entry(name.to_owned()).or_default();
         note(state);
         state.waits_since = match state.queue_messages {
@@ -193,55 +192,30 @@ impl Coordinator {
         };
     }
 
-    /// Records which former counters still get batches: their queues grow, also if they are dead.
-    /// This is for observation only.
-    pub fn note_leaving(&self, names: Vec<String>) {
-        *self.inner.members.leaving.lock() = names;
-    }
-
-    /// Records which counters are to be configured next. This is for observation only.
-    pub fn note_planned(&self, names: Vec<String>) {
-        *self.inner.members.planned.lock() = names;
-    }
-
-    /// The names of all known counters, in order.
-    #[must_use]
-    pub fn counter_names(&self) -> Vec<String> {
-        let member_set = self.inner.members.member_set();
-        member_set.names().into_iter().map(str::to_owned).collect()
-    }
-
-    /// The current view of every known counter, by name.
-    pub async fn counters(&self) -> Vec<CounterInfo> {
+    pub(crate) async fn counters(&self) -> Vec<CounterInfo> {
         self.counters_where(|_| true).await
     }
 
-    /// The counters without a URL: one in this process, and those that were not seen yet. Their
-    /// state needs no request to another node.
-    pub async fn local_counters(&self) -> Vec<CounterInfo> {
+    pub(crate) async fn local_counters(&self) -> Vec<CounterInfo> {
         let is_local = |name: &str| self.reported_state(name).url.is_none();
         self.counters_where(is_local).await
     }
 
     async fn counters_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<CounterInfo> {
-        let members = self.inner.members.member_set();
-        let leaving = self.inner.members.leaving.lock().clone();
-        let planned = self.inner.members.planned.lock().clone();
+        let members = self.member_set();
+        let leaving = self.leaving.lock().clone();
+        let planned = self.planned.lock().clone();
         let mut names = members.names();
         names.extend(leaving.iter().chain(&planned).map(String::as_str));
         let names = names.into_iter().filter(|name| is_wanted(name));
         futures_util::future::join_all(names.map(|name| self.info(&members, name))).await
     }
 
-    /// Queries all counters until one of them is `wanted`; waits for the others only if it is none.
-    ///
-    /// # Errors
-    /// All counters, if none is `wanted`.
-    pub async fn find_counter(
+    pub(crate) async fn find_counter(
         &self,
         wanted: impl Fn(&CounterInfo) -> bool,
     ) -> Result<(), Vec<CounterInfo>> {
-        let members = self.inner.members.member_set();
+        let members = self.member_set();
         let names = members.names().into_iter();
         let asked = names.map(|name| self.info(&members, name));
         let mut asked: FuturesUnordered<_> = asked.collect();
@@ -255,13 +229,26 @@ impl Coordinator {
         Err(others)
     }
 
+    /// An estimate, on which nothing else depends.
+    pub(crate) async fn growth(&self) -> Option<Growth> {
+        let members = self.member_set();
+        let asked = members
+            .iter()
+            .map(|member| tokio::time::timeout(GROWTH_TIMEOUT, member.replica.growth()));
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        let mut answers: Vec<Growth> = answers.collect();
+        answers.sort_by_key(|growth| growth.new);
+        let median = answers.len().checked_sub(1)? / 2;
+        Some(answers.swap_remove(median))
+    }
+
     fn reported_state(&self, name: &str) -> ReportedState {
-        let reported = self.inner.members.reported.lock();
+        let reported = self.reported.lock();
         reported.get(name).cloned().unwrap_or_default()
     }
 
     /// Queries the status of a counter for maintenance, and notes its lag.
-    pub(super) async fn look_at(&self, member: &Member) {
+    pub(crate) async fn poll_status(&self, member: &Member) {
         let status = member.status_for_maintenance().await;
         let waits_since = self.reported_state(&member.name).waits_since;
         self.note_lag(&member.name, &status, waits_since);
@@ -274,7 +261,7 @@ impl Coordinator {
         status: &Result<Status, QueryError>,
         waits_since: Option<Instant>,
     ) -> Option<u64> {
-        let mut lags = self.inner.members.lags.lock();
+        let mut lags = self.lags.lock();
         let clock = lags.entry(name.to_owned()).or_default();
         let now = Instant::now();
         if let Ok(status) = status {
@@ -299,13 +286,7 @@ impl Coordinator {
             None => Err(QueryError::Unreachable("it has not been seen yet".into())),
         };
         let state = self.reported_state(name);
-        let is_planned = self
-            .inner
-            .members
-            .planned
-            .lock()
-            .iter()
-            .any(|it| it == name);
+        let is_planned = self.planned.lock().iter().any(|it| it == name);
         let joins = is_planned && !members.configured.contains(name);
         CounterInfo {
             name: name.to_owned(),

@@ -16,7 +16,7 @@ const CAUGHT_UP_MS: u64 = 5_000;
 
 /// What was last seen of one counter's progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct LagClock {
+pub(crate) struct LagClock {
     /// The number of batches that it has applied.
     applied: u64,
     /// How far it said last that it is behind, in milliseconds.
@@ -29,7 +29,7 @@ pub(super) struct LagClock {
 
 /// A change that the log reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LagChange {
+pub(crate) enum LagChange {
     FellBehind,
     CaughtUp,
 }

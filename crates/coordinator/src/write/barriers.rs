@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::WriteError;
-use super::shutdown::Shutdown;
+use crate::WriteError;
+use crate::shutdown::Shutdown;
 use headcount_log::Log;
 use headcount_model::{BarrierEpochs, Batch, BatchId, Partition};
 use headcount_runtime::clock::now_ms;
@@ -20,7 +20,7 @@ use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 const ONLY: u64 = 1;
 
 /// Handle to request barriers of one partition.
-pub(super) struct Barriers {
+pub(crate) struct Barriers {
     asking: mpsc::Sender<oneshot::Sender<BatchId>>,
 }
 

@@ -1,0 +1,10 @@
+//! The counters and other nodes that a coordinator knows, and what it has learned of each.
+//!
+//! Invariant: nothing here appends to the log or answers a client.
+
+pub(crate) mod floor;
+pub(crate) mod lag;
+pub(crate) mod member;
+pub(crate) mod members;
+pub(crate) mod neighbours;
+pub(crate) mod queue_placement;

@@ -1,0 +1,374 @@
+//! The other nodes, as known from their announcements: which coordinators may still append their
+//! last batch, and which nodes cannot read a version of the batch format.
+//!
+//! Invariant: a coordinator is presumed gone only after this node has received its own
+//! announcements for [`SILENCE_MAX`] without a break, and none of that coordinator. The clock is
+//! the receive time of announcements: while none are received, no time passes.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use headcount_model::Epoch;
+
+/// How long a coordinator must be silent, while this node receives announcements, before it is
+/// presumed gone. Nodes announce themselves every second. A node whose connection breaks without
+/// being closed needs two heartbeats, 20 s, to notice.
+pub const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The longest gap between this node's own announcements that does not count as a break in
+/// reception.
+const BREAK_MAX: Duration = Duration::from_secs(10);
+
+/// A node, as described by its last announcement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Neighbour {
+    /// Its unique name.
+    pub name: String,
+    /// Its release.
+    pub release: String,
+    /// Its URL.
+    pub url: String,
+    /// When its last announcement was received.
+    pub seen_at: Instant,
+    /// How it uses batches.
+    pub role: NeighbourRole,
+    /// The counters that its configuration names.
+    pub named: Vec<String>,
+    /// The counters whose queues receive every batch that it appends; `None` if it appends none or
+    /// its release does not report this.
+    pub reaches: Option<Vec<String>>,
+}
+
+/// How a node uses batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NeighbourRole {
+    /// It appends them, under this epoch; `None` if its release does not report the epoch.
+    Appends(Option<Epoch>),
+    /// It reads them, up to this version of the batch format.
+    Reads(u8),
+}
+
+/// Why the last batch of an epoch may still arrive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum MayCome {
+    /// This coordinator submitted it to the log, and the log has not confirmed it.
+    InFlightHere,
+    /// Its coordinator announces itself.
+    Announced {
+        /// URL of that coordinator.
+        url: String,
+    },
+    /// A coordinator announces itself without reporting its epoch.
+    EpochUnknown {
+        /// Its name.
+        name: String,
+        /// Its release.
+        release: String,
+    },
+    /// This node has not received announcements for long enough.
+    ListeningTooShort {
+        /// The remaining time.
+        yet: Duration,
+    },
+}
+
+impl fmt::Display for MayCome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let secs = SILENCE_MAX.as_secs();
+        match self {
+            Self::InFlightHere => {
+                f.write_str("this coordinator is still appending it; make a new plan")
+            }
+            Self::Announced { url } => write!(
+                f,
+                "its coordinator at {url} is running and may still append it. Make a plan at that \
+                 coordinator, which knows what it acknowledged; or stop it, and make a new plan \
+                 here {secs} s later"
+            ),
+            Self::EpochUnknown { name, release } => write!(
+                f,
+                "{name} (release {release}) does not report its epoch and may still append it. \
+                 Upgrade or stop it, and make a new plan {secs} s later"
+            ),
+            Self::ListeningTooShort { yet } => write!(
+                f,
+                "this coordinator has not received announcements for long enough to presume the \
+                 coordinator of that epoch gone; make a new plan in {} s",
+                yet.as_secs() + 1
+            ),
+        }
+    }
+}
+
+/// What is known about the other nodes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Neighbours {
+    nodes: Vec<Neighbour>,
+    /// The first and the last of this node's own announcements that were received without a break.
+    listening: Option<(Instant, Instant)>,
+}
+
+impl Neighbours {
+    /// Stores all known nodes. The coordinator of the epoch `own` is this one.
+    pub(crate) fn note(&mut self, own: Epoch, nodes: Vec<Neighbour>) {
+        let echo = |node: &&Neighbour| node.role == NeighbourRole::Appends(Some(own));
+        if let Some(seen_at) = nodes.iter().find(echo).map(|node| node.seen_at) {
+            let unbroken = |&(_, last): &(Instant, Instant)| seen_at <= last + BREAK_MAX;
+            let since = self.listening.filter(unbroken).map(|(since, _)| since);
+            self.listening = Some((since.unwrap_or(seen_at), seen_at));
+        }
+        self.nodes = nodes;
+    }
+
+    /// The configured counters of each coordinator that announced itself in the last
+    /// [`SILENCE_MAX`]. Every batch that a coordinator acknowledges has a copy for each of its
+    /// configured counters.
+    pub(crate) fn named(&self) -> Vec<BTreeSet<String>> {
+        let named = self.coordinators();
+        let named = named.map(|node| node.named.iter().cloned().collect());
+        named
+            .filter(|named: &BTreeSet<String>| !named.is_empty())
+            .collect()
+    }
+
+    /// The name of a coordinator that announced itself in the last [`SILENCE_MAX`] and that appends
+    /// batches without a copy for `counter`.
+    pub(crate) fn passes_by(&self, counter: &str) -> Option<&str> {
+        let misses = |reaches: &Vec<String>| !reaches.iter().any(|name| name == counter);
+        let mut passing = self
+            .coordinators()
+            .filter(|node| node.reaches.as_ref().is_some_and(misses));
+        passing.next().map(|node| node.name.as_str())
+    }
+
+    /// The coordinators that announced themselves in the last [`SILENCE_MAX`].
+    fn coordinators(&self) -> impl Iterator<Item = &Neighbour> {
+        let now = Instant::now();
+        self.nodes.iter().filter(move |node| {
+            matches!(node.role, NeighbourRole::Appends(_)) && node.seen_at + SILENCE_MAX > now
+        })
+    }
+
+    /// Why the last batch of another coordinator's `epoch` may still arrive; `None` if that
+    /// coordinator is gone.
+    pub(crate) fn may_come(&self, epoch: Epoch) -> Option<MayCome> {
+        let (since, now) = self.listening.unwrap_or_else(|| {
+            let now = Instant::now();
+            (now, now)
+        });
+        let is_there = |node: &&Neighbour| node.seen_at + SILENCE_MAX > now;
+        let appends = |of: Option<Epoch>| {
+            let mut there = self.nodes.iter().filter(is_there);
+            there.find(|node| node.role == NeighbourRole::Appends(of))
+        };
+        if let Some(Neighbour { url, .. }) = appends(Some(epoch)) {
+            return Some(MayCome::Announced { url: url.clone() });
+        }
+        if let Some(Neighbour { name, release, .. }) = appends(None) {
+            return Some(MayCome::EpochUnknown {
+                name: name.clone(),
+                release: release.clone(),
+            });
+        }
+        let yet = (since + SILENCE_MAX).saturating_duration_since(now);
+        (!yet.is_zero()).then_some(MayCome::ListeningTooShort { yet })
+    }
+
+    /// A node that cannot read a batch of format `version` and would halt at it.
+    pub(crate) fn cannot_read(&self, version: u8) -> Option<&Neighbour> {
+        let mut nodes = self.nodes.iter();
+        nodes.find(|node| matches!(node.role, NeighbourRole::Reads(newest) if newest < version))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: Epoch = Epoch(9);
+    const OTHER: Epoch = Epoch(1);
+
+    fn node(name: &str, role: NeighbourRole, seen_at: Instant) -> Neighbour {
+        Neighbour {
+            name: name.into(),
+            release: "0.1.0".into(),
+            url: format!("http://{name}"),
+            seen_at,
+            role,
+            named: Vec::new(),
+            reaches: None,
+        }
+    }
+
+    fn appends(epoch: Epoch, seen_at: Instant) -> Neighbour {
+        let name = format!("k{}", epoch.0);
+        node(&name, NeighbourRole::Appends(Some(epoch)), seen_at)
+    }
+
+    /// Seconds since a start time.
+    struct Clock(Instant);
+
+    impl Clock {
+        fn at(&self, seconds: u64) -> Instant {
+            self.0 + Duration::from_secs(seconds)
+        }
+
+        /// Receives one own announcement per second from `first` to `last`, with `others` known as
+        /// well.
+        fn hear(&self, to: &mut Neighbours, first: u64, last: u64, others: &[Neighbour]) {
+            for second in first..=last {
+                let own = appends(OWN, self.at(second));
+                to.note(OWN, [&[own], others].concat());
+            }
+        }
+    }
+
+    fn clock() -> Clock {
+        Clock(Instant::now())
+    }
+
+    fn announced(epoch: Epoch) -> Option<MayCome> {
+        let url = format!("http://k{}", epoch.0);
+        Some(MayCome::Announced { url })
+    }
+
+    #[test]
+    fn a_coordinator_is_gone_a_minute_after_its_last_word() {
+        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let other = [appends(OTHER, clock.at(100))];
+        clock.hear(&mut neighbours, 0, 100, &other);
+        assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
+        assert_eq!(
+            neighbours.may_come(Epoch(2)),
+            None,
+            "no coordinator has that epoch"
+        );
+        clock.hear(&mut neighbours, 101, 159, &other);
+        assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
+        clock.hear(&mut neighbours, 160, 160, &other);
+        assert_eq!(neighbours.may_come(OTHER), None);
+        let back = [appends(OTHER, clock.at(161))];
+        clock.hear(&mut neighbours, 161, 161, &back);
+        assert_eq!(
+            neighbours.may_come(OTHER),
+            announced(OTHER),
+            "it was only slow"
+        );
+    }
+
+    /// A coordinator that has just started has not seen any other node yet.
+    #[test]
+    fn who_has_not_listened_for_a_minute_takes_nobody_for_gone() {
+        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let deaf = Neighbours::default().may_come(OTHER);
+        assert_eq!(deaf, Some(MayCome::ListeningTooShort { yet: SILENCE_MAX }));
+        clock.hear(&mut neighbours, 5, 64, &[]);
+        let yet = Duration::from_secs(1);
+        assert_eq!(
+            neighbours.may_come(OTHER),
+            Some(MayCome::ListeningTooShort { yet })
+        );
+        clock.hear(&mut neighbours, 65, 65, &[]);
+        assert_eq!(neighbours.may_come(OTHER), None);
+    }
+
+    /// The connection was lost, the process was stopped, or the broker accepted no messages. The
+    /// other nodes were not silent, but could not be heard.
+    #[test]
+    fn nobody_is_silent_while_nobody_listens() {
+        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let other = [appends(OTHER, clock.at(50))];
+        clock.hear(&mut neighbours, 0, 50, &other);
+        clock.hear(&mut neighbours, 300, 300, &other);
+        assert!(neighbours.may_come(OTHER).is_some());
+        clock.hear(&mut neighbours, 301, 359, &other);
+        assert!(neighbours.may_come(OTHER).is_some());
+        clock.hear(&mut neighbours, 360, 360, &other);
+        assert_eq!(neighbours.may_come(OTHER), None);
+        // No time passes without own announcements, whatever other nodes announce.
+        let others = [
+            appends(Epoch(3), clock.at(900)),
+            appends(OTHER, clock.at(301)),
+        ];
+        neighbours.note(OWN, others.to_vec());
+        assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
+    }
+
+    #[test]
+    fn a_coordinator_that_does_not_say_its_epoch_may_have_any() {
+        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let silent = node("old", NeighbourRole::Appends(None), clock.at(100));
+        let others = [silent, appends(OTHER, clock.at(100))];
+        clock.hear(&mut neighbours, 0, 100, &others);
+        let unsaid = MayCome::EpochUnknown {
+            name: "old".into(),
+            release: "0.1.0".into(),
+        };
+        assert_eq!(neighbours.may_come(Epoch(2)), Some(unsaid));
+        assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
+        clock.hear(&mut neighbours, 101, 160, &others);
+        assert_eq!(neighbours.may_come(Epoch(2)), None);
+    }
+
+    #[test]
+    fn who_reads_no_newer_version_is_found_and_coordinators_read_none() {
+        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let new = node("c1", NeighbourRole::Reads(2), clock.at(0));
+        clock.hear(&mut neighbours, 0, 0, std::slice::from_ref(&new));
+        assert_eq!(neighbours.cannot_read(2), None);
+        let old = node("c2", NeighbourRole::Reads(1), clock.at(0));
+        clock.hear(&mut neighbours, 1, 1, &[new, old.clone()]);
+        assert_eq!(neighbours.cannot_read(2), Some(&old));
+        assert_eq!(neighbours.cannot_read(1), None);
+    }
+
+    /// A coordinator that announces itself now, and the same one when it is presumed gone.
+    fn now_and_gone(node: Neighbour) -> [Neighbour; 2] {
+        let now = Instant::now();
+        let gone = now.checked_sub(SILENCE_MAX).expect("representable");
+        [now, gone].map(|seen_at| Neighbour {
+            seen_at,
+            ..node.clone()
+        })
+    }
+
+    /// Each batch that it acknowledges has a copy for the counters that it names, so strong reads
+    /// need a majority of them.
+    #[test]
+    fn the_names_of_a_coordinator_count_until_it_is_gone() {
+        let naming = |name: &str, role, names: &[&str]| Neighbour {
+            named: names.iter().map(ToString::to_string).collect(),
+            ..node(name, role, Instant::now())
+        };
+        let [named, gone] = now_and_gone(naming("k1", NeighbourRole::Appends(None), &["a", "b"]));
+        let others = [
+            naming("k2", NeighbourRole::Appends(Some(OTHER)), &[]),
+            naming("c1", NeighbourRole::Reads(1), &["c"]),
+        ];
+        let mut neighbours = Neighbours::default();
+        neighbours.note(OWN, [&[named], &others[..]].concat());
+        let names = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
+        assert_eq!(neighbours.named(), [names]);
+        neighbours.note(OWN, [&[gone], &others[..]].concat());
+        assert!(neighbours.named().is_empty());
+    }
+
+    /// A counter that a coordinator passes by lacks batches, so it must not be declared complete.
+    #[test]
+    fn a_coordinator_that_passes_a_counter_by_is_found_until_it_is_gone() {
+        let unknown = node("k1", NeighbourRole::Appends(None), Instant::now());
+        let [reaching, gone] = now_and_gone(Neighbour {
+            reaches: Some(vec!["a".to_owned(), "b".to_owned()]),
+            ..node("k2", NeighbourRole::Appends(Some(OTHER)), Instant::now())
+        });
+        let mut neighbours = Neighbours::default();
+        neighbours.note(OWN, vec![unknown.clone(), reaching]);
+        assert_eq!(neighbours.passes_by("b"), None);
+        assert_eq!(neighbours.passes_by("c"), Some("k2"));
+        neighbours.note(OWN, vec![unknown, gone]);
+        assert_eq!(neighbours.passes_by("c"), None);
+    }
+}
