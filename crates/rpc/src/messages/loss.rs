@@ -92,5 +92,109 @@ pub struct LossReceipt {
 }
 
 #[cfg(test)]
-#[path = "loss_tests.rs"]
-mod tests;
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::messages::Message;
+
+    fn there_and_back<M: Message>(message: &M) -> M {
+        M::decode(&message.encode()).expect("just encoded")
+    }
+
+    proptest! {
+        #[test]
+        fn losses_survive_the_round_trip(
+            missing in prop::collection::vec(
+                (any::<u16>(), any::<u128>(), any::<u64>(), any::<u64>()),
+                0..4,
+            ),
+            complete: bool,
+            named in prop::collection::btree_map("[a-z0-9]{1,8}", any::<Option<u64>>(), 0..4),
+            why: String,
+        ) {
+            let loss = |(partition, epoch, first, last)| {
+                Loss { partition: Partition(partition), epoch: Epoch(epoch), first, last }
+            };
+            let missing: Vec<Loss> = missing.into_iter().map(loss).collect();
+            let not_lost = missing.iter().map(|loss| NotLost {
+                id: BatchId { partition: loss.partition, epoch: loss.epoch, sequence: loss.last },
+                why: why.clone(),
+            });
+            let ids = named
+                .iter()
+                .filter_map(|(name, loss)| Some((name.clone(), LossId((*loss)?))));
+            let not_yet = named.iter().filter(|(_, loss)| loss.is_none());
+            let plan = LossPlan {
+                missing: missing.clone(), incomplete: named.keys().cloned().collect(),
+                loss_ids: ids.collect(), silent: vec!["c2".into()], not_lost: not_lost.collect(),
+                not_yet: not_yet.map(|(name, _)| (name.clone(), why.clone())).collect(),
+            };
+            prop_assert_eq!(there_and_back(&plan), plan);
+            let counters = named.iter().map(|(name, loss)| {
+                (CounterName::new(name).expect("a name"), LossId(loss.unwrap_or(7)))
+            });
+            let request = LossRequest { missing, complete, counters: counters.collect() };
+            prop_assert_eq!(&there_and_back(&request), &request);
+            let receipt = LossReceipt {
+                accepted: request, now_complete: vec![why.clone()], not_heard: vec![why.clone()],
+                still_incomplete: vec![("c1".into(), why)],
+            };
+            prop_assert_eq!(there_and_back(&receipt), receipt);
+        }
+    }
+
+    /// This release reads the plan, request and receipt of the previous release, which reads ours.
+    #[test]
+    fn losses_of_the_release_before_are_read_and_it_reads_ours() {
+        let plan = r#"{"missing":[],"incomplete":["c1"],"silent":["c2"]}"#;
+        let plan = LossPlan::decode(plan.as_bytes()).expect("read");
+        assert_eq!(plan.incomplete, ["c1"]);
+        assert!(plan.loss_ids.is_empty() && plan.not_yet.is_empty());
+        let request = r#"{"missing":[],"complete":true}"#;
+        let request = LossRequest::decode(request.as_bytes()).expect("read");
+        assert!(request.complete && request.counters.is_empty());
+        let receipt = LossReceipt::decode(&request.encode()).expect("read");
+        assert_eq!(receipt.accepted, request);
+
+        /// The types as that release declares them.
+        #[derive(serde::Deserialize)]
+        struct OldLossPlan {
+            missing: Vec<serde_json::Value>,
+            incomplete: Vec<String>,
+        }
+        #[derive(serde::Deserialize)]
+        struct OldLossRequest {
+            missing: Vec<serde_json::Value>,
+            complete: bool,
+        }
+        let plan = LossPlan {
+            incomplete: vec!["c1".into()],
+            loss_ids: [("c1".into(), LossId(0xab))].into(),
+            ..LossPlan::default()
+        };
+        let text = String::from_utf8(plan.encode()).expect("UTF-8");
+        assert!(
+            text.contains(r#""loss_ids":{"c1":"00000000000000ab"}"#),
+            "{text}"
+        );
+        let plan: OldLossPlan = serde_json::from_str(&text).expect("read");
+        assert_eq!(
+            (plan.missing.len(), plan.incomplete),
+            (0, vec!["c1".into()])
+        );
+        let request = LossRequest {
+            complete: true,
+            counters: [(CounterName::new("c1").expect("a name"), LossId(0xab))].into(),
+            ..LossRequest::default()
+        };
+        let receipt = LossReceipt {
+            accepted: request.clone(),
+            ..LossReceipt::default()
+        };
+        for bytes in [request.encode(), receipt.encode()] {
+            let read: OldLossRequest = serde_json::from_slice(&bytes).expect("read");
+            assert!(read.missing.is_empty() && read.complete);
+        }
+    }
+}
