@@ -4,12 +4,12 @@
 //! Invariant: each acknowledged batch has a copy in the queue or the store of every named counter.
 //! So any single counter has everything that was acknowledged, even if all others are lost.
 
-use crate::alerts::Prometheus;
 use crate::amqp::Client;
 use crate::broker::{PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
 use crate::node::items;
+use crate::operations::alerts::Prometheus;
 use crate::wait;
 
 const CLIENTS: u64 = 32;

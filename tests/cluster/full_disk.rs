@@ -8,11 +8,11 @@ use std::os::unix::fs::symlink;
 use reqwest::StatusCode;
 use serde_json::Value;
 
-use crate::alerts::Prometheus;
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, items};
+use crate::operations::alerts::Prometheus;
+use crate::operations::status::status;
 use crate::small_disk::SmallDisk;
-use crate::status::status;
 use crate::wait;
 
 /// Number of items in a post.

@@ -15,39 +15,20 @@
     reason = "these are tests"
 )]
 
-mod alerts;
 mod amqp;
-mod broker_tests;
 mod conflicts;
 mod copies;
-mod epochs;
 mod faults;
-mod following;
-mod forgery;
-mod founded_alone;
 mod full_disk;
-mod healing;
 mod lagging;
-mod late_history;
-mod limits;
-mod locked;
-mod loss_acceptance;
-mod moves;
-mod operator;
+mod operations;
 mod panics;
 mod partitions;
-mod placement;
-mod placement_faults;
-mod procedures;
-mod remaking;
-mod repartition;
-mod restore;
+mod rabbitmq;
+mod recovery;
 mod risks;
-mod rolling;
-mod status;
-mod tcp_proxy_tests;
-mod three_nodes;
-mod tls;
+mod security;
+mod testkit;
 mod waiting;
 
 use headcount_testkit::cluster::{ending, invariant_checker};

@@ -6,9 +6,9 @@
 use reqwest::Method;
 use reqwest::header::{COOKIE, ORIGIN, SET_COOKIE};
 
-use crate::export::{FIELDS, fill};
-use crate::keys::add;
+use crate::cli::export::{FIELDS, fill};
 use crate::node::{ApiResponse, Node, run};
+use crate::security::keys::add;
 use headcount_testkit::browser::Browser;
 
 #[test]

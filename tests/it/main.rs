@@ -15,36 +15,17 @@
 )]
 
 mod api;
-mod backup;
-mod bench;
-mod bodies;
 mod cli;
 mod clients;
-mod crash;
 mod dashboard;
-mod data_dir;
 mod deploy;
-mod edge;
-mod export;
-mod full_disk;
-mod hostile;
-mod keys;
 mod lifecycle;
-mod limits;
-mod load;
-mod load_files;
 mod log_lines;
 mod memory;
-mod partitions;
 mod readme;
-mod reads;
-mod refusals;
-mod repartition;
 mod risks;
+mod security;
 mod sockets;
-mod strangers;
-mod tls;
-mod verify;
-mod waiting;
+mod storage;
 
 use headcount_testkit::{checker, node};

@@ -1,4 +1,4 @@
-//! House rules that no lint knows: headers, sizes, borders, links, paths of machines.
+//! House rules that no lint knows: headers, borders, layers, links, paths of machines.
 //!
 //! Invariant: a finding names the file, the line and the rule.
 
@@ -7,6 +7,7 @@
 mod anchors;
 mod errors;
 mod image;
+mod layers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,7 +24,7 @@ const MUTANTS_MIN: usize = 35;
 const MACHINE_DIRECTORIES: [&str; 5] = ["root", "home", "work", "tmp", "Users"];
 
 /// What locks a data directory in the process of the test.
-const LOCKS: [&str; 3] = ["DataDir::open", "Hold::take", "DiskStore::open("];
+const LOCKS: [&str; 3] = ["DataDir::open", "DirLock::take", "DiskStore::open("];
 
 /// What starts processes, or contains modules that do.
 const STARTS: [&str; 2] = ["process::Command", "headcount_testkit"];
@@ -90,7 +91,7 @@ fn check(path: &str, text: &str) -> Vec<String> {
     }
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     // Unit tests at the end of a file may name anything.
-    let tests = text.lines().position(|line| line == "mod tests {");
+    let tests = text.lines().position(|line| line.ends_with("mod tests {"));
     for (index, line) in text.lines().enumerate() {
         let mut find = |rule: String| findings.push(format!("{path}:{}: {rule}", index + 1));
         if is_rust && line.chars().count() > COLUMNS_MAX {

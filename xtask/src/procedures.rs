@@ -24,62 +24,62 @@ const PROCEDURES: [(&str, &str, &str); 12] = [
     (
         "proxies.md#restart-every-node-without-a-failed-request",
         "restart each node behind HAProxy",
-        "rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
+        "operations::rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
         "secrets.md#secrets-and-tls",
         "change the cluster's secret and the broker's password",
-        "procedures::the_secret_and_the_password_change_while_clients_post",
+        "operations::procedures::the_secret_and_the_password_change_while_clients_post",
     ),
     (
         "backup.md#back-up",
         "back up a counter, and restore a whole cluster on an empty broker",
-        "procedures::a_cluster_is_backed_up_and_restored_from_nothing",
+        "operations::procedures::a_cluster_is_backed_up_and_restored_from_nothing",
     ),
     (
         "backup.md#restore-a-cluster",
         "restore it beside a broker that kept its data",
-        "procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
+        "operations::procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
         "repairs.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
-        "restore::a_replaced_broker_is_not_taken_for_the_old_one",
+        "recovery::restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
     (
         "backup.md#from-serve-to-a-cluster",
         "turn a service into a cluster",
-        "operator::a_local_directory_moves_behind_the_broker_with_every_count",
+        "operations::operator::a_local_directory_moves_behind_the_broker_with_every_count",
     ),
     (
         "cluster.md#stopping-and-starting",
         "add a fourth counter",
-        "healing::a_fourth_counter_joins_under_load",
+        "recovery::healing::a_fourth_counter_joins_under_load",
     ),
     (
         "repairs.md#repairs",
         "remove a counter",
-        "healing::a_removed_counter_stays_removed",
+        "recovery::healing::a_removed_counter_stays_removed",
     ),
     (
         "repairs.md#repairs",
         "replace the disk of a counter; lose a queue",
-        "healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
+        "recovery::healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
         "repairs.md#repairs",
         "accept the loss of all disks",
-        "healing::all_disks_lost_is_reported_and_not_served_as_zero",
+        "recovery::healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
         "repairs.md#repairs",
         "skip a batch that cannot be decoded",
-        "operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
+        "operations::operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
     ),
     (
         "monitoring.md#monitoring",
         "find out what is wrong by `headcount status`",
-        "status::the_status_names_the_counter_and_the_cause",
+        "operations::status::the_status_names_the_counter_and_the_cause",
     ),
 ];
 
@@ -160,8 +160,8 @@ mod tests {
             let page = read(format!("docs/{page}")).to_lowercase();
             let page = page.replace('`', "").replace(' ', "-");
             assert!(page.contains(&format!("#-{anchor}\n")), "{section}");
-            let (module, name) = test.split_once("::").expect("a module");
-            let module = read(format!("tests/cluster/{module}.rs"));
+            let (module, name) = test.rsplit_once("::").expect("a module");
+            let module = read(format!("tests/cluster/{}.rs", module.replace("::", "/")));
             assert!(module.contains(&format!("async fn {name}()")), "{test}");
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use reqwest::Method;
 
-use crate::hostile::GOOD;
-use crate::keys::add;
+use super::hostile::GOOD;
+use super::keys::add;
 use crate::node::{ApiResponse, Node, client_builder, free_address, items, run};
 use headcount_testkit::wait;
 

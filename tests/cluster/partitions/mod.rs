@@ -2,15 +2,20 @@
 //!
 //! Invariant: clients see no difference, except that more counters hold more items.
 
+pub(crate) mod following;
+pub(crate) mod moves;
+pub(crate) mod placement;
+pub(crate) mod placement_faults;
+pub(crate) mod repartition;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Setup};
-use crate::ending;
 use crate::invariant_checker::Load;
 use crate::node::{ApiResponse, items};
-use crate::wait;
+use crate::{ending, wait};
 use headcount_testkit::browser::Browser;
 
 const COUNTERS: [&str; 4] = ["c1", "c2", "c3", "c4"];

@@ -3,6 +3,12 @@
 //!
 //! Invariant: each sentence of docs/api.md has a test here or in `reads`.
 
+pub(crate) mod bodies;
+pub(crate) mod edge;
+pub(crate) mod limits;
+pub(crate) mod reads;
+pub(crate) mod waiting;
+
 use reqwest::Method;
 use serde_json::json;
 

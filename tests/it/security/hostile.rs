@@ -180,7 +180,7 @@ fn start_hostile(address: SocketAddr, kind: usize) -> Hostile {
     let mut command = Command::new("nice");
     command.args(["-n", "19"]);
     command.arg(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "--ignored", "hostile::hostile_clients"]);
+    command.args(["--exact", "--ignored", "security::hostile::hostile_clients"]);
     command.env(ADDRESS, address.to_string());
     command.env(KIND, kind.to_string());
     Hostile(reaper::spawn(command.stdout(Stdio::null())))

@@ -2,6 +2,12 @@
 //!
 //! Invariant: the commands report what happened, and it is safe to run them again.
 
+pub(crate) mod bench;
+pub(crate) mod export;
+pub(crate) mod load;
+pub(crate) mod load_files;
+pub(crate) mod refusals;
+
 use std::fmt::Write;
 use std::io::Write as _;
 use std::process::{Child, ChildStdin, Stdio};
@@ -311,7 +317,7 @@ const CLIENTS: [&str; 4] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_is_refused_says_where_its_key_goes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let weak = crate::keys::add(dir.path(), "weak", &["--scope=read", "--tenant=other"]);
+    let weak = crate::security::keys::add(dir.path(), "weak", &["--scope=read", "--tenant=other"]);
     let node = Node::start_in(dir.path(), &[]);
     for args in CLIENTS {
         for (key, status) in [("", "401"), ("hck_0", "401"), (&weak, "403")] {

@@ -4,15 +4,14 @@
 //! Invariant: the warning comes before the loss, the command repairs the queue after it, and no
 //! exact answer lacks an acknowledged item.
 //!
-//! Run these tests by hand, like those of [`crate::three_nodes`].
+//! Run these tests by hand, like those of [`super::three_nodes`].
 
 use serde_json::json;
 
-use crate::alerts::Prometheus;
-use crate::broker::Nodes;
-use crate::broker::{Broker, PASSWORD, USER};
+use crate::broker::{Broker, Nodes, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::node::{self, items};
+use crate::operations::alerts::Prometheus;
 use crate::wait;
 
 const NAMES: [&str; 3] = ["c1", "c2", "c3"];

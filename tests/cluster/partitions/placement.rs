@@ -5,12 +5,12 @@
 
 use std::process::Command;
 
+use super::moves::{MOVED_MAX, Prober, replicas, restart, settles};
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
-use crate::moves::{MOVED_MAX, Prober, replicas, restart, settles};
 use crate::node::{headcount, items};
+use crate::operations::status::status;
 use crate::process::{self, Process, Ran};
-use crate::status::status;
 use crate::wait;
 
 const PARTITIONS: u16 = 4;

@@ -10,15 +10,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::broker::Broker;
-use crate::broker::Nodes;
+use crate::broker::{Broker, Nodes};
 use crate::broker_node::BrokerNode;
 use crate::cluster::{Cluster, Setup};
-use crate::ending;
 use crate::invariant_checker::Load;
 use crate::node::{ApiResponse, items};
 use crate::tcp_proxy::Forwarding;
-use crate::wait;
+use crate::{ending, wait};
 
 /// Number of clients that post.
 const CLIENTS: u64 = 32;

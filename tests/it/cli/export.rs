@@ -178,8 +178,8 @@ async fn all_pages_are_listed_until_the_reader_leaves() {
 fn a_key_lists_what_it_allows() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");
-    let write = crate::keys::add(&data_dir, "w", &["--scope=write"]);
-    let read = crate::keys::add(&data_dir, "r", &["--scope=read", "--tenant=b"]);
+    let write = crate::security::keys::add(&data_dir, "w", &["--scope=write"]);
+    let read = crate::security::keys::add(&data_dir, "r", &["--scope=read", "--tenant=b"]);
     let node = Node::start_in(&data_dir, &[]);
     for tenant in ["a", "b"] {
         let added = run(&["add", tenant, "1", "--url", node.url(), "--key", &write]);

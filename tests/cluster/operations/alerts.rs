@@ -10,19 +10,17 @@ use reqwest::Client;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::amqp;
 use crate::broker::{Broker, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, items};
-use crate::ports;
 use crate::process::Process;
 use crate::tcp_proxy::Forwarding;
-use crate::wait;
+use crate::{amqp, ports, wait};
 use headcount_log::wire::encode;
 use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
 use headcount_runtime::clock::now_ms;
 
-const RULES: &str = include_str!("../../deploy/prometheus-rules.yml");
+const RULES: &str = include_str!("../../../deploy/prometheus-rules.yml");
 
 /// A Prometheus that watches the nodes of a cluster.
 pub(crate) struct Prometheus {
@@ -127,9 +125,9 @@ impl Prometheus {
 fn every_alert_is_caused_by_a_test() {
     let tests = [
         include_str!("alerts.rs"),
-        include_str!("copies.rs"),
-        include_str!("founded_alone.rs"),
-        include_str!("full_disk.rs"),
+        include_str!("../copies.rs"),
+        include_str!("../rabbitmq/founded_alone.rs"),
+        include_str!("../full_disk.rs"),
     ];
     for line in RULES.lines() {
         if let Some((_, alert)) = line.split_once("alert: ") {

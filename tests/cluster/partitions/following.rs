@@ -4,8 +4,8 @@
 //! coordinator.
 
 use crate::cluster::{Cluster, Setup};
-use crate::limits::says;
 use crate::node::items;
+use crate::rabbitmq::limits::says;
 use crate::wait;
 
 #[tokio::test(flavor = "multi_thread")]

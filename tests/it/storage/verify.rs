@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use crate::data_dir::{contents, node_with_items};
+use super::data_dir::{contents, node_with_items};
 use crate::node::{Node, headcount, items, run};
 
 /// The program as a user with read access only, whichever user runs the tests. The copy is in a

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::load::{accepted, answer, file, load, server};
+use super::load::{accepted, answer, file, load, server};
 use crate::node::{Node, free_address, headcount, lines, run};
 use headcount_testkit::{process, wait};
 

@@ -1,11 +1,10 @@
-//! Placement of queues, and `remake-queue`, on a broker of one node. [`crate::founded_alone`] has
+//! Placement of queues, and `remake-queue`, on a broker of one node. [`super::founded_alone`] has
 //! the tests that need three nodes.
 //!
 //! Invariant: a working queue is remade only on request, and then nothing is lost that another
 //! counter has.
 
-use crate::broker::Nodes;
-use crate::broker::{Broker, PASSWORD, USER};
+use crate::broker::{Broker, Nodes, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
 use crate::node::{self, ApiResponse, Ran, items};

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
+use super::setup;
 use crate::cluster::Cluster;
 use crate::invariant_checker::Load;
 use crate::node::{ApiResponse, run};
-use crate::partitions::setup;
 use crate::wait;
 use headcount_testkit::browser::Browser;
 

@@ -3,11 +3,11 @@
 //!
 //! Invariant: each does what docs/partitions.md tells an operator to do, and nothing else.
 
+use super::moves::{replicas, restart, settles};
+use super::placement::{placement, sees_through, setup, shows};
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
-use crate::moves::{replicas, restart, settles};
 use crate::node::items;
-use crate::placement::{placement, sees_through, setup, shows};
 use crate::wait;
 
 const FIVE: [&str; 5] = ["c1", "c2", "c3", "c4", "c5"];

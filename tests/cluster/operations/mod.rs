@@ -1,0 +1,9 @@
+//! What operators do and see.
+//!
+//! Invariant: commands and settings come from the manual where it has them.
+
+pub(crate) mod alerts;
+pub(crate) mod operator;
+pub(crate) mod procedures;
+pub(crate) mod rolling;
+pub(crate) mod status;

@@ -1,0 +1,8 @@
+//! Brokers with limits or several nodes, and where they keep queues.
+//!
+//! Invariant: a test that damages a broker has its own.
+
+pub(crate) mod founded_alone;
+pub(crate) mod limits;
+pub(crate) mod remaking;
+pub(crate) mod three_nodes;

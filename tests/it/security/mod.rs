@@ -1,0 +1,8 @@
+//! API keys, TLS and hostile clients.
+//!
+//! Invariant: a client gets what its key allows, and no more.
+
+pub(crate) mod hostile;
+pub(crate) mod keys;
+pub(crate) mod strangers;
+pub(crate) mod tls;

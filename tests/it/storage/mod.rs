@@ -1,0 +1,11 @@
+//! The data directory: crashes, backups, a full disk, partitions and repairs.
+//!
+//! Invariant: what was acknowledged stays counted, once.
+
+pub(crate) mod backup;
+pub(crate) mod crash;
+pub(crate) mod data_dir;
+pub(crate) mod full_disk;
+pub(crate) mod partitions;
+pub(crate) mod repartition;
+pub(crate) mod verify;
