@@ -17,8 +17,14 @@ pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>>
         true => Packing::Gzip,
         false => Packing::Zstd,
     };
-    let room = Arc::new(MemoryBudget::new(8 * bytes_max, bytes_max));
-    unpack(packing, body, bytes_max, &mut room.permit(Client::Trusted)).ok()
+    let budget = Arc::new(MemoryBudget::new(8 * bytes_max, bytes_max));
+    unpack(
+        packing,
+        body,
+        bytes_max,
+        &mut budget.permit(Client::Trusted),
+    )
+    .ok()
 }
 
 /// Reads a query string as each route would, and a segment of a path. Returns the decoded

@@ -22,7 +22,7 @@ use headcount_store::StoreReader;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// As in `crates/log-amqp/src/announcement.rs`.
+/// As in `crates/log-amqp/src/peers/announcement.rs`.
 const LIVES_FOR: Duration = Duration::from_secs(10);
 
 /// What has become of a counter whose place another one has taken.

@@ -125,7 +125,7 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
 }
 
 /// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
-/// `tests/cluster/locked.rs` has those between nodes.
+/// `tests/cluster/security/locked.rs` has those between nodes.
 const CHECKED_OTHERWISE: [&str; 12] = [
     "/docs/{*path}",
     "/dashboard/{name}",

@@ -175,10 +175,10 @@ impl BodyPermit {
         self.held.as_ref().map_or(0, |held| held.num_permits())
     }
 
-    /// Reserves `bytes` more bytes, in `room` if there are none yet.
-    fn extend(&mut self, room: &Arc<Semaphore>, bytes: usize) -> bool {
-        let room = self.held.as_ref().map_or(room, |held| held.semaphore());
-        let Some(more) = reserve(room, bytes) else {
+    /// Reserves `bytes` more bytes, in `budget` if there are none yet.
+    fn extend(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
+        let budget = self.held.as_ref().map_or(budget, |held| held.semaphore());
+        let Some(more) = reserve(budget, bytes) else {
             return false;
         };
         match &mut self.held {
@@ -188,9 +188,9 @@ impl BodyPermit {
         true
     }
 
-    /// Reserves `bytes` bytes in `room` instead of what it has.
-    fn replace(&mut self, room: &Arc<Semaphore>, bytes: usize) -> bool {
-        let reserved = reserve(room, bytes);
+    /// Reserves `bytes` bytes in `budget` instead of what it has.
+    fn replace(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
+        let reserved = reserve(budget, bytes);
         let is_reserved = reserved.is_some();
         if is_reserved {
             self.held = reserved;
@@ -203,7 +203,7 @@ impl BodyPermit {
         let of = self.of.take();
         let is_taken = of
             .as_ref()
-            .is_none_or(|(room, client)| room.add(self, *client, bytes));
+            .is_none_or(|(budget, client)| budget.add(self, *client, bytes));
         self.of = of;
         is_taken
     }
@@ -211,12 +211,12 @@ impl BodyPermit {
     /// Whether the body may keep its memory while it waits. A small one counts towards the share of
     /// its client only from then on: most are parsed at once.
     pub(crate) fn may_wait(&mut self) -> bool {
-        let (Some((room, client)), Some(held)) = (&self.of, &self.held) else {
+        let (Some((budget, client)), Some(held)) = (&self.of, &self.held) else {
             return true;
         };
-        let is_kept = Arc::ptr_eq(held.semaphore(), &room.small);
-        !(is_kept && room.small.available_permits() < room.small_bytes_min)
-            && room
+        let is_kept = Arc::ptr_eq(held.semaphore(), &budget.small);
+        !(is_kept && budget.small.available_permits() < budget.small_bytes_min)
+            && budget
                 .shares
                 .add(&mut self.share, *client, held.num_permits())
     }
@@ -242,9 +242,9 @@ impl BodyPermit {
     }
 }
 
-fn reserve(room: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+fn reserve(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-    Arc::clone(room).try_acquire_many_owned(permits).ok()
+    Arc::clone(budget).try_acquire_many_owned(permits).ok()
 }
 
 #[cfg(test)]
@@ -255,55 +255,58 @@ mod tests {
     const ONE: Client = Client::Key([1; 32]);
     const OTHER: Client = Client::Key([2; 32]);
 
-    fn body(room: &Arc<MemoryBudget>, client: Client, parts: &[usize]) -> Option<BodyPermit> {
-        let mut permit = room.permit(client);
+    fn body(budget: &Arc<MemoryBudget>, client: Client, parts: &[usize]) -> Option<BodyPermit> {
+        let mut permit = budget.permit(client);
         let fits = parts.iter().all(|part| permit.take(*part));
         fits.then_some(permit)
     }
 
     #[test]
     fn one_client_leaves_half_of_the_room_to_others() {
-        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
-        let held: Vec<_> = (0..4).map(|_| body(&room, ONE, &[MIB, MIB])).collect();
+        let budget = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let held: Vec<_> = (0..4).map(|_| body(&budget, ONE, &[MIB, MIB])).collect();
         assert!(held.iter().all(Option::is_some));
-        assert!(body(&room, ONE, &[MIB]).is_none());
-        assert!(body(&room, ONE, &[SMALL_BYTES]).is_some());
-        assert!(body(&room, OTHER, &[2 * MIB]).is_some());
+        assert!(body(&budget, ONE, &[MIB]).is_none());
+        assert!(body(&budget, ONE, &[SMALL_BYTES]).is_some());
+        assert!(body(&budget, OTHER, &[2 * MIB]).is_some());
         drop(held);
-        assert!(room.shares.held.lock().is_empty());
-        assert!(body(&room, ONE, &[2 * MIB]).is_some());
+        assert!(budget.shares.held.lock().is_empty());
+        assert!(body(&budget, ONE, &[2 * MIB]).is_some());
     }
 
     #[test]
     fn small_bodies_have_room_when_large_ones_have_taken_all() {
-        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let budget = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
         let clients = [ONE, OTHER, Client::Trusted];
         let large = clients.iter().cycle().take(100);
-        let large: Vec<_> = large.map(|&client| body(&room, client, &[MIB])).collect();
+        let large: Vec<_> = large.map(|&client| body(&budget, client, &[MIB])).collect();
         assert!(large.last().is_some_and(Option::is_none));
-        assert!(body(&room, ONE, &[SMALL_BYTES / 2, SMALL_BYTES / 2]).is_some());
-        assert!(body(&room, ONE, &[SMALL_BYTES, 1]).is_none());
+        assert!(body(&budget, ONE, &[SMALL_BYTES / 2, SMALL_BYTES / 2]).is_some());
+        assert!(body(&budget, ONE, &[SMALL_BYTES, 1]).is_none());
         drop(large);
-        let (all, small) = (room.all.available_permits(), room.small.available_permits());
+        let (all, small) = (
+            budget.all.available_permits(),
+            budget.small.available_permits(),
+        );
         assert_eq!(all + small, 16 * MIB);
     }
 
     #[test]
     fn small_bodies_that_wait_leave_room_to_others() {
-        let room = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        let budget = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
         let fill = |client| -> Vec<_> {
-            let bodies = (0..1_000).filter_map(|_| body(&room, client, &[SMALL_BYTES]));
+            let bodies = (0..1_000).filter_map(|_| body(&budget, client, &[SMALL_BYTES]));
             bodies
                 .filter_map(|mut body| body.may_wait().then_some(body))
                 .collect()
         };
         let of_one = fill(ONE);
         assert_eq!(of_one.len() * SMALL_BYTES, 10 * MIB);
-        assert!(body(&room, OTHER, &[2 * MIB]).is_some());
+        assert!(body(&budget, OTHER, &[2 * MIB]).is_some());
         let of_other = fill(OTHER);
-        assert!(body(&room, Client::Socket, &[SMALL_BYTES]).is_some());
+        assert!(body(&budget, Client::Socket, &[SMALL_BYTES]).is_some());
         drop((of_one, of_other));
-        assert!(room.shares.held.lock().is_empty());
+        assert!(budget.shares.held.lock().is_empty());
     }
 
     #[test]
@@ -317,8 +320,8 @@ mod tests {
 
     #[test]
     fn a_room_for_one_body_takes_that_body() {
-        let room = Arc::new(MemoryBudget::new(2 * MIB, 2 * MIB));
-        assert!(body(&room, ONE, &[2 * MIB]).is_some());
-        assert!(body(&room, ONE, &[2 * MIB, 1]).is_none());
+        let budget = Arc::new(MemoryBudget::new(2 * MIB, 2 * MIB));
+        assert!(body(&budget, ONE, &[2 * MIB]).is_some());
+        assert!(body(&budget, ONE, &[2 * MIB, 1]).is_none());
     }
 }

@@ -46,7 +46,7 @@ const PACE_WINDOWS: u32 = 3;
 /// Receives bodies into the memory that they share.
 pub(crate) struct Bodies {
     limits: BodyLimits,
-    room: Arc<MemoryBudget>,
+    budget: Arc<MemoryBudget>,
 }
 
 /// The pace of a body that is waited for.
@@ -62,9 +62,9 @@ impl Bodies {
     /// Creates the shared memory limit; all of it is free.
     #[must_use]
     pub(crate) fn new(limits: BodyLimits) -> Self {
-        let room = MemoryBudget::new(limits.bodies_bytes_max, limits.body_bytes_max);
-        let room = Arc::new(room);
-        Self { limits, room }
+        let budget = MemoryBudget::new(limits.bodies_bytes_max, limits.body_bytes_max);
+        let budget = Arc::new(budget);
+        Self { limits, budget }
     }
 
     /// Reserves memory for a large answer to `client` until it is sent or dropped.
@@ -72,7 +72,7 @@ impl Bodies {
         if answer.len() <= SMALL_BYTES {
             return Ok(answer);
         }
-        let mut permit = self.room.permit(client);
+        let mut permit = self.budget.permit(client);
         match permit.take(answer.len()) {
             true => Ok(permit.hold(answer)),
             false => Err(Problem::overloaded(
@@ -116,7 +116,7 @@ impl Bodies {
     {
         let mut first = Bytes::new();
         let mut whole = BytesMut::new();
-        let mut permit = self.room.permit(client);
+        let mut permit = self.budget.permit(client);
         let mut pace = Pace::new(self.limits.body_timeout / PACE_WINDOWS);
         // The end may be reported later than the last byte, which is no wait for the client.
         while !body.is_end_stream() {

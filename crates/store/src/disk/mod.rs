@@ -15,7 +15,7 @@
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
 //! ordered by name. A tenant's count in a run is the difference of two places in that order
 //! (`counts`), and its whole count is the sum over memtables and runs. Counts that were read last
-//! are kept in memory (`older_counts`). A recount ([`verify`](super::verify)) proves that the
+//! are kept in memory (`count_cache`). A recount ([`verify`](super::verify)) proves that the
 //! counts are equal to the set.
 //!
 //! ```text
@@ -97,7 +97,7 @@
 //!
 //! The position has an epoch for each incarnation of any coordinator, for ever. When a checkpoint
 //! would have more than [`DiskOptions::live_epochs_max`], those without holes that did not change
-//! last are merged into a new file (`cooling`), which later checkpoints share. A look-up reads one
+//! last are merged into a new file (`epoch_spill`), which later checkpoints share. A look-up reads one
 //! frame of it. A batch of a cold epoch makes the epoch live again.
 //!
 //! # Ingest

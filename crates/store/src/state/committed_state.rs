@@ -13,7 +13,7 @@ use headcount_model::{
 
 use super::distinct::DistinctNames;
 use super::recent_epochs::RecentEpochs;
-use super::stored_position::Cooling;
+use super::stored_position::EpochSpill;
 use crate::{StoreError, StoredPosition, WriteBatch};
 
 /// Totals and position of one commit. Copies share most of it.
@@ -173,8 +173,8 @@ impl CommittedState {
     }
 
     /// Frees the epochs that a new file has.
-    pub(crate) fn cool(&mut self, cooling: &Cooling) {
-        self.position.cool(cooling);
+    pub(crate) fn note_spill(&mut self, spill: &EpochSpill) {
+        self.position.note_spill(spill);
         self.recent.forget(|key| !self.position.is_live(key));
     }
 }

@@ -26,7 +26,7 @@ pub struct StoredPosition {
 }
 
 /// A move of epochs from memory to a new file.
-pub(crate) struct Cooling {
+pub(crate) struct EpochSpill {
     /// Has all epochs of some commit but those of `kept`.
     pub(crate) file: Arc<EpochFile>,
     /// The live epochs of that commit.
@@ -210,15 +210,15 @@ impl StoredPosition {
     }
 
     /// Frees the epochs that a new file has, unless they changed while it was written.
-    pub(crate) fn cool(&mut self, cooling: &Cooling) {
+    pub(crate) fn note_spill(&mut self, spill: &EpochSpill) {
         self.live = self.live.filtered(|(partition, epoch), part| {
-            let is_unchanged = cooling.before.get(partition, epoch).as_deref() == Some(part);
-            let is_cold = is_unchanged && cooling.kept.get(partition, epoch).is_none();
+            let is_unchanged = spill.before.get(partition, epoch).as_deref() == Some(part);
+            let is_cold = is_unchanged && spill.kept.get(partition, epoch).is_none();
             if is_cold {
                 self.cold.add((partition, epoch), &part.sequences);
             }
             !is_cold
         });
-        self.file = Some(Arc::clone(&cooling.file));
+        self.file = Some(Arc::clone(&spill.file));
     }
 }

@@ -126,7 +126,7 @@ impl DiskStore {
         });
         self.renumber_staged(&memtable.read());
         let generation = self.shared.version().generation;
-        let mut older = self.shared.older_counts.lock();
+        let mut older = self.shared.count_cache.lock();
         older.freeze(generation, Arc::downgrade(&memtable));
         drop(older);
         let frozen_bytes = &self.shared.frozen_journal_bytes;

@@ -1,4 +1,4 @@
-//! Cooling: moves epochs from memory to a file when a checkpoint would have too many.
+//! The spill of epochs: moves epochs from memory to a file when a checkpoint would have too many.
 //!
 //! Invariant: every epoch of a manifest's commit is in its checkpoint or in its file of epochs. An
 //! epoch leaves memory only after that manifest is on disk. No flush fails for lack of space for
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::shared::Shared;
 use crate::state::checkpoint::Image;
 use crate::state::epoch_file::{self, COLD_EPOCH_BYTES, EpochFile};
-use crate::state::stored_position::Cooling;
+use crate::state::stored_position::EpochSpill;
 use crate::{CommittedState, StoreError};
 
 impl Shared {
@@ -19,27 +19,27 @@ impl Shared {
         &self,
         image: &Image,
         number: u64,
-    ) -> Result<(u64, Option<Cooling>), StoreError> {
-        let cooling = match self.write_cold(&image.committed, number) {
+    ) -> Result<(u64, Option<EpochSpill>), StoreError> {
+        let spill = match self.write_cold(&image.committed, number) {
             Err(error) if error.is_full() => {
                 self.discard(&epoch_file::name(number))?;
                 None
             }
             written => written?,
         };
-        let Some(cooling) = cooling else {
+        let Some(spill) = spill else {
             return Ok((image.write(&*self.files, number)?, None));
         };
         let mut image = Image::of(&image.committed, image.commit);
-        image.committed.cool(&cooling);
-        Ok((image.write(&*self.files, number)?, Some(cooling)))
+        image.committed.note_spill(&spill);
+        Ok((image.write(&*self.files, number)?, Some(spill)))
     }
 
     fn write_cold(
         &self,
         committed: &CommittedState,
         number: u64,
-    ) -> Result<Option<Cooling>, StoreError> {
+    ) -> Result<Option<EpochSpill>, StoreError> {
         let (position, live_max) = (committed.position(), self.options.live_epochs_max);
         let live = position.live();
         if live.len() - live.with_holes().len() <= live_max
@@ -58,6 +58,6 @@ impl Shared {
         let file = Arc::new(EpochFile::write(&*self.files, number, epochs, cold)?);
         tracing::debug!(epochs, "cold epochs written");
         let before = live.clone();
-        Ok(Some(Cooling { file, before, kept }))
+        Ok(Some(EpochSpill { file, before, kept }))
     }
 }

@@ -167,10 +167,10 @@ fn write(
     of_checkpoint: u64,
 ) -> Result<(), StoreError> {
     let run = write_run(shared, flush, of_run)?.map(Arc::new);
-    let (bytes, cooling) = shared.write_checkpoint(&flush.image, of_checkpoint)?;
+    let (bytes, spill) = shared.write_checkpoint(&flush.image, of_checkpoint)?;
     let _manifest = shared.change_manifest(|next| {
         next.commit = flush.image.commit;
-        next.set_checkpoint(of_checkpoint, cooling.is_some());
+        next.set_checkpoint(of_checkpoint, spill.is_some());
         next.first_segment = flush.next_segment;
         next.runs.extend(run.as_deref().map(RunEntry::from));
     })?;
@@ -178,8 +178,8 @@ fn write(
         next.frozen = None;
         next.runs.extend(run);
     });
-    if let Some(cooling) = &cooling {
-        shared.committed.write().cool(cooling);
+    if let Some(spill) = &spill {
+        shared.committed.write().note_spill(spill);
     }
     shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
     Ok(())

@@ -170,10 +170,10 @@ impl DiskStore {
         mut committed: CommittedState,
     ) -> Result<(), StoreError> {
         let shared = &self.shared;
-        let (bytes, cooling) =
+        let (bytes, spill) =
             shared.write_checkpoint(&Image::of(&committed, self.commit), number)?;
-        if let Some(cooling) = &cooling {
-            committed.cool(cooling);
+        if let Some(spill) = &spill {
+            committed.note_spill(spill);
         }
         let settled = {
             let manifest = shared.manifest.lock();
@@ -184,7 +184,7 @@ impl DiskStore {
             return Err(StoreError::Poisoned);
         }
         let manifest = shared.change_manifest(|next| {
-            next.set_checkpoint(number, cooling.is_some());
+            next.set_checkpoint(number, spill.is_some());
             next.runs.extend(run.as_ref().map(RunEntry::from));
         })?;
         self.look()?;
@@ -195,7 +195,7 @@ impl DiskStore {
                 next.generation += 1;
             });
             let generation = shared.version().generation;
-            shared.older_counts.lock().forget(generation);
+            shared.count_cache.lock().forget(generation);
             std::mem::replace(&mut *shown, committed)
         };
         drop(manifest);

@@ -118,7 +118,7 @@ impl StoreReader for DiskReader {
         {
             let memtable = current.memtable.read();
             let has_older = current.frozen.is_some() || !current.runs.is_empty();
-            let mut older = has_older.then(|| self.shared.older_counts.lock());
+            let mut older = has_older.then(|| self.shared.count_cache.lock());
             for (at, tenant) in tenants.iter().enumerate() {
                 let mut counts = self.shared.partitioning.zeros();
                 match older
@@ -143,9 +143,9 @@ impl StoreReader for DiskReader {
                 version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
             }
             for (at, tenant) in unknown {
-                let older = version.older_counts(&tenant, shared.partitioning)?;
+                let older = version.count_cache(&tenant, shared.partitioning)?;
                 add_up(&mut all[at], &older);
-                let mut known = shared.older_counts.lock();
+                let mut known = shared.count_cache.lock();
                 known.put(version.generation, &tenant, &older);
             }
             Ok(all)
@@ -326,7 +326,7 @@ impl Version {
     }
 
     /// The counts of a tenant in everything older than the memtable.
-    fn older_counts(
+    fn count_cache(
         &self,
         tenant: &TenantName,
         partitioning: Partitioning,

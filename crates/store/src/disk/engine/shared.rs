@@ -113,7 +113,7 @@ pub(crate) struct Shared {
     pub(crate) version: RwLock<Arc<Version>>,
     /// The memtable that the last flush made for the next freeze.
     pub(crate) spare_memtable: Mutex<Option<Memtable>>,
-    pub(crate) older_counts: Mutex<CountCache>,
+    pub(crate) count_cache: Mutex<CountCache>,
     pub(crate) filters: Filters,
     /// Merged runs, which the current version lacks, until the background has removed their files.
     pub(crate) obsolete: Mutex<Vec<Arc<Run>>>,
@@ -167,7 +167,7 @@ impl Shared {
             committed: RwLock::new(recovered.committed),
             version: RwLock::new(Arc::new(recovered.version)),
             spare_memtable: Mutex::default(),
-            older_counts: Mutex::new(CountCache::new(options.counts_bytes_max())),
+            count_cache: Mutex::new(CountCache::new(options.counts_bytes_max())),
             filters: recovered.filters,
             obsolete: Mutex::default(),
             next_number: AtomicU64::new(manifest.next_number),
