@@ -263,7 +263,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "a received two different batches with one id"
-              description: "After accept-loss, a lost batch came back: post its items again. Otherwise a running machine was cloned: restart the coordinators."
+              description: "After accept-loss, a lost batch came back, and its items count. Otherwise a running machine was cloned: restart the coordinators."
   - interval: 1m
     input_series:
       - series: 'headcount_forks_total{instance="a"}'

@@ -105,7 +105,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} received two different batches with one id"
-          description: "After accept-loss, a lost batch came back: post its items again. Otherwise a running machine was cloned: restart the coordinators."
+          description: "After accept-loss, a lost batch came back, and its items count. Otherwise a running machine was cloned: restart the coordinators."
       - alert: HeadcountSecretRejected
         expr: rate(headcount_http_requests_unauthorized_total[5m]) > 0
         for: 10m
