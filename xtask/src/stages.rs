@@ -29,7 +29,7 @@ pub struct Options {
     /// Only the stages that need nothing but Rust and a C compiler
     #[arg(long, conflicts_with_all = ["all", "only"])]
     quick: bool,
-    /// Also the torture, the instruction counts and fuzzing
+    /// Also variants of the tests of clusters, the torture, the instruction counts and fuzzing
     #[arg(long, conflicts_with = "only")]
     all: bool,
     /// Long versions of the tests (HEADCOUNT_TEST_LONG=1)
@@ -57,12 +57,31 @@ impl Options {
 const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 
 /// The stages that `--all` adds.
-const SLOW: [&str; 3] = ["torture", "instructions", "fuzz"];
+const SLOW: [&str; 4] = ["cluster-variants", "torture", "instructions", "fuzz"];
 
-/// A stage: its name, the tools that it needs, and its script. `$PORT` is free.
+/// Filters for the tests of clusters that `--all` adds. Each repeats a kind of fault that another
+/// test brings about, with another layout or in another order.
+const VARIANTS: [&str; 12] = [
+    "faults::with_partitions::killing_each",
+    "faults::with_partitions::a_half_open",
+    "late_history::a_late_counter",
+    "late_history::counters_without_a_common_partition",
+    "late_history::partitions_that_began_empty",
+    "partitions::a_cluster_with_more_counters",
+    "partitions::any_counter_may_be_away",
+    "placement::a_change_is_postponed",
+    "placement::a_counter_that_never_comes",
+    "remaking::a_queue_that_works",
+    "restore::a_counter_restored_from_an_old_copy",
+    "testkit::brokers::",
+];
+
+/// A stage: its name, the tools that it needs, and its script. `$PORT` is free. Tests
+/// around a broker often wait for elections, timeouts and restarts, so they run in `$THREADS`
+/// threads: two more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 18] = [
+const STAGES: [Stage; 19] = [
     (
         "fmt",
         &[],
@@ -114,7 +133,7 @@ const STAGES: [Stage; 18] = [
     (
         "contract",
         &["cc", "rabbitmq"],
-        "cargo test --locked --workspace --test contract",
+        "cargo test --locked --workspace --test contract -- --test-threads=$THREADS",
     ),
     (
         "integration",
@@ -124,9 +143,13 @@ const STAGES: [Stage; 18] = [
     (
         "cluster",
         &["cc", "rabbitmq", "haproxy", "promtool", "playwright"],
-        // They often wait for elections, timeouts and restarts, so one more runs than there are
-        // processors.
-        r#"cargo test --locked --workspace --test cluster -- --test-threads="$(($(nproc) + 1))""#,
+        "cargo test --locked --workspace --test cluster -- --test-threads=$THREADS \
+            $(printf -- '--skip %s ' $VARIANTS)",
+    ),
+    (
+        "cluster-variants",
+        &["cc", "rabbitmq"],
+        "cargo test --locked --workspace --test cluster -- --test-threads=$THREADS $VARIANTS",
     ),
     (
         "doc-tests",
@@ -249,12 +272,15 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         needed.push("rabbitmq-4");
     }
     tools::prepare(workspace, &needed, options.install)?;
+    let threads = 2 + std::thread::available_parallelism().map_or(1, usize::from);
     let mut table = String::new();
     let outcome = stages.iter().try_for_each(|(name, _, script)| {
         println!("\n=== {name} ===");
         let mut shell = workspace.shell(&format!("set -x\n{script}"));
         shell
             .env("PORT", ports::free_port().to_string())
+            .env("THREADS", threads.to_string())
+            .env("VARIANTS", VARIANTS.join(" "))
             .env("INSTALL", if options.install { "1" } else { "" });
         if options.broker == "4" {
             let root = workspace.target.join("tools/rabbitmq-4");
