@@ -32,14 +32,14 @@ OVERVIEW = """
 - definition: "120"
 - term: Tenants
 - definition: "1"
-- term: Posted here
+- term: Ingest rate
 - definition: /\\d+/
 - term: New
 - definition: /\\d+/
-- term: Durable within
+- term: Commit p99
 - definition
 - figure "Items per second"
-- figure "Time until a batch is durable"
+- figure "Commit latency"
 - heading "Growing fastest" [level=2]
 - table:
   - rowgroup:

@@ -150,15 +150,15 @@ export function overview(session) {
   const tiles = {
     items: tile("Items", "Different ids, over all tenants"),
     tenants: tile("Tenants"),
-    posted: tile("Posted here", "Items that this node has acknowledged, with duplicates"),
+    posted: tile("Ingest rate", "Items that this node has acknowledged, with duplicates"),
     new: tile("New", "Ids that were counted for the first time, whichever node got them"),
     duplicates: tile("Duplicates", "Items that had been counted before, whichever node got them"),
-    append: tile("Durable within", "p99 latency until a batch is durable"),
+    append: tile("Commit p99", "p99 latency until a batch is durable"),
   };
   const wrong = h("section", { "aria-label": "Problems", hidden: true });
   const moving = h("p", { class: "hint", hidden: true });
-  const rates = chart("Items per second", [["Posted here", "posted"], ["New", "new"]], rate);
-  const times = chart("Time until a batch is durable", [["p99", "append_p99_ms"], ["p50", "append_p50_ms"]], duration);
+  const rates = chart("Items per second", [["Ingest rate", "posted"], ["New", "new"]], rate);
+  const times = chart("Commit latency", [["p99", "append_p99_ms"], ["p50", "append_p50_ms"]], duration);
   const fastest = growing(session);
   const first = h("p", { class: "hint", hidden: true }, "Nothing is counted yet. Post the first item: ",
     h("code", {}, `curl ${new URL("items", document.baseURI)} --json '{"id":"5","tenant":"asd"}'`));
