@@ -175,25 +175,25 @@ impl Coordinator {
     /// Adds a counter or replaces it: a new address or a new incarnation comes as a new object.
     /// With `configured`, its name counts as a configured one.
     pub fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
-        self.inner.members.set_member(name, replica, configured)
+        self.inner.members.set_member(name, replica, configured);
     }
 
     /// Replaces the configured names, while a partition moves. Every batch that is acknowledged
     /// from now on must have a copy for each of `names`.
     pub fn set_configured(&self, names: &[String]) {
-        self.inner.members.set_configured(names)
+        self.inner.members.set_configured(names);
     }
 
     /// Stops querying a counter. Call this only for a counter that was removed from the cluster,
     /// never for one that is merely silent. A configured name stays configured.
     pub fn remove_member(&self, name: &str) {
-        self.inner.members.remove_member(name)
+        self.inner.members.remove_member(name);
     }
 
     /// Records what is known about a counter without querying it. This is for observation only and
     /// never affects an answer.
     pub fn note_reported_state(&self, name: &str, note: impl FnOnce(&mut ReportedState)) {
-        self.inner.members.note_reported_state(name, note)
+        self.inner.members.note_reported_state(name, note);
     }
 
     /// The current view of every known counter, by name.

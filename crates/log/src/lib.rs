@@ -31,8 +31,8 @@ pub enum AppendError {
     /// used again.
     #[error("the log refused the batch permanently: {0}")]
     Refused(String),
-    /// There is no room for the batch. Nothing of it is kept now or later, so its sequence is
-    /// unused. The same items can be appended when there is room.
+    /// There is no space for the batch. Nothing of it is kept now or later, so its sequence is
+    /// unused. The same items can be appended when there is space.
     #[error("there is no room for the batch: {0}")]
     Full(String),
     /// The batch exceeds the log's limit for encoded bytes. Nothing of it is kept now or later, so
@@ -175,7 +175,7 @@ pub trait Deliveries: Send + 'static {
     /// after the acknowledgement. A log with appends that do not wait for it ignores the report.
     fn tell(&mut self, _batch: BatchId, _new: NewItems) {}
 
-    /// Reports that there is no room, for the reason `why`, to keep the unacknowledged deliveries
+    /// Reports that there is no space, for the reason `why`, to keep the unacknowledged deliveries
     /// up to `up_to`, so none of them is committed.
     ///
     /// If appends wait for the acknowledgement, they fail with [`AppendError::Full`]. Appends of
@@ -186,7 +186,7 @@ pub trait Deliveries: Send + 'static {
     /// nothing until [`resume`](Self::resume). Then it delivers them all again, in order.
     fn refuse(&mut self, up_to: DeliveryTag, why: &str) -> bool;
 
-    /// Reports that there is room again.
+    /// Reports that there is space again.
     fn resume(&mut self) {}
 
     /// Stops consuming permanently. Unacknowledged deliveries return to their queue, and

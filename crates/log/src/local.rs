@@ -2,8 +2,8 @@
 //!
 //! Invariant: the log stores nothing. An append completes when the counter acknowledges it, which
 //! is after its commit is on disk. The store's journal provides the durability, and a second log
-//! would only duplicate it. If the counter has no room for a batch, the append fails and nothing of
-//! the batch is kept.
+//! would only duplicate it. If the counter has no space for a batch, the append fails and nothing
+//! of the batch is kept.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -99,7 +99,7 @@ pub enum BackupRefused {
     /// The store may lack acknowledged items.
     #[error("{0}")]
     NotComplete(String),
-    /// There is no room for a checkpoint.
+    /// There is no space for a checkpoint.
     #[error("the disk is full: {0}")]
     Full(String),
     /// The counter does not run, or its store can't be read.

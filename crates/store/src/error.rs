@@ -29,9 +29,9 @@ pub enum StoreError {
     /// A system call failed.
     #[error("could not {0}")]
     Io(SystemError),
-    /// The disk, or a quota on it, has no room for a new file or for more data. A sync never
+    /// The disk, or a quota on it, has no space for a new file or for more data. A sync never
     /// returns this error. The store discards the staged changes; committed data stays and remains
-    /// readable. The store accepts changes again when there is room.
+    /// readable. The store accepts changes again when there is space.
     #[error("no room to {0}")]
     Full(SystemError),
     /// The content of a file is not what was written. The store did not change anything.
@@ -122,7 +122,7 @@ impl StoreError {
     }
 
     /// Converts the error of creating, extending or writing a file: [`Full`](Self::Full) if there
-    /// is no room.
+    /// is no space.
     pub(super) fn writing(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| {
             use io::ErrorKind::{QuotaExceeded, StorageFull};

@@ -120,7 +120,7 @@ pub trait Store: Send + 'static {
     /// Makes the write batch durable and visible.
     ///
     /// # Errors
-    /// [`StoreError::Full`] when there is no room for the write batch: it is discarded, the writer
+    /// [`StoreError::Full`] when there is no space for the write batch: it is discarded, the writer
     /// sees the same state as readers, and the discarded changes do not reappear, not even after a
     /// crash. Any other error when a write or flush failed; the state on disk is then unknown until
     /// the store is opened again.
@@ -167,7 +167,7 @@ pub trait Store: Send + 'static {
     /// Neither readers nor the writer see a difference. A store without files has nothing to write.
     ///
     /// # Errors
-    /// [`StoreError::Full`] when there is no room; any other error when a write or flush failed.
+    /// [`StoreError::Full`] when there is no space; any other error when a write or flush failed.
     fn checkpoint(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -179,8 +179,8 @@ pub trait Store: Send + 'static {
     /// The cause of the failure, once; [`StoreError::Poisoned`] after that.
     fn check(&self) -> Result<(), StoreError>;
 
-    /// The reason why commits are refused while there is no room on the disk. `None` as soon as
-    /// there is room; the store checks this without a call.
+    /// The reason why commits are refused while there is no space on the disk. `None` as soon as
+    /// there is space; the store checks this without a call.
     fn full(&self) -> Option<String> {
         None
     }

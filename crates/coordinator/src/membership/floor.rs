@@ -1,6 +1,6 @@
 //! The read floor, and its comparison with a counter.
 //!
-//! A comparison checks one state of a counter with the read floor, page by page. It does no I/O.
+//! A comparison checks one state of a counter against the read floor, page by page. It does no I/O.
 //!
 //! Invariant: after the last page, each epoch of the floor and each epoch of the counter was
 //! compared once. Memory depends on the differences, not on the number of epochs.

@@ -194,12 +194,12 @@ impl Progress {
         self.0.problem.get().is_some()
     }
 
-    /// Records why the disk has no room, or with `None` that it has room again.
+    /// Records why the disk has no space, or with `None` that it has space again.
     pub(crate) fn set_full(&self, why: Option<String>) {
         *self.0.full.lock() = why;
     }
 
-    /// Whether the disk had no room at the last check.
+    /// Whether the disk had no space at the last check.
     pub(crate) fn is_full(&self) -> bool {
         self.0.full.lock().is_some()
     }

@@ -39,7 +39,7 @@ const REACHED_PATIENCE: Duration = Duration::from_secs(15);
 /// one. If it was restarted, or its queue was purged, it never does.
 const KEPT_MAX: Duration = Duration::from_secs(600);
 
-/// Pause after a snapshot found no room on the disk, since the next attempt transfers it from its
+/// Pause after a snapshot found no space on the disk, since the next attempt transfers it from its
 /// beginning.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
 

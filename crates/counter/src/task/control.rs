@@ -40,7 +40,7 @@ pub(crate) enum Command {
     Stop,
 }
 
-/// A command, and where its outcome goes. The error describes what found no room.
+/// A command, and where its outcome goes. The error describes what found no space.
 pub(crate) type Ordered = (Command, oneshot::Sender<Result<(), String>>);
 
 /// Why a command failed.
@@ -49,7 +49,7 @@ pub enum ControlError {
     /// The counter's task has ended.
     #[error("the counter has stopped")]
     Ended,
-    /// The disk has no room. An ingest is abandoned.
+    /// The disk has no space. An ingest is abandoned.
     #[error("the disk is full: {0}")]
     Full(String),
 }

@@ -5,9 +5,6 @@
 //! has failed: the task ends, and with it the process. One commit holds everything that one
 //! acknowledgement covers, batches and events alike.
 //!
-//! Deliveries that find no room on the disk are refused, and the task continues: see
-//! [`crate::task`].
-//!
 //! A batch that can't be decoded ends consumption, but not the task: the counter answers queries
 //! until it is stopped.
 //!
@@ -19,7 +16,7 @@
 //! On a full disk, a delivery that fails with `ENOSPC` is not acknowledged and leaves no trace. The
 //! counter answers queries meanwhile, and resumes automatically once its store has space. Where
 //! appends wait for the commit, they get an error. Behind a broker, all unacknowledged deliveries
-//! return to the queue, and nothing is consumed until there is room: a delivery that is held for
+//! return to the queue, and nothing is consumed until there is space: a delivery that is held for
 //! long would exceed the broker's `consumer_timeout`.
 
 pub(crate) mod apply;
@@ -311,7 +308,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     }
 
     /// Commits, publishes and acknowledges the pending deliveries, or refuses them if the disk has
-    /// no room.
+    /// no space.
     pub(super) async fn commit_pending(&mut self) -> Result<(), CounterError> {
         let pending = std::mem::take(&mut self.pending);
         if pending.due.is_none() {
@@ -393,14 +390,14 @@ fn tell_fork(epoch: Epoch) {
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
-    /// Refuses the pending deliveries, which the store has discarded because of `why`: no room.
+    /// Refuses the pending deliveries, which the store has discarded because of `why`: no space.
     pub(super) fn refuse(&mut self, pending: &Pending, why: &str) {
         self.recorded.clear();
         self.progress.set_pending(None);
         self.meters.interrupted();
         let is_final = self.note_full(pending.up_to, why);
         if is_final {
-            // Nothing before these barriers waits for room.
+            // Nothing before these barriers waits for space.
             self.progress.note(&pending.barriers, |_| {});
         }
         // The batches may be committed even if the generation is not.
@@ -416,11 +413,11 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         self.deliveries.refuse(up_to, why)
     }
 
-    /// Records whether the store has room, which the store detects.
+    /// Records whether the store has space, which the store detects.
     pub(super) async fn look_at_room(&mut self) -> Result<(), CounterError> {
         match (self.store.full(), self.progress.is_full()) {
             (Some(why), false) => {
-                // The pending deliveries find no room either, and are refused.
+                // The pending deliveries find no space either, and are refused.
                 self.commit_pending().await?;
                 if !self.progress.is_full() {
                     self.note_full(DeliveryTag::default(), &why);

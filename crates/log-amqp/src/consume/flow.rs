@@ -33,7 +33,7 @@ pub(super) enum SessionItem {
 pub(super) struct Flow {
     /// How often all unacknowledged deliveries were given back.
     pub(super) round: u64,
-    /// Whether consuming is paused until the store has room.
+    /// Whether consuming is paused until the store has space.
     pub(super) is_paused: bool,
 }
 

@@ -246,7 +246,7 @@ impl dyn Files {
     }
 
     /// Replaces the content of the file `name` with `bytes`, atomically and durably: after a crash,
-    /// the file has the old or the new content. Without room ([`StoreError::Full`]), it keeps the
+    /// the file has the old or the new content. Without space ([`StoreError::Full`]), it keeps the
     /// old content.
     pub(crate) fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let temporary = format!("{name}{TEMPORARY}");

@@ -66,7 +66,7 @@ enum End {
     Cancelled,
     /// An operator must intervene.
     Failed(DeliveryError),
-    /// The counter has no room for the deliveries. They return to their queue.
+    /// The counter has no space for the deliveries. They return to their queue.
     GivenBack,
     /// The receiver of the deliveries was dropped.
     Dropped,

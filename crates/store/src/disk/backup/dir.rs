@@ -51,7 +51,7 @@ impl BackupDir {
         let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
         let known = Index::read(files)?;
-        // What an interrupted backup left would take the room of the next one.
+        // What an interrupted backup left would take the space of the next one.
         remove_unused(files, known.as_ref())?;
         Ok(Self {
             _hold: hold,

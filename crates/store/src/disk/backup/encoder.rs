@@ -134,7 +134,7 @@ impl DiskReader {
     /// backup began.
     ///
     /// # Errors
-    /// When a file cannot be read, when there is no room for the checkpoint, or when the store is
+    /// When a file cannot be read, when there is no space for the checkpoint, or when the store is
     /// poisoned.
     pub fn backup(&self, has: &[String], taken_at_ms: u64) -> Result<BackupEncoder, StoreError> {
         wait_for_checkpoint(&self.shared)?;

@@ -229,7 +229,7 @@ fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
     !is_hopeless(shared) && shared.has_space(with_reserve).unwrap_or(true)
 }
 
-/// Whether a full store leaves no room for compactions. With too many runs, only a compaction lets
+/// Whether a full store leaves no space for compactions. With too many runs, only a compaction lets
 /// the waiting flush continue, and only that flush shows that the disk has space again.
 fn is_hopeless(shared: &Shared) -> bool {
     shared.is_full() && shared.version().runs.len() < flush::RUNS_MAX

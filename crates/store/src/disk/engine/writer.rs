@@ -252,7 +252,7 @@ impl Store for DiskStore {
             if store.journal.is_empty() {
                 return Ok(());
             }
-            // A store that commits as long as there is room must not become full by a backup.
+            // A store that commits as long as there is space must not become full by a backup.
             let bytes = {
                 let version = store.shared.version();
                 let memtable = version.memtable.read();
