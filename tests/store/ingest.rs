@@ -392,4 +392,9 @@ fn counts_that_were_read_before_include_what_is_ingested<H: Harness>() {
     ingest(&mut store, "a", 50..100);
     store.finish_ingest(&position(&[1], 7), true).expect("done");
     assert_eq!(count(&store.reader(), "a"), 100);
+    // The first finish flushed a memtable, which outdates cached counts too. This one does not.
+    store.begin_ingest().expect("begun");
+    ingest(&mut store, "a", 90..120);
+    store.finish_ingest(&position(&[1], 8), true).expect("done");
+    assert_eq!(count(&store.reader(), "a"), 120);
 }
