@@ -191,7 +191,7 @@ impl DataDir {
         if std::mem::replace(&mut self.identity.store_made, true) {
             return Ok(());
         }
-        self.hold.look()?;
+        self.hold.check_dir()?;
         let files: &dyn Files = &*self.dir;
         files.replace(IDENTITY, &self.identity.encode(files.dir_path())?)
     }

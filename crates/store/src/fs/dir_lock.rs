@@ -2,7 +2,7 @@
 //! replaced.
 //!
 //! Invariant: while a [`DirLock`] lives, no other process obtains one for the same directory, even
-//! if the `LOCK` file is deleted. After a successful [`DirLock::look`], the path leads to the
+//! if the `LOCK` file is deleted. After a successful [`DirLock::check_dir`], the path leads to the
 //! `LOCK` file of this directory, which is locked.
 //!
 //! Two objects are locked: the file `LOCK`, which earlier releases lock too, and the directory
@@ -91,7 +91,7 @@ impl DirLock {
                 at: Instant::now(),
             }),
         };
-        hold.look()?;
+        hold.check_dir()?;
         Ok(hold)
     }
 
@@ -100,7 +100,7 @@ impl DirLock {
     ///
     /// # Errors
     /// [`StoreError::Displaced`] when they do not.
-    pub(crate) fn look(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_dir(&self) -> Result<(), StoreError> {
         let mut looked = self.looked.lock();
         self.look_at(&self.lock_path, &mut looked.lock)?;
         self.look_at(&self.path, &mut looked.dir)?;
@@ -108,17 +108,17 @@ impl DirLock {
         Ok(())
     }
 
-    /// Does the same as [`look`](Self::look) if the hold still lives.
+    /// Does the same as [`Self::check_dir`] if the lock still lives.
     pub(crate) fn look_if_held(hold: &Weak<Self>) -> Result<(), StoreError> {
-        hold.upgrade().map_or(Ok(()), |hold| hold.look())
+        hold.upgrade().map_or(Ok(()), |hold| hold.check_dir())
     }
 
-    /// Does the same as [`look`](Self::look) if the hold still lives and its last check is older
+    /// Does the same as [`Self::check_dir`] if the lock still lives and its last check is older
     /// than [`FRESH_MAX`].
     pub(crate) fn look_if_stale(hold: &Weak<Self>) -> Result<(), StoreError> {
         hold.upgrade()
             .filter(|hold| hold.looked.lock().at.elapsed() >= FRESH_MAX)
-            .map_or(Ok(()), |hold| hold.look())
+            .map_or(Ok(()), |hold| hold.check_dir())
     }
 
     /// Whether the last check is at least [`LOOK_INTERVAL`] old.
@@ -267,7 +267,7 @@ mod tests {
 
     #[track_caller]
     fn assert_displaced(hold: &DirLock, what: &str) {
-        for done in [hold.look(), hold.look()] {
+        for done in [hold.check_dir(), hold.look()] {
             match done {
                 Err(StoreError::Displaced { what: its, .. }) => {
                     assert!(its.contains(what), "{its}")
@@ -294,7 +294,7 @@ mod tests {
     fn the_directory_is_locked_without_its_lock() {
         let (_parent, path) = dir();
         let hold = take(&path);
-        hold.look().expect("in its place");
+        hold.check_dir().expect("in its place");
         fs::remove_file(path.join(LOCK)).expect("removed");
         let second = DirLock::take(&open(&path));
         assert!(
@@ -323,7 +323,7 @@ mod tests {
         assert_displaced(&first, "moved or deleted");
         let second = take_lock_only(&path);
         assert_displaced(&first, "has replaced it");
-        second.look().expect("it has the directory");
+        second.check_dir().expect("it has the directory");
     }
 
     #[test]
@@ -331,7 +331,7 @@ mod tests {
         let (_parent, path) = dir();
         let hold = take(&path);
         fs::remove_file(path.join(LOCK)).expect("removed");
-        let error = hold.look().expect_err("it is gone");
+        let error = hold.check_dir().expect_err("it is gone");
         let told = error.to_string();
         assert!(told.starts_with(&path.display().to_string()), "{told}");
         assert!(told.contains("start again"), "{told}");
@@ -352,7 +352,7 @@ mod tests {
         assert_displaced(&hold, "has replaced it");
         fs::rename(&path, &copied).expect("moved");
         fs::rename(parent.path().join("moved"), &path).expect("moved");
-        hold.look().expect("it is back");
+        hold.check_dir().expect("it is back");
     }
 
     #[test]
@@ -363,7 +363,7 @@ mod tests {
         copy(&path, &linked, |from, to| {
             fs::hard_link(from, to).expect("linked");
         });
-        hold.look().expect("the links are elsewhere");
+        hold.check_dir().expect("the links are elsewhere");
         fs::rename(&path, parent.path().join("moved")).expect("moved");
         fs::rename(&linked, &path).expect("moved");
         assert_displaced(&hold, "has replaced it");
@@ -379,7 +379,7 @@ mod tests {
         };
         hold.looked.lock().lock = other;
         hold.looked.lock().dir = other;
-        hold.look().expect("the nonce decides");
+        hold.check_dir().expect("the nonce decides");
         let looked = hold.looked.lock();
         assert!(looked.lock != other && looked.dir != other, "{looked:?}");
     }

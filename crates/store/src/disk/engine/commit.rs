@@ -23,8 +23,8 @@ const STAGED_KEYS_KEPT: usize = 1 << 16;
 impl DiskStore {
     /// Checks that the next opening of the store will find what this process writes: that the
     /// journal still has its name, and that this process still holds the data directory.
-    pub(crate) fn look(&self) -> Result<(), StoreError> {
-        self.shared.look()?;
+    pub(crate) fn check_dir(&self) -> Result<(), StoreError> {
+        self.shared.check_dir()?;
         self.journal.check_name(&*self.shared.files)
     }
 
@@ -88,10 +88,10 @@ impl DiskStore {
         }
         // The checks before and after the append ensure that nothing is written into a directory of
         // another process, and that no commit is acknowledged that the next start would not find.
-        self.shared.look_before_append()?;
+        self.shared.check_dir_before_append()?;
         self.journal
             .append(self.commit + 1, &self.staged, self.staged_keys.as_slice())?;
-        self.look()
+        self.check_dir()
     }
 
     fn forget_staged(&mut self) {

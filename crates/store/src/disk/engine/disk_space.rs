@@ -175,7 +175,7 @@ impl Shared {
 
     /// Makes a file of `bytes` without content. If there is no space for it, makes none.
     fn allocate(&self, name: &str, bytes: u64) -> Result<(), StoreError> {
-        self.look()?;
+        self.check_dir()?;
         self.or_discard(name, || self.files.create_file(name)?.allocate(bytes))
     }
 
@@ -194,7 +194,7 @@ impl Shared {
 
     /// Removes a file that is not part of the store, if it exists.
     pub(crate) fn discard(&self, name: &str) -> Result<(), StoreError> {
-        self.look()?;
+        self.check_dir()?;
         let files: &dyn Files = &*self.files;
         files.remove_if_there(name)
     }

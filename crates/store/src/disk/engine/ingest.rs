@@ -187,7 +187,7 @@ impl DiskStore {
             next.set_checkpoint(number, spill.is_some());
             next.runs.extend(run.as_ref().map(RunEntry::from));
         })?;
-        self.look()?;
+        self.check_dir()?;
         let replaced = {
             let mut shown = shared.committed.write();
             shared.change_version(|next| {

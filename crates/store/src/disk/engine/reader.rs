@@ -143,7 +143,7 @@ impl StoreReader for DiskReader {
                 version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
             }
             for (at, tenant) in unknown {
-                let older = version.count_cache(&tenant, shared.partitioning)?;
+                let older = version.older_counts(&tenant, shared.partitioning)?;
                 add_up(&mut all[at], &older);
                 let mut known = shared.count_cache.lock();
                 known.put(version.generation, &tenant, &older);
@@ -326,7 +326,7 @@ impl Version {
     }
 
     /// The counts of a tenant in everything older than the memtable.
-    fn count_cache(
+    fn older_counts(
         &self,
         tenant: &TenantName,
         partitioning: Partitioning,

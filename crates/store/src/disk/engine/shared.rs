@@ -204,13 +204,13 @@ impl Shared {
 
     /// Checks that this process still holds the data directory. Called before files in it are made,
     /// written or removed, and after every write that is acknowledged.
-    pub(crate) fn look(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_dir(&self) -> Result<(), StoreError> {
         DirLock::look_if_held(&self.hold)
     }
 
-    /// Like [`Self::look`], but skips the check if a recent one succeeded: consecutive commits
+    /// Like [`Self::check_dir`], but skips the check if a recent one succeeded: consecutive commits
     /// check after each write already.
-    pub(crate) fn look_before_append(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_dir_before_append(&self) -> Result<(), StoreError> {
         DirLock::look_if_stale(&self.hold)
     }
 
@@ -224,9 +224,9 @@ impl Shared {
         let mut next = manifest.clone();
         change(&mut next);
         next.next_number = self.next_number.load(Ordering::Relaxed);
-        self.look()?;
+        self.check_dir()?;
         next.write(&*self.files)?;
-        self.look()?;
+        self.check_dir()?;
         *manifest = next;
         Ok(manifest)
     }
@@ -274,7 +274,7 @@ impl Shared {
     /// Takes a number for a new run or checkpoint. Checks the lock on the data directory, because
     /// the caller makes the file next and must not overwrite a file of another process.
     pub(crate) fn take_number(&self) -> Result<u64, StoreError> {
-        self.look()?;
+        self.check_dir()?;
         Ok(self.next_number.fetch_add(1, Ordering::Relaxed))
     }
 
@@ -369,7 +369,7 @@ impl Shared {
             self.meters.stalls.record(begun.elapsed());
         }
         self.check()?;
-        self.look()
+        self.check_dir()
     }
 
     /// Adds to the size of the open ingest's runs.

@@ -242,7 +242,7 @@ impl Store for DiskStore {
         if self.staged.is_empty() {
             // Nothing is written, but the caller acknowledges items that were committed earlier.
             // The check ensures that the next start will find them.
-            return self.guarded(|store| store.look());
+            return self.guarded(|store| store.check_dir());
         }
         self.guarded(Self::commit_staged)
     }
@@ -287,10 +287,10 @@ impl Store for DiskStore {
 
     fn set_generation(&mut self, kept: KeptGeneration) -> Result<(), StoreError> {
         self.guarded(|store| {
-            store.shared.look()?;
+            store.shared.check_dir()?;
             let written = generation::write(&*store.shared.files, kept);
             written.inspect_err(|error| store.note_if_full(error))?;
-            store.look()?;
+            store.check_dir()?;
             *store.shared.generation.lock() = Some(kept);
             Ok(())
         })
@@ -299,7 +299,9 @@ impl Store for DiskStore {
     fn check(&self) -> Result<(), StoreError> {
         self.shared.check()?;
         match &self.dir {
-            Some(dir) if dir.is_look_due() => self.look().inspect_err(|_| self.shared.poison()),
+            Some(dir) if dir.is_look_due() => {
+                self.check_dir().inspect_err(|_| self.shared.poison())
+            }
             _ => Ok(()),
         }
     }
