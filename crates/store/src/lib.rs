@@ -250,7 +250,7 @@ impl<T> Reading<T> {
 
 /// A handle to a store's last commit. It is cheap to clone and can be used while the store changes.
 pub trait StoreReader: Clone + Send + Sync + 'static {
-    /// Totals and position of the last commit. DirLock the guard briefly: commits wait for it.
+    /// Totals and position of the last commit. Hold the guard briefly: commits wait for it.
     /// While it is held, call only methods that take it: others would wait for the waiting commit,
     /// which is a deadlock.
     fn committed(&self) -> RwLockReadGuard<'_, CommittedState>;

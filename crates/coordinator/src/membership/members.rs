@@ -229,7 +229,7 @@ impl Members {
         Err(others)
     }
 
-    /// An estimate, on which nothing else depends.
+    /// The tenants that grow fastest: an estimate, on which nothing else depends.
     pub(crate) async fn growth(&self) -> Option<Growth> {
         let members = self.member_set();
         let asked = members

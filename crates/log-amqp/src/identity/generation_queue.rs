@@ -38,7 +38,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const INSPECTIONS_UNUSED_MS: i64 = 3_600_000;
 /// The most messages that are read. The queue holds more only if somebody adds them by hand.
 const MESSAGES_MAX: usize = 1_000;
-/// Why a message was returned.
+/// The error of a message that the broker returned, because it has no queue for it.
 pub(crate) const NO_QUEUE: &str = "the generation queue does not exist";
 
 impl Broker {

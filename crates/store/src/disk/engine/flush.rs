@@ -41,7 +41,7 @@ pub(crate) fn work(shared: &Shared) {
     loop {
         let done = match wait_for_job(shared, pauses) {
             Job::Flush(flush) => attempt(shared, &flush),
-            Job::Look => look(shared, &mut pauses),
+            Job::Look => check_for_space(shared, &mut pauses),
             Job::Wait => Ok(()),
             Job::End => return,
         };
@@ -58,7 +58,7 @@ pub(crate) fn step(shared: &Shared) {
     let job = next_job(shared, &shared.state());
     let done = match job {
         Job::Flush(flush) => attempt(shared, &flush),
-        Job::Look => look(shared, &mut 1),
+        Job::Look => check_for_space(shared, &mut 1),
         Job::Wait | Job::End => Ok(()),
     };
     if let Err(error) = done {
@@ -119,7 +119,7 @@ fn attempt(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
 
 /// Checks whether the waiting flush has space now. If no flush waits, checks whether commits have
 /// space.
-fn look(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> {
+fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> {
     let waiting = shared.state().flush.clone();
     let Some(flush) = waiting else {
         *pauses = 1;
