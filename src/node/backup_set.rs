@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use super::backup::{CopyError, unusable};
 use super::fit::Place;
-use super::partition_dirs::{is_used, named_dirs, part_of, place};
+use super::partition_dirs::{is_used, named_dirs, part_of};
+use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{StoreError, make_dir};
 

@@ -3,31 +3,26 @@
 //! Invariant: a coordinator stores nothing on disk. Every acknowledged batch is in the broker, and
 //! the startup read finds it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::watch;
+use futures_util::stream;
 
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
-use super::following::Changes;
 use super::keys::open_keys;
-use super::partitions::{ClusterPart, Parts, partitions};
+use super::scheme_watch::Changes;
 use super::skeleton::{Skeleton, end};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{Listening, NodeError};
 use crate::config::{CoordinatorArgs, DivisionArgs, Reload};
+use headcount_cluster::partitions::{ClusterPart, Parts, follow_changes, partitions};
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
 use headcount_http::{self as http, App, Backups};
 use headcount_keys::KeyFile;
-use headcount_log_amqp::{AmqpOptions, Announcement, Rename, Role, announce_division};
+use headcount_log_amqp::{AmqpOptions, Announcement, Role};
 use headcount_model::Epoch;
 use headcount_runtime::supervisor::{Supervisor, Task};
-
-/// Interval at which a coordinator looks whether the new replicas of a change are complete.
-const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs a coordinator until it receives a signal to stop.
 ///
@@ -61,7 +56,7 @@ pub async fn coordinator(
         return end(&supervisor, None);
     };
     let (division, changes) = divided?;
-    let (parts, epoch) = (partitions(&division, &amqp.prefix), new_epoch()?);
+    let (parts, epoch) = (partitions(&division.whole(), &amqp.prefix), new_epoch()?);
     let url = config.common.tls.url_at(&address);
     let mut nodes = start_all((&config, &parts), url, (&amqp, epoch), &supervisor)?;
     let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
@@ -78,11 +73,15 @@ pub async fn coordinator(
         .with_loss_acceptance(secret);
     tracing::info!(%address, %epoch, "coordinator ready");
     listening(Listening::Coordinator { address });
+    let changes = stream::unfold(changes, async |mut changes| {
+        let division = changes.next().await.whole();
+        Some((partitions(&division, &amqp.prefix), changes))
+    });
     let failed = async {
         tokio::select! {
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
-            never = follow_counters(&nodes, (&parts, changes), &amqp) => match never {},
+            never = follow_changes(&nodes, &parts, changes, &amqp) => match never {},
         }
     };
     let routes = http::routes(app);
@@ -116,48 +115,6 @@ async fn division(
                     .to_owned(),
         }),
     }
-}
-
-/// Lets the coordinators of all partitions name the counters of each change, once all new replicas
-/// are complete. They do it together: the broker keeps a change for the whole cluster, and a
-/// coordinator that lacks it can't repair queues.
-async fn follow_counters(
-    nodes: &[CoordinatorNode],
-    (parts, mut changes): (&Parts, Changes),
-    amqp: &AmqpOptions,
-) -> Infallible {
-    // At once, because counters that follow begin a change only when they hear of it.
-    let (announced, announcing) = watch::channel(of_first(parts, amqp));
-    if parts.len() > 1 {
-        let announcing = announce_division(announcing);
-        amqp.supervisor.spawn(Task::DivisionAnnouncer, announcing);
-    }
-    // A log postpones the last changes at its start if no counter has begun with them.
-    let mut next = (parts.len() > 1).then(|| Arc::clone(parts));
-    loop {
-        tokio::select! {
-            division = changes.next() => {
-                let parts = partitions(&division, &amqp.prefix);
-                announced.send_replace(of_first(&parts, amqp));
-                next = Some(parts);
-            }
-            () = tokio::time::sleep(CHANGE_INTERVAL), if next.is_some() => {}
-        }
-        let Some(parts) = next.take() else { continue };
-        let each = || nodes.iter().zip(parts.iter());
-        let when = match each().all(|(node, part)| node.is_ready_for(&part.counters())) {
-            true => Rename::Now,
-            false => Rename::IfNeeded,
-        };
-        each().for_each(|(node, part)| node.rename(part.named(), when));
-        next = (when != Rename::Now).then_some(parts);
-    }
-}
-
-/// The log of the first partition.
-fn of_first(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
-    let of = |part: &ClusterPart| part.amqp(amqp, [part.counters(), part.former()].concat());
-    Arc::new(parts.first().map_or_else(|| amqp.clone(), of))
 }
 
 /// Starts the coordinators of all partitions.

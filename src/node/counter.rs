@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
-use super::following::Changes;
 use super::origins::is_restored;
 use super::partition_dirs::{part_dirs, partitioning_of};
-use super::partitions::{own_replicas, partitions};
+use super::partitions::own_replicas;
 use super::replica::Surroundings;
 use super::replicas::{Replicas, stores_of};
+use super::scheme_watch::Changes;
 use super::skeleton::{Skeleton, end};
 use super::stores::refuse_file;
 use super::{CLOSE_TIMEOUT, Listening, NodeError, kept_division};
 use crate::config::{CounterArgs, DivisionArgs, Reload};
+use headcount_cluster::partitions::partitions;
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
 use headcount_log_amqp::AmqpOptions;
 use headcount_model::Partitioning;
@@ -149,10 +150,8 @@ fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
 
 /// The number of stores that a counter has, or may have without a restart if another one leaves.
 fn stores_to_come(config: &CounterArgs, division: &DivisionArgs) -> Result<usize, NodeError> {
-    let (parts, whole) = (
-        partitions(division, &config.cluster.broker.prefix),
-        division.whole(),
-    );
+    let whole = division.whole();
+    let parts = partitions(&whole, &config.cluster.broker.prefix);
     let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
     let others = whole.counters.present().len().saturating_sub(1);
     let share = (parts.len() * whole.replicas).div_ceil(others.max(1));

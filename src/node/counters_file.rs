@@ -11,19 +11,19 @@ use crate::config::DivisionArgs;
 use headcount_model::CounterHistory;
 
 /// Interval at which the file is read.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The settings that divide the cluster, as the file changes them.
 pub(super) struct CountersFile {
     division: DivisionArgs,
     ticks: Interval,
-    /// What the last look found, and whether that was dealt with.
+    /// What the last check found, and whether that was dealt with.
     last: Option<(Result<CounterHistory, String>, bool)>,
 }
 
 impl CountersFile {
     pub(super) fn new(division: DivisionArgs) -> Self {
-        let mut ticks = tokio::time::interval(LOOK_INTERVAL);
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             division,
@@ -36,7 +36,7 @@ impl CountersFile {
     pub(super) async fn changed(&mut self) -> DivisionArgs {
         while self.division.counters_file().is_some() {
             self.ticks.tick().await;
-            match self.look(self.division.read_counters_file()) {
+            match self.check(self.division.read_counters_file()) {
                 None => {}
                 Some(Ok(())) => return self.division.clone(),
                 Some(Err(error)) => tracing::error!(
@@ -49,9 +49,9 @@ impl CountersFile {
         std::future::pending().await
     }
 
-    /// Takes what two looks in a row have found: a part of a file that is being written may be
+    /// Takes what two checks in a row have found: a part of a file that is being written may be
     /// valid, too. Returns the outcome once.
-    fn look(&mut self, found: Result<CounterHistory, String>) -> Option<Result<(), String>> {
+    fn check(&mut self, found: Result<CounterHistory, String>) -> Option<Result<(), String>> {
         let Some((_, is_done)) = self.last.as_mut().filter(|(last, _)| *last == found) else {
             self.last = Some((found, false));
             return None;
@@ -72,16 +72,16 @@ mod tests {
     async fn only_a_lasting_continuation_is_taken() {
         let flags = "--partitions 2 --replicas 2 --counters c1,c2,c3";
         let mut file = CountersFile::new(DivisionArgs::of_flags(flags));
-        let mut looks = |texts: [&str; 3]| {
+        let mut checks = |texts: [&str; 3]| {
             let found = texts.map(|text| CounterHistory::parse(text).ok_or_else(String::new));
-            found.map(|found| file.look(found).map(|taken| taken.is_ok()))
+            found.map(|found| file.check(found).map(|taken| taken.is_ok()))
         };
-        assert_eq!(looks(["c1,c2,c3"; 3]), [None; 3]);
+        assert_eq!(checks(["c1,c2,c3"; 3]), [None; 3]);
         let written = ["c1,c2,c3,+c", "c1,c2,c3,+c4", "c1,c2,c3,+c4"];
-        assert_eq!(looks(written), [None, None, Some(true)]);
+        assert_eq!(checks(written), [None, None, Some(true)]);
         for refused in ["c1,c2,c3", "c1,c2,c3,+c5", "c1,c2,c3,+c4,+c5", ""] {
-            assert_eq!(looks([refused; 3]), [None, Some(false), None], "{refused}");
+            assert_eq!(checks([refused; 3]), [None, Some(false), None], "{refused}");
         }
-        assert_eq!(looks(["c1,c2,c3,+c4,-c4"; 3]), [None, Some(true), None]);
+        assert_eq!(checks(["c1,c2,c3,+c4,-c4"; 3]), [None, Some(true), None]);
     }
 }

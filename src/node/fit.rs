@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::NodeError;
-use super::partition_dirs::{named_dirs, part_of, place};
+use super::partition_dirs::{named_dirs, part_of};
+use headcount_cluster::partitions::place;
 use headcount_model::{Origin, Partition, Partitioning};
 use headcount_store::data_dir::LOCAL_COUNTER;
 use headcount_store::{StoreError, origin};

@@ -13,11 +13,12 @@ use super::origins::{is_unclaimed, settle_local};
 use super::partition_dirs::{
     local_dirs, partitioning_for, partitioning_of, refuse_missing, refuse_unfinished,
 };
-use super::partitions::{check_items, options_of_each};
+use super::partitions::check_items;
 use super::stores::{Opened, RunningCounter, is_data_dir, open_store, run_counter};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::{DataDirArgs, ServeArgs, StoreArgs};
+use headcount_cluster::partitions::options_of_each;
 use headcount_coordinator::Coordinator;
 use headcount_counter::{Backups, CounterTask};
 use headcount_http::BackupStore;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::NodeError;
 use super::stores::{is_data_dir, refuse_file};
+use headcount_cluster::partitions::place;
 use headcount_model::{Partition, Partitioning};
 use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
 
@@ -14,23 +15,6 @@ const CHOSEN_MAX: usize = 8;
 
 /// The extension of a data directory while `headcount repartition` makes it.
 pub(super) const UNFINISHED: &str = "unfinished";
-
-/// What belongs to a partition is called after it: `p3of8`.
-pub(super) fn place(partition: Partition, partitioning: Partitioning) -> String {
-    format!("p{partition}of{}", partitioning.count())
-}
-
-/// What the directory of a replica is called that a counter has since a change.
-pub(super) fn dir_name(
-    (partition, since): (Partition, usize),
-    partitioning: Partitioning,
-) -> String {
-    let place = place(partition, partitioning);
-    match since {
-        0 => place,
-        _ => format!("{place}-{since}"),
-    }
-}
 
 /// The partition whose [`place`] a directory is called after. The number of a change may follow.
 pub(super) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {

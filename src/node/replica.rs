@@ -3,6 +3,7 @@
 //! Invariant: it acknowledges to the broker only what its store has committed, and stops when its
 //! store fails.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
@@ -11,14 +12,15 @@ use super::NodeError;
 use super::backup::copy_files;
 use super::cluster::announcement;
 use super::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
-use super::partitions::{OwnReplica, Tenure};
+use super::partitions::check_items;
 use super::stores::{RunningCounter, is_data_dir, open_store, run_counter};
 use super::system::{barrier_epochs, new_life};
 use crate::config::{CounterArgs, DataDirArgs, StoreArgs};
+use headcount_cluster::partitions::{OwnReplica, Tenure};
 use headcount_cluster::{Connect, CounterNode, CounterSettings};
 use headcount_counter::{CounterControl, CounterError, Handover};
 use headcount_http::BackupStore;
-use headcount_log_amqp::{AmqpOptions, Announcement, Nodes, Presence, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, Presence, Role};
 use headcount_model::{Origin, Partitioning};
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
@@ -43,13 +45,14 @@ pub(super) struct Replica {
     pub backups: BackupStore,
     /// Checks whether others have everything that this counter has.
     pub handover: Handover<DiskReader>,
+    pub dir: PathBuf,
     /// Its store.
     pub reader: DiskReader,
     /// What its store is part of.
     pub origin: watch::Receiver<Origin>,
     control: CounterControl,
     task: RunningCounter,
-    presence: Presence,
+    pub presence: Presence,
 }
 
 impl Replica {
@@ -86,6 +89,7 @@ impl Replica {
         };
         Ok(Self {
             backups,
+            dir: own.dir.clone(),
             reader,
             origin,
             handover: node.handover(),
@@ -97,11 +101,6 @@ impl Replica {
         })
     }
 
-    /// The other nodes of its partition.
-    pub(super) fn nodes(&self) -> Nodes {
-        self.presence.nodes().borrow().as_ref().clone()
-    }
-
     /// Stops the counter and closes its store.
     pub(super) async fn stop(self) -> Result<(), CounterError> {
         // Fails if the counter has already ended.
@@ -110,7 +109,7 @@ impl Replica {
     }
 
     /// The same while the process goes on.
-    pub(super) async fn end(self) -> Result<(), CounterError> {
+    pub(super) async fn stop_alone(self) -> Result<(), CounterError> {
         self.task.may_end();
         self.stop().await
     }
@@ -154,6 +153,8 @@ pub(super) fn open_own_store(
         memory_mb: config.store.memory_mb / stores,
     };
     let (store, _) = open_store(&store, &owner)?;
-    own.part.check(&store)?;
+    if let Some(partition) = own.part.partition() {
+        check_items(&store, partition, own.part.partitioning())?;
+    }
     Ok(store)
 }

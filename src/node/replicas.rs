@@ -13,13 +13,15 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::backup::plan_of;
-use super::following::Changes;
-use super::former_replica::{Ended, FormerReplica, Retirements};
 use super::partition_dirs::is_used;
-use super::partitions::{OwnReplica, Parts, Tenure, own_replicas, partitions};
+use super::partitions::own_replicas;
 use super::replica::{Replica, Surroundings, adopts, open_own_store};
+use super::scheme_watch::Changes;
 use super::{NodeError, fit, kept_division, origins};
 use crate::config::{CounterArgs, DivisionArgs};
+use headcount_cluster::partitions::{
+    ClusterPart, FormerReplica, OwnReplica, Parts, Retirements, Tenure, partitions,
+};
 use headcount_counter::CounterError;
 use headcount_http::{BackupStores, ServedCounters};
 use headcount_store::disk::DiskStore;
@@ -34,7 +36,7 @@ pub(super) struct Replicas<'c> {
     /// The partitions by the present settings.
     parts: watch::Sender<Parts>,
     present: Vec<Replica>,
-    former: Retirements,
+    former: Retirements<Replica>,
     /// The number of stores among which the memory was shared last.
     sharing: usize,
     conflicts: FuturesUnordered<oneshot::Receiver<String>>,
@@ -55,7 +57,7 @@ impl<'c> Replicas<'c> {
             surroundings,
             parts: watch::Sender::new(Parts::default()),
             present: Vec::new(),
-            former: Retirements::new(),
+            former: Retirements::default(),
             sharing: 0,
             conflicts: FuturesUnordered::new(),
             served: ServedCounters::default(),
@@ -67,7 +69,7 @@ impl<'c> Replicas<'c> {
     /// others until these have everything. Returns whether it has any.
     pub(super) fn start(&mut self, division: &DivisionArgs) -> Result<bool, NodeError> {
         let config = self.config;
-        let parts = partitions(division, &config.cluster.broker.prefix);
+        let parts = partitions(&division.whole(), &config.cluster.broker.prefix);
         let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
         let pieces = fit::pieces(&config.store.dir.data_dir);
         fit::check(&pieces, config.adopt).map_err(fit::as_setting)?;
@@ -94,7 +96,7 @@ impl<'c> Replicas<'c> {
         for (own, store) in opened {
             match store {
                 Some(store) => self.run(&own, store)?,
-                None => self.former.remove(self.remains_of(&own)),
+                None => self.former.resume(self.as_former(&own), own.dir),
             }
         }
         self.serve();
@@ -112,12 +114,10 @@ impl<'c> Replicas<'c> {
     }
 
     fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
-        match &**parts {
-            [first, _, ..] => {
-                kept_division::write(&self.config.store.dir.data_dir, first.division())
-            }
-            _ => Ok(()),
-        }
+        let division = parts.first().and_then(ClusterPart::division);
+        division.map_or(Ok(()), |it| {
+            kept_division::write(&self.config.store.dir.data_dir, it)
+        })
     }
 
     fn run(&mut self, own: &OwnReplica<'_>, store: DiskStore) -> Result<(), NodeError> {
@@ -131,16 +131,13 @@ impl<'c> Replicas<'c> {
     fn keep(&mut self, replica: Replica, own: &OwnReplica<'_>) {
         match own.tenure {
             Tenure::Present => self.present.push(replica),
-            Tenure::Former | Tenure::Ended => {
-                let remains = self.remains_of(own);
-                self.former.add(FormerReplica::new(replica, own, remains));
-            }
+            Tenure::Former | Tenure::Ended => self.former.begin(self.as_former(own), replica),
         }
     }
 
-    fn remains_of(&self, own: &OwnReplica<'_>) -> Ended {
+    fn as_former(&self, own: &OwnReplica<'_>) -> FormerReplica {
         let amqp = own.amqp(&self.surroundings.amqp);
-        Ended::of(own, amqp, self.parts.subscribe())
+        FormerReplica::new(own, amqp, self.parts.subscribe())
     }
 
     /// Lets the node answer for its replicas. Former ones are not backed up: that would keep their
@@ -148,7 +145,8 @@ impl<'c> Replicas<'c> {
     fn serve(&self) {
         let present = self.present.iter();
         let counters = present.clone().map(|it| Arc::clone(&it.counter));
-        self.served.set(counters.collect(), &self.former.counters());
+        let former = self.former.running().map(|it| Arc::clone(&it.counter));
+        self.served.set(counters.collect(), &Vec::from_iter(former));
         let origins = present
             .clone()
             .map(|it| (it.backups.counter.clone(), it.origin.clone()));
@@ -157,8 +155,8 @@ impl<'c> Replicas<'c> {
             let now = origins
                 .iter()
                 .map(|(name, it)| (name.clone(), it.borrow().clone()));
-            let divided = parts.first().filter(|it| it.is_one_of_several());
-            plan_of(&Vec::from_iter(now), divided.map(|it| it.division()))
+            let division = parts.first().and_then(ClusterPart::division);
+            plan_of(&Vec::from_iter(now), division)
         });
         self.backups
             .set(present.map(|it| it.backups.clone()).collect());
@@ -181,7 +179,7 @@ impl<'c> Replicas<'c> {
                 },
                 division = changes.next() => {
                     let prefix = &self.config.cluster.broker.prefix;
-                    self.parts.send_replace(partitions(&division, prefix));
+                    self.parts.send_replace(partitions(&division.whole(), prefix));
                 }
                 () = retry, if retry_at.is_some() => {}
             }

@@ -11,13 +11,14 @@ use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
 use super::fit::{self, Piece, Place, WHOLE, is_identified, place_of};
 use super::origins::{as_history, last_written_ms, origin_at, union};
 use super::owner::Owner;
-use super::partition_dirs::{is_used, local_dirs, partitioning_of, place, whole_of};
-use super::partitions::{Tenure, own_replicas, partitions};
+use super::partition_dirs::{is_used, local_dirs, partitioning_of, whole_of};
+use super::partitions::own_replicas;
 use super::repartition::{Source, open_sources};
 use super::stores::{options, refuse_file, verify};
 use super::system::raise_files_limit;
 use super::{LOCAL_COUNTER, Recount, backup_set, kept_division};
 use crate::config::{DivisionArgs, StoreArgs};
+use headcount_cluster::partitions::{Tenure, partitions, place};
 use headcount_model::{CounterName, Epoch, ItemHash, Origin, Partitioning, Restored, Service};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
@@ -242,7 +243,10 @@ fn targets(
     let division = settings
         .restoring(of, kept)
         .map_err(|why| unusable(from.display(), why))?;
-    let (parts, mut targets) = (partitions(&division, ""), vec![None; of.count().into()]);
+    let (parts, mut targets) = (
+        partitions(&division.whole(), ""),
+        vec![None; of.count().into()],
+    );
     for own in own_replicas(&parts, name, data_dir)? {
         if own.tenure == Tenure::Present {
             targets[own.part.number()] = Some((own.dir, own.name.to_string()));

@@ -6,11 +6,10 @@
 
 mod coordinator;
 mod counter;
-mod partition_move;
+pub mod partitions;
 mod remotes;
-mod renaming;
 
 pub use coordinator::{CoordinatorNode, CoordinatorSettings};
 pub use counter::{CounterNode, CounterSettings};
-pub use partition_move::PartitionMove;
+pub use partitions::PartitionMove;
 pub use remotes::Connect;

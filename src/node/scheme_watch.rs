@@ -6,22 +6,18 @@
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::NodeError;
 use super::counters_file::CountersFile;
 use crate::config::DivisionArgs;
-use headcount_log_amqp::{AmqpOptions, Heard, hear_divisions};
+use headcount_cluster::partitions::SchemeWatch;
+use headcount_log_amqp::{AmqpOptions, Heard};
 use headcount_model::Division;
-use headcount_runtime::supervisor::Task;
 
 /// How long a node that starts listens for further coordinators, one of which may have a later
 /// change: a little longer than they pause between announcements.
 const OTHERS_WAIT: Duration = Duration::from_millis(1_200);
-
-/// Announcements that wait for the node. Further ones are dropped; they are repeated.
-const HEARD_MAX: usize = 64;
 
 /// Where the changes of the counters come from.
 pub(super) enum Changes {
@@ -34,27 +30,24 @@ pub(super) enum Changes {
 /// Follows the announcements of coordinators.
 pub(super) struct Follower {
     division: DivisionArgs,
-    heard: mpsc::Receiver<Heard>,
-    /// The last one that was refused, so that it is logged once.
-    refused: Option<Division>,
+    watch: SchemeWatch,
 }
 
 impl Changes {
     /// The changes after `division`, for a node with its `own` settings.
     pub(super) fn since(division: DivisionArgs, own: &DivisionArgs, amqp: &AmqpOptions) -> Self {
-        Self::heard_by(division, own, || listen(amqp))
+        Self::heard_by(division, own, || SchemeWatch::start(amqp))
     }
 
     fn heard_by(
         division: DivisionArgs,
         own: &DivisionArgs,
-        heard: impl FnOnce() -> mpsc::Receiver<Heard>,
+        watch: impl FnOnce() -> SchemeWatch,
     ) -> Self {
         match division.are_several() && !own.has_counters() {
             true => Self::Coordinators(Follower {
                 division,
-                heard: heard(),
-                refused: None,
+                watch: watch(),
             }),
             false => Self::File(CountersFile::new(division)),
         }
@@ -70,13 +63,13 @@ impl Changes {
         amqp: &AmqpOptions,
     ) -> Result<(DivisionArgs, Self), NodeError> {
         tracing::info!("waiting to learn the partitions of the cluster from a coordinator");
-        let mut heard = listen(amqp);
-        let mut division = match next(&mut heard).await {
+        let mut watch = SchemeWatch::start(amqp);
+        let mut division = match watch.heard().await {
             Heard::One => own.undivided(),
             Heard::Several(cluster) => own.following(&cluster),
         }
         .map_err(NodeError::Conflict)?;
-        let mut changes = Self::heard_by(division.clone(), own, || heard);
+        let mut changes = Self::heard_by(division.clone(), own, || watch);
         if let Self::Coordinators(follower) = &mut changes {
             let until = Instant::now() + OTHERS_WAIT;
             while let Ok(later) = timeout_at(until, follower.changed()).await {
@@ -99,13 +92,6 @@ impl Changes {
     }
 }
 
-fn listen(amqp: &AmqpOptions) -> mpsc::Receiver<Heard> {
-    let (hearing, heard) = mpsc::channel(HEARD_MAX);
-    let hearing = hear_divisions(amqp.clone(), hearing);
-    amqp.supervisor.spawn(Task::DivisionListener, hearing);
-    heard
-}
-
 fn log(division: &Division) {
     match division.partitioning.only() {
         Some(_) => tracing::info!("the cluster has one partition: each counter holds all items"),
@@ -119,35 +105,11 @@ fn log(division: &Division) {
     }
 }
 
-async fn next(heard: &mut mpsc::Receiver<Heard>) -> Heard {
-    match heard.recv().await {
-        Some(heard) => heard,
-        // The listener has panicked, which ends the node.
-        None => std::future::pending().await,
-    }
-}
-
 impl Follower {
     async fn changed(&mut self) -> DivisionArgs {
-        loop {
-            // Replicas find out for themselves if their broker was replaced by one with another
-            // cluster.
-            let Heard::Several(cluster) = next(&mut self.heard).await else {
-                continue;
-            };
-            match later(&self.division, &cluster) {
-                Ok(None) => {}
-                Ok(Some(later)) => {
-                    self.division = later;
-                    return self.division.clone();
-                }
-                Err(_) if self.refused.as_ref() == Some(&cluster) => {}
-                Err(error) => {
-                    tracing::error!(error, "a coordinator has other counters; not following it");
-                    self.refused = Some(cluster);
-                }
-            }
-        }
+        let own = &self.division;
+        self.division = self.watch.changed(|cluster| later(own, cluster)).await;
+        self.division.clone()
     }
 }
 

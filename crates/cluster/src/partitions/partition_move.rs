@@ -24,7 +24,7 @@ pub struct PartitionMove {
     successors: Vec<CounterName>,
     /// Since when the others have everything.
     settled_since: Option<Instant>,
-    looked_at: Option<Instant>,
+    checked_at: Option<Instant>,
 }
 
 impl PartitionMove {
@@ -35,7 +35,7 @@ impl PartitionMove {
             former,
             successors,
             settled_since: None,
-            looked_at: None,
+            checked_at: None,
         }
     }
 
@@ -48,7 +48,7 @@ impl PartitionMove {
     /// Whether the others have been complete, and known to every coordinator, for a minute. Call
     /// this every second with the nodes that the former replica hears.
     pub fn is_settled(&mut self, nodes: &Nodes, now: Instant) -> bool {
-        let before = self.looked_at.replace(now);
+        let before = self.checked_at.replace(now);
         if before.is_none_or(|before| now.duration_since(before) > SILENT_MAX) {
             // Much may have happened meanwhile.
             self.settled_since = None;
@@ -95,7 +95,7 @@ impl PartitionMove {
 }
 
 /// Whether a counter was just heard to be complete on this broker.
-pub(crate) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant) -> bool {
+pub(super) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant) -> bool {
     nodes.values().any(|sighting| {
         let node = &sighting.announcement;
         let is_it = node.role == Role::Counter && node.name == name.as_str();

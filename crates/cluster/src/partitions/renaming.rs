@@ -5,12 +5,71 @@
 //! once it reaches them. After a restart, other coordinators remember the earlier names for a
 //! minute, but no answer relies on that: one that starts later never hears them.
 
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::CoordinatorNode;
-use crate::partition_move::is_heard_complete;
-use headcount_log_amqp::{NamedCounters, Nodes, Rename};
+use super::layout::Parts;
+use super::partition_move::is_heard_complete;
+use crate::coordinator::CoordinatorNode;
+use headcount_log_amqp::{AmqpOptions, NamedCounters, Nodes, Rename, announce_division};
 use headcount_model::CounterName;
+use headcount_runtime::supervisor::Task;
+
+/// Interval at which a coordinator checks whether the new replicas of a change are complete.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Lets the coordinators of all partitions name the counters of each change, once all new replicas
+/// are complete. They do it together: the broker keeps a change for the whole cluster, and a
+/// coordinator that lacks it can't repair queues.
+pub async fn follow_changes(
+    nodes: &[CoordinatorNode],
+    parts: &Parts,
+    changes: impl Stream<Item = Parts>,
+    amqp: &AmqpOptions,
+) -> Infallible {
+    let mut changes = pin!(changes.fuse());
+    // At once, because counters that follow begin a change only when they hear of it.
+    let (announced, announcing) = watch::channel(of_first(parts, amqp));
+    if parts.len() > 1 {
+        let announcing = announce_division(announcing);
+        amqp.supervisor.spawn(Task::DivisionAnnouncer, announcing);
+    }
+    // A log postpones the last changes at its start if no counter has begun with them.
+    let mut next = (parts.len() > 1).then(|| Arc::clone(parts));
+    loop {
+        tokio::select! {
+            Some(parts) = changes.next() => {
+                announced.send_replace(of_first(&parts, amqp));
+                next = Some(parts);
+            }
+            () = tokio::time::sleep(CHANGE_INTERVAL), if next.is_some() => {}
+            else => std::future::pending().await,
+        }
+        let Some(parts) = next.take() else { continue };
+        let each = || nodes.iter().zip(parts.iter());
+        let when = match each().all(|(node, part)| node.is_ready_for(&part.counters())) {
+            true => Rename::Now,
+            false => Rename::IfNeeded,
+        };
+        each().for_each(|(node, part)| node.rename(part.named(), when));
+        next = (when != Rename::Now).then_some(parts);
+    }
+}
+
+/// The log of the first partition.
+fn of_first(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
+    Arc::new(
+        parts
+            .first()
+            .map_or_else(|| amqp.clone(), |part| part.amqp_of_all(amqp)),
+    )
+}
 
 impl CoordinatorNode {
     /// Asks the log to [take](headcount_log_amqp::AmqpLog::rename) other names. Their counters are
@@ -38,8 +97,6 @@ fn is_ready(named: &NamedCounters, next: &[CounterName], nodes: &Nodes, now: Ins
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use headcount_log_amqp::{Announcement, Role, Sighting};
 

@@ -1,0 +1,361 @@
+//! Replicas of partitions that have moved to other counters. They run until nobody needs them.
+//!
+//! Invariant: such a replica ends only once its move is settled ([`PartitionMove`]) and its
+//! successors have everything that it has. Its end is durable before its queue is deleted, and its
+//! data is deleted last, so a node that crashes in between finds what is still to be done.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use super::layout::{ClusterPart, OwnReplica, Parts};
+use super::partition_move::PartitionMove;
+use headcount_counter::NotHandedOver;
+use headcount_log_amqp::{AmqpOptions, Nodes, OperatorError, remove_counter_unless};
+use headcount_model::CounterName;
+
+/// Interval at which a replica of a moved partition checks whether it may end.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after the broker did not delete a queue.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// A running replica, as its retirement needs it.
+pub trait RetiringReplica: Send + 'static {
+    /// What it leaves on its disk.
+    type Data: Send;
+    /// Why it can't be ended or deleted.
+    type Error;
+
+    /// The other nodes of its partition.
+    fn nodes(&self) -> Nodes;
+
+    /// Runs [`Handover::check`](headcount_counter::Handover::check).
+    fn check_handover(
+        &self,
+        successors: Vec<CounterName>,
+        others_had_its_queue: bool,
+    ) -> BoxFuture<'static, Result<(), NotHandedOver>>;
+
+    /// Stops it, and marks it durably as [ended](super::Tenure::Ended).
+    fn end(self) -> impl Future<Output = Result<Self::Data, Self::Error>> + Send;
+
+    /// Deletes its data, with that mark.
+    fn delete(data: Self::Data) -> impl Future<Output = Result<(), Self::Error>> + Send;
+}
+
+/// The place in the cluster of a replica whose partition has moved.
+pub struct FormerReplica {
+    name: CounterName,
+    /// The number of the change since which it exists.
+    since: usize,
+    amqp: AmqpOptions,
+    /// The partitions by the present settings, and the place of its own.
+    parts: (watch::Receiver<Parts>, usize),
+}
+
+impl FormerReplica {
+    /// `amqp` is of its partition. `parts` follows the settings.
+    #[must_use]
+    pub fn new(own: &OwnReplica<'_>, amqp: AmqpOptions, parts: watch::Receiver<Parts>) -> Self {
+        Self {
+            name: own.name.clone(),
+            since: own.since,
+            amqp,
+            parts: (parts, own.part.number()),
+        }
+    }
+
+    fn part<T>(&self, read: impl FnOnce(&ClusterPart) -> T) -> T {
+        let (parts, number) = &self.parts;
+        read(&parts.borrow()[*number])
+    }
+
+    /// The move to the counters that hold its partition now.
+    fn moved(&self) -> PartitionMove {
+        PartitionMove::new(self.name.clone(), self.part(ClusterPart::counters))
+    }
+
+    /// Deletes the queue, and then the data. If the broker is away, or the others have lost
+    /// something since, it waits however long that takes.
+    async fn remove<R: RetiringReplica>(self, data: R::Data) -> Result<(), R::Error> {
+        let why_not = |nodes: &Nodes| self.moved().why_needed(nodes, Instant::now());
+        while let Err(error) = remove_counter_unless(self.amqp.clone(), &self.name, &why_not).await
+        {
+            tracing::warn!(%error, counter = %self.name,
+                "partition has moved, but the queue of its former replica is not deleted yet; \
+                 trying again");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        R::delete(data).await?;
+        tracing::info!(counter = %self.name,
+            "partition has moved; its former replica here was removed");
+        Ok(())
+    }
+}
+
+/// A replica that runs though its partition has moved.
+struct Retirement<R> {
+    replica: R,
+    former: FormerReplica,
+    moved: PartitionMove,
+}
+
+/// A replica, and the successors that have everything that it has; `None` if they do not.
+type Checked = (CounterName, Option<Vec<CounterName>>);
+
+impl<R: RetiringReplica> Retirement<R> {
+    /// Starts to check whether its successors have everything that it has, once the move is
+    /// settled. If they do not, or others succeed them, it has to settle again.
+    fn check(&mut self, now: Instant) -> Option<BoxFuture<'static, Checked>> {
+        let moved = self.former.moved();
+        if moved.successors() != self.moved.successors() {
+            self.moved = moved;
+        }
+        if !self.moved.is_settled(&self.replica.nodes(), now) {
+            return None;
+        }
+        self.moved.unsettle();
+        let (name, since) = (self.former.name.clone(), self.former.since);
+        let successors = self.moved.successors().to_vec();
+        // Each coordinator that ever named this replica also named one that is at least as old.
+        let others_had_its_queue = self.former.part(|part| part.is_held_since(since));
+        let handover = self
+            .replica
+            .check_handover(successors.clone(), others_had_its_queue);
+        let checked = async move {
+            let checked = handover.await;
+            if let Err(error) = &checked {
+                tracing::warn!(%error, counter = %name,
+                    "partition has moved, but its former replica is still needed; checking again");
+            }
+            (name, checked.is_ok().then_some(successors))
+        };
+        Some(checked.boxed())
+    }
+
+    /// Whether it may end after this check: nobody needs it, as far as it hears.
+    fn may_end(&self, (name, successors): &Checked, now: Instant) -> bool {
+        let moved = self.former.moved();
+        self.former.name == *name
+            && successors.as_deref() == Some(moved.successors())
+            && moved.why_needed(&self.replica.nodes(), now).is_none()
+    }
+
+    async fn finish(self) -> Result<(), R::Error> {
+        // Durable before the broker forgets the name: a replica with a removed name can't start.
+        let data = self.replica.end().await?;
+        self.former.remove::<R>(data).await
+    }
+}
+
+/// The replicas of a node whose partitions have moved, until nothing is left of them.
+pub struct Retirements<R: RetiringReplica> {
+    running: Vec<Retirement<R>>,
+    checks: FuturesUnordered<BoxFuture<'static, Checked>>,
+    removals: FuturesUnordered<BoxFuture<'static, Result<(), R::Error>>>,
+    ticks: Interval,
+}
+
+impl<R: RetiringReplica> Default for Retirements<R> {
+    fn default() -> Self {
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            running: Vec::new(),
+            checks: FuturesUnordered::new(),
+            removals: FuturesUnordered::new(),
+            ticks,
+        }
+    }
+}
+
+impl<R: RetiringReplica> Retirements<R> {
+    /// Adds a replica that ends once it is not needed any more.
+    pub fn begin(&mut self, former: FormerReplica, replica: R) {
+        let moved = former.moved();
+        self.running.push(Retirement {
+            replica,
+            former,
+            moved,
+        });
+    }
+
+    /// Adds what a replica has left that ended before the node started.
+    pub fn resume(&self, former: FormerReplica, data: R::Data) {
+        self.removals.push(former.remove::<R>(data).boxed());
+    }
+
+    /// The replicas that still run.
+    pub fn running(&self) -> impl Iterator<Item = &R> {
+        self.running.iter().map(|it| &it.replica)
+    }
+
+    /// The same, for a node that stops.
+    pub fn into_running(self) -> impl Iterator<Item = R> {
+        self.running.into_iter().map(|it| it.replica)
+    }
+
+    /// Waits for the next event and handles it. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// A replica can't be ended or deleted. The next start tries again.
+    pub async fn step(&mut self) -> Result<(), R::Error> {
+        tokio::select! {
+            Some(removed) = self.removals.next() => removed?,
+            Some(checked) = self.checks.next() => {
+                let over = self.running.extract_if(.., |it| it.may_end(&checked, Instant::now()));
+                self.removals.extend(over.map(|it| it.finish().boxed()));
+            }
+            _ = self.ticks.tick() => {
+                let checks = self.running.iter_mut().filter_map(|it| it.check(Instant::now()));
+                self.checks.extend(checks);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deletes the queues of all replicas that a counter had, which has left the cluster and can't do
+/// that itself. Those that are deleted already are no error. `amqp` is that of the whole cluster.
+///
+/// # Errors
+/// One of them is still needed, or an operation fails. Others may have been deleted.
+pub async fn remove_departed(
+    amqp: &AmqpOptions,
+    parts: &Parts,
+    counter: &CounterName,
+) -> Result<(), OperatorError> {
+    let replicas = parts.iter().flat_map(|part| {
+        let former = part.former_of(counter).into_iter();
+        former.map(move |name| (part, name))
+    });
+    let removed = replicas.map(async |(part, name)| {
+        let moved = PartitionMove::new(name.clone(), part.counters());
+        let why_not = |nodes: &Nodes| moved.why_needed(nodes, Instant::now());
+        remove_counter_unless(part.amqp_of_all(amqp), &name, &why_not).await
+    });
+    // All run to their end: one that is dropped would hold the lock of its partition for a while.
+    join_all(removed)
+        .await
+        .into_iter()
+        .try_for_each(|it| it.map(drop))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use headcount_log_amqp::{Announcement, Role, Sighting};
+    use headcount_model::Holders;
+
+    /// A replica with a full disk: it hands over only if others had its queue.
+    struct Full(Nodes);
+
+    impl RetiringReplica for Full {
+        type Data = ();
+        type Error = ();
+
+        fn nodes(&self) -> Nodes {
+            self.0.clone()
+        }
+
+        fn check_handover(
+            &self,
+            successors: Vec<CounterName>,
+            others_had_its_queue: bool,
+        ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
+            let lacks = NotHandedOver::Lacks(successors[0].clone());
+            std::future::ready(others_had_its_queue.then_some(()).ok_or(lacks)).boxed()
+        }
+
+        fn end(self) -> impl Future<Output = Result<(), ()>> {
+            std::future::ready(Ok(()))
+        }
+
+        fn delete((): ()) -> impl Future<Output = Result<(), ()>> {
+            std::future::ready(Ok(()))
+        }
+    }
+
+    fn name(text: &str) -> CounterName {
+        CounterName::new(text).expect("valid")
+    }
+
+    fn held_by(counter: &str, since: usize) -> Parts {
+        Arc::new([ClusterPart::undivided(Holders {
+            present: [(name(counter), since)].into(),
+            ..Holders::default()
+        })])
+    }
+
+    /// A complete counter, and a coordinator that names it.
+    fn heard(counter: &str, seen_at: Instant) -> Full {
+        let nodes = [(counter, Role::Counter), ("k", Role::Coordinator)].map(|(name, role)| {
+            let announcement = Arc::new(Announcement {
+                role,
+                name: name.to_owned(),
+                named: vec![counter.to_owned()],
+                started: Some(true),
+                complete: true,
+                ..Announcement::default()
+            });
+            (
+                name.to_owned(),
+                Sighting {
+                    announcement,
+                    seen_at,
+                },
+            )
+        });
+        Full(nodes.into())
+    }
+
+    /// The first check of a replica that exists since change 1 and hears `b`, and when it ended.
+    fn first_check(parts: watch::Receiver<Parts>) -> (Retirement<Full>, Checked, Instant) {
+        let start = Instant::now();
+        let former = FormerReplica {
+            name: name("a"),
+            since: 1,
+            amqp: AmqpOptions::new(Vec::new()),
+            parts: (parts, 0),
+        };
+        let (replica, moved) = (heard("b", start), former.moved());
+        let mut retirement = Retirement {
+            replica,
+            former,
+            moved,
+        };
+        let checked = (0..=60).find_map(|second| {
+            let now = start + Duration::from_secs(second);
+            retirement.replica = heard("b", now);
+            Some((retirement.check(now)?.now_or_never()?, now))
+        });
+        let (checked, now) = checked.expect("settled after a minute");
+        (retirement, checked, now)
+    }
+
+    #[test]
+    fn a_full_replica_leaves_its_queue_only_to_one_that_is_as_old() {
+        let may_end = |since| {
+            let (retirement, checked, now) = first_check(watch::channel(held_by("b", since)).1);
+            retirement.may_end(&checked, now)
+        };
+        assert_eq!([0, 1, 2].map(may_end), [true, true, false]);
+    }
+
+    #[test]
+    fn a_check_counts_only_while_its_successors_stay_and_are_heard() {
+        let (settings, parts) = watch::channel(held_by("b", 0));
+        let (mut retirement, checked, now) = first_check(parts);
+        assert!(retirement.may_end(&checked, now));
+        assert!(!retirement.may_end(&checked, now + Duration::from_secs(10)));
+        settings.send_replace(held_by("c", 2));
+        retirement.replica = heard("c", now);
+        assert!(!retirement.may_end(&checked, now));
+    }
+}

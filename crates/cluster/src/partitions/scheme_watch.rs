@@ -1,0 +1,63 @@
+//! Follows what coordinators announce about the partitions, for a node without such settings.
+//!
+//! Invariant: a scheme that the node refuses changes nothing, and is logged once in a row.
+
+use tokio::sync::mpsc;
+
+use headcount_log_amqp::{AmqpOptions, Heard, hear_divisions};
+use headcount_model::Division;
+use headcount_runtime::supervisor::Task;
+
+/// Announcements that wait for the node. Further ones are dropped; they are repeated.
+const HEARD_MAX: usize = 64;
+
+/// The announcements of coordinators.
+pub struct SchemeWatch {
+    heard: mpsc::Receiver<Heard>,
+    /// The last scheme that was refused.
+    refused: Option<Division>,
+}
+
+impl SchemeWatch {
+    /// Starts to listen. Must be called on a Tokio runtime.
+    #[must_use]
+    pub fn start(amqp: &AmqpOptions) -> Self {
+        let (hearing, heard) = mpsc::channel(HEARD_MAX);
+        let hearing = hear_divisions(amqp.clone(), hearing);
+        amqp.supervisor.spawn(Task::DivisionListener, hearing);
+        let refused = None;
+        Self { heard, refused }
+    }
+
+    /// Waits for the next announcement.
+    pub async fn heard(&mut self) -> Heard {
+        match self.heard.recv().await {
+            Some(heard) => heard,
+            // The listener has panicked, which ends the node.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits for a scheme in which `later` finds a change. Dropping the future loses nothing.
+    pub async fn changed<T>(
+        &mut self,
+        later: impl Fn(&Division) -> Result<Option<T>, String>,
+    ) -> T {
+        loop {
+            // Replicas find out for themselves if their broker was replaced by one with another
+            // cluster.
+            let Heard::Several(cluster) = self.heard().await else {
+                continue;
+            };
+            match later(&cluster) {
+                Ok(None) => {}
+                Ok(Some(later)) => return later,
+                Err(_) if self.refused.as_ref() == Some(&cluster) => {}
+                Err(error) => {
+                    tracing::error!(error, "a coordinator has other counters; not following it");
+                    self.refused = Some(cluster);
+                }
+            }
+        }
+    }
+}

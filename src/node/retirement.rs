@@ -1,0 +1,89 @@
+//! What the retirement of a replica does to its counter and its directory.
+//!
+//! Invariant: after a crash, the name of the directory shows what is still to be done.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::NodeError;
+use super::cluster::options_of;
+use super::replica::Replica;
+use crate::config::{BrokerArgs, DivisionArgs};
+use headcount_auth::ClusterSecret;
+use headcount_cluster::partitions::{RetiringReplica, ended_dir, partitions, remove_departed};
+use headcount_counter::NotHandedOver;
+use headcount_log_amqp::{AmqpOptions, Nodes, OperatorError};
+use headcount_model::CounterName;
+
+impl RetiringReplica for Replica {
+    type Data = PathBuf;
+    type Error = NodeError;
+
+    fn nodes(&self) -> Nodes {
+        self.presence.nodes().borrow().as_ref().clone()
+    }
+
+    fn check_handover(
+        &self,
+        successors: Vec<CounterName>,
+        others_had_its_queue: bool,
+    ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
+        let handover = self.handover.clone();
+        async move { handover.check(&successors, others_had_its_queue).await }.boxed()
+    }
+
+    async fn end(self) -> Result<PathBuf, NodeError> {
+        let (dir, ended) = (self.dir.clone(), ended_dir(&self.dir));
+        self.stop_alone().await?;
+        let renamed = fs::rename(&dir, &ended).and_then(|()| match dir.parent() {
+            Some(parent) => fs::File::open(parent)?.sync_all(),
+            None => Ok(()),
+        });
+        renamed.map_err(|error| failed_at(&dir, &error))?;
+        Ok(ended)
+    }
+
+    async fn delete(ended: PathBuf) -> Result<(), NodeError> {
+        let dir = ended.clone();
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "one deletion, which is awaited here with its panic"
+        )]
+        let removed = tokio::task::spawn_blocking(move || fs::remove_dir_all(dir)).await;
+        let removed = removed.map_err(io::Error::other).flatten();
+        removed.map_err(|error| failed_at(&ended, &error))
+    }
+}
+
+fn failed_at(dir: &Path, error: &io::Error) -> NodeError {
+    NodeError::System {
+        what: "the directory of a partition that has moved",
+        detail: format!("{}: {error}", dir.display()),
+    }
+}
+
+/// Deletes the queues of all replicas that a counter had, which has left the cluster and can't do
+/// that itself. Those that are deleted already are no error. Returns why one of them is still
+/// needed, if so; others may have been deleted.
+///
+/// # Errors
+/// The broker can't be reached, or an operation fails.
+pub async fn remove_gone(
+    (broker, secret): (&BrokerArgs, Option<ClusterSecret>),
+    division: &DivisionArgs,
+    counter: &CounterName,
+) -> Result<Option<String>, NodeError> {
+    let amqp = AmqpOptions {
+        secret,
+        ..options_of(broker)
+    };
+    let parts = partitions(&division.whole(), &broker.prefix);
+    match remove_departed(&amqp, &parts, counter).await {
+        Ok(()) => Ok(None),
+        Err(OperatorError::Refused(why)) => Ok(Some(why)),
+        Err(error) => Err(error.into()),
+    }
+}
