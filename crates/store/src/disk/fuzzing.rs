@@ -5,8 +5,8 @@
 
 use super::DiskStore;
 use super::engine::disk_space;
-use super::engine::migrate;
 use super::files::{generation, journal, manifest, record};
+use super::legacy;
 use super::run::block::{self, BLOCK_BYTES};
 use super::run::{FOOT_BYTES, Foot};
 use super::sample::{ITEMS, count, open, tenant};
@@ -35,7 +35,7 @@ fn renew(store: &mut DiskStore, byte: u8) -> Result<(), StoreError> {
 /// Only errors of the simulated disk, which reports none.
 pub fn sample() -> Result<StoreFiles, StoreError> {
     let sim = SimFiles::new();
-    let mut store = sample::sample(&sim)?;
+    let mut store = super::sample::sample(&sim)?;
     renew(&mut store, 1)?;
     let files: &dyn Files = &sim;
     let mut all = Vec::new();
@@ -166,7 +166,7 @@ fn seal_run(bytes: &mut [u8]) {
 /// A conversion reads neither index nor filter.
 fn seal_former_run(bytes: &mut [u8]) {
     seal_start(bytes, 20);
-    let foot_at = bytes.len().saturating_sub(migrate::run::FOOT_BYTES);
+    let foot_at = bytes.len().saturating_sub(legacy::run::FOOT_BYTES);
     seal_end(&mut bytes[foot_at..]);
     let field = |at| number(bytes, foot_at + at).map(u64::from_le_bytes);
     if let Some((run, blocks)) = field(4).zip(field(12)) {

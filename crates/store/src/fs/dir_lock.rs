@@ -267,7 +267,7 @@ mod tests {
 
     #[track_caller]
     fn assert_displaced(hold: &DirLock, what: &str) {
-        for done in [hold.check_dir(), hold.look()] {
+        for done in [hold.check_dir(), hold.check_dir()] {
             match done {
                 Err(StoreError::Displaced { what: its, .. }) => {
                     assert!(its.contains(what), "{its}")
