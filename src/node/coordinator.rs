@@ -9,9 +9,9 @@ use futures_util::stream;
 
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
-use super::keys::open_keys;
-use super::scheme_watch::Changes;
-use super::skeleton::{Skeleton, end};
+use super::lifecycle::{Lifecycle, end};
+use super::reload::keys::open_keys;
+use super::reload::scheme_watch::Changes;
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{Listening, NodeError};
 use crate::config::{CoordinatorArgs, DivisionArgs, Reload};
@@ -33,12 +33,12 @@ pub async fn coordinator(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let Skeleton {
+    let Lifecycle {
         supervisor,
         metrics,
         address,
         mut server,
-    } = Skeleton::open(&config.common, config.api.access(), 0, reload).await?;
+    } = Lifecycle::open(&config.common, config.api.access(), 0, reload).await?;
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
     if keys.are_needed() && config.cluster.secret.cluster_secret_file.is_none() {

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::backup::copy_files;
-use super::fit::check_dir;
-use super::origins::{is_unclaimed, settle_local};
-use super::partition_dirs::{
+use super::data_dir::consistency::check_dir;
+use super::data_dir::origins::{is_unclaimed, settle_local};
+use super::data_dir::partition_dirs::{
     local_dirs, partitioning_for, partitioning_of, refuse_missing, refuse_unfinished,
 };
-use super::partitions::check_items;
-use super::stores::{Opened, RunningCounter, is_data_dir, open_store, run_counter};
+use super::data_dir::replica_dirs::check_items;
+use super::data_dir::stores::{
+    Opened, RunningCounter, copy_files, is_data_dir, open_store, run_counter,
+};
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::{DataDirArgs, ServeArgs, StoreArgs};

@@ -4,7 +4,7 @@
 
 use super::NodeError;
 use super::cluster::options_of;
-use super::stores::open_existing;
+use super::data_dir::stores::open_existing;
 use super::system::new_life;
 use crate::config::{BrokerArgs, StoreArgs};
 use headcount_auth::ClusterSecret;

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::fit::{check_dir, is_identified};
-use super::local_partition::open_local;
-use super::origins::{new_history, origin_at, service_of};
-use super::owner::Owner;
-use super::partition_dirs::{
+use super::data_dir::consistency::{check_dir, is_identified};
+use super::data_dir::origins::{new_history, origin_at, service_of};
+use super::data_dir::owner::Owner;
+use super::data_dir::partition_dirs::{
     UNFINISHED, local_dirs, part_of, refuse_missing, refuse_part, stores_in,
 };
-use super::stores::{open_reader, options, refuse_file, refuse_finer, verify};
+use super::data_dir::stores::{open_reader, options, refuse_file, refuse_finer, verify};
+use super::local_partition::open_local;
 use super::system::{new_epoch, raise_files_limit};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::StoreArgs;

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::backup::{plan_of, serve_backups};
 use super::coordinator::partitioned;
-use super::fit::as_setting;
-use super::keys::open_keys;
+use super::data_dir::consistency::as_setting;
+use super::data_dir::stores::{RunningCounter, refuse_file};
+use super::lifecycle::{Lifecycle, end};
 use super::local_partition::{LocalPartition, partitioning, start_all};
-use super::skeleton::{Skeleton, end};
-use super::stores::{RunningCounter, refuse_file};
+use super::reload::keys::open_keys;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
 use crate::config::{Reload, ServeArgs};
 use headcount_coordinator::Coordinator;
@@ -44,12 +44,12 @@ pub async fn serve(
     }
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());
-    let Skeleton {
+    let Lifecycle {
         supervisor,
         metrics,
         address,
         server,
-    } = Skeleton::open(&config.common, config.api.access(), stores, reload).await?;
+    } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
     let (coordinators, counters, stores) = apart(start_all(&config, partitioning, &supervisor)?);

@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::NodeError;
-use super::certificate::open_certificate;
+use super::reload::certificate::open_certificate;
 use crate::config::{CommonArgs, Reload};
 use crate::telemetry;
 use headcount_http::{AccessLimits, AuditLog, Endpoint, PROBE_CONNECTIONS, ServerLimits};

@@ -97,8 +97,8 @@
 //!
 //! The position has an epoch for each incarnation of any coordinator, for ever. When a checkpoint
 //! would have more than [`DiskOptions::live_epochs_max`], those without holes that did not change
-//! last are merged into a new file (`epoch_spill`), which later checkpoints share. A look-up reads one
-//! frame of it. A batch of a cold epoch makes the epoch live again.
+//! last are merged into a new file (`epoch_spill`), which later checkpoints share. A look-up reads
+//! one frame of it. A batch of a cold epoch makes the epoch live again.
 //!
 //! # Ingest
 //!

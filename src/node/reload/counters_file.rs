@@ -14,7 +14,7 @@ use headcount_model::CounterHistory;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The settings that divide the cluster, as the file changes them.
-pub(super) struct CountersFile {
+pub(crate) struct CountersFile {
     division: DivisionArgs,
     ticks: Interval,
     /// What the last check found, and whether that was dealt with.
@@ -22,7 +22,7 @@ pub(super) struct CountersFile {
 }
 
 impl CountersFile {
-    pub(super) fn new(division: DivisionArgs) -> Self {
+    pub(crate) fn new(division: DivisionArgs) -> Self {
         let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
@@ -33,7 +33,7 @@ impl CountersFile {
     }
 
     /// Waits for the next change; for ever if there is no file. Dropping the future loses nothing.
-    pub(super) async fn changed(&mut self) -> DivisionArgs {
+    pub(crate) async fn changed(&mut self) -> DivisionArgs {
         while self.division.counters_file().is_some() {
             self.ticks.tick().await;
             match self.check(self.division.read_counters_file()) {

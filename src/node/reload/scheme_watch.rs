@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::NodeError;
 use super::counters_file::CountersFile;
 use crate::config::DivisionArgs;
+use crate::node::NodeError;
 use headcount_cluster::partitions::SchemeWatch;
 use headcount_log_amqp::{AmqpOptions, Heard};
 use headcount_model::Division;
@@ -20,7 +20,7 @@ use headcount_model::Division;
 const OTHERS_WAIT: Duration = Duration::from_millis(1_200);
 
 /// Where the changes of the counters come from.
-pub(super) enum Changes {
+pub(crate) enum Changes {
     /// From the node's own file, if it has one.
     File(CountersFile),
     /// From the coordinators.
@@ -28,14 +28,14 @@ pub(super) enum Changes {
 }
 
 /// Follows the announcements of coordinators.
-pub(super) struct Follower {
+pub(crate) struct Follower {
     division: DivisionArgs,
     watch: SchemeWatch,
 }
 
 impl Changes {
     /// The changes after `division`, for a node with its `own` settings.
-    pub(super) fn since(division: DivisionArgs, own: &DivisionArgs, amqp: &AmqpOptions) -> Self {
+    pub(crate) fn since(division: DivisionArgs, own: &DivisionArgs, amqp: &AmqpOptions) -> Self {
         Self::heard_by(division, own, || SchemeWatch::start(amqp))
     }
 
@@ -58,7 +58,7 @@ impl Changes {
     ///
     /// # Errors
     /// The cluster has other settings than those that are set.
-    pub(super) async fn learn(
+    pub(crate) async fn learn(
         own: &DivisionArgs,
         amqp: &AmqpOptions,
     ) -> Result<(DivisionArgs, Self), NodeError> {
@@ -81,7 +81,7 @@ impl Changes {
     }
 
     /// Waits for the next change; for ever if there can be none. Dropping the future loses nothing.
-    pub(super) async fn next(&mut self) -> DivisionArgs {
+    pub(crate) async fn next(&mut self) -> DivisionArgs {
         let division = match self {
             Self::File(file) => file.changed().await,
             Self::Coordinators(follower) => follower.changed().await,

@@ -8,10 +8,10 @@ use std::{fs, io};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use super::NodeError;
-use super::cluster::options_of;
 use super::replica::Replica;
 use crate::config::{BrokerArgs, DivisionArgs};
+use crate::node::NodeError;
+use crate::node::cluster::options_of;
 use headcount_auth::ClusterSecret;
 use headcount_cluster::partitions::{RetiringReplica, ended_dir, partitions, remove_departed};
 use headcount_counter::NotHandedOver;

@@ -12,13 +12,14 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::backup::plan_of;
-use super::partition_dirs::is_used;
-use super::partitions::own_replicas;
 use super::replica::{Replica, Surroundings, adopts, open_own_store};
-use super::scheme_watch::Changes;
-use super::{NodeError, fit, kept_division, origins};
 use crate::config::{CounterArgs, DivisionArgs};
+use crate::node::NodeError;
+use crate::node::backup::plan_of;
+use crate::node::data_dir::partition_dirs::is_used;
+use crate::node::data_dir::replica_dirs::own_replicas;
+use crate::node::data_dir::{consistency, origins, stored_scheme};
+use crate::node::reload::scheme_watch::Changes;
 use headcount_cluster::partitions::{
     ClusterPart, FormerReplica, OwnReplica, Parts, Retirements, Tenure, partitions,
 };
@@ -30,7 +31,7 @@ use headcount_store::disk::DiskStore;
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The replicas of a node.
-pub(super) struct Replicas<'c> {
+pub(crate) struct Replicas<'c> {
     config: &'c CounterArgs,
     surroundings: Surroundings,
     /// The partitions by the present settings.
@@ -45,13 +46,13 @@ pub(super) struct Replicas<'c> {
 }
 
 /// The number of stores of these replicas, which share the memory.
-pub(super) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
+pub(crate) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
     own.iter().filter(|own| own.tenure != Tenure::Ended).count()
 }
 
 impl<'c> Replicas<'c> {
     /// A node without replicas.
-    pub(super) fn new(config: &'c CounterArgs, surroundings: Surroundings) -> Self {
+    pub(crate) fn new(config: &'c CounterArgs, surroundings: Surroundings) -> Self {
         Self {
             config,
             surroundings,
@@ -67,12 +68,12 @@ impl<'c> Replicas<'c> {
 
     /// Starts a counter for each partition that this node holds, and for those that have moved to
     /// others until these have everything. Returns whether it has any.
-    pub(super) fn start(&mut self, division: &DivisionArgs) -> Result<bool, NodeError> {
+    pub(crate) fn start(&mut self, division: &DivisionArgs) -> Result<bool, NodeError> {
         let config = self.config;
         let parts = partitions(&division.whole(), &config.cluster.broker.prefix);
         let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
-        let pieces = fit::pieces(&config.store.dir.data_dir);
-        fit::check(&pieces, config.adopt).map_err(fit::as_setting)?;
+        let pieces = consistency::pieces(&config.store.dir.data_dir);
+        consistency::check(&pieces, config.adopt).map_err(consistency::as_setting)?;
         let adopted = own.iter().filter(|own| adopts(config, own));
         origins::adopt(&Vec::from_iter(adopted.map(|own| own.dir.clone())))?;
         let (stores, has_any) = (stores_of(&own), !own.is_empty());
@@ -116,7 +117,7 @@ impl<'c> Replicas<'c> {
     fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
         let division = parts.first().and_then(ClusterPart::division);
         division.map_or(Ok(()), |it| {
-            kept_division::write(&self.config.store.dir.data_dir, it)
+            stored_scheme::write(&self.config.store.dir.data_dir, it)
         })
     }
 
@@ -164,7 +165,7 @@ impl<'c> Replicas<'c> {
 
     /// Follows changes of the counters, and ends replicas that nobody needs any more. Returns only
     /// if the node must stop.
-    pub(super) async fn follow(&mut self, mut changes: Changes) -> NodeError {
+    pub(crate) async fn follow(&mut self, mut changes: Changes) -> NodeError {
         let mut retry_at = None;
         loop {
             let retry = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now));
@@ -225,7 +226,7 @@ impl<'c> Replicas<'c> {
     }
 
     /// Stops all counters and closes their stores.
-    pub(super) async fn stop(self) -> Result<(), CounterError> {
+    pub(crate) async fn stop(self) -> Result<(), CounterError> {
         let running = self.present.into_iter().chain(self.former.into_running());
         let stopped = join_all(running.map(Replica::stop)).await;
         stopped.into_iter().collect()

@@ -9,20 +9,20 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::backup::{CopyError, unusable};
-use super::fit::Place;
-use super::partition_dirs::{is_used, named_dirs, part_of};
+use super::{CopyError, unusable};
+use crate::node::data_dir::consistency::Place;
+use crate::node::data_dir::partition_dirs::{is_used, named_dirs, part_of};
 use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{StoreError, make_dir};
 
 /// Where the backup of another replica is received.
-pub(super) fn next_dir(dir: &Path) -> PathBuf {
+pub(crate) fn next_dir(dir: &Path) -> PathBuf {
     dir.with_extension("next")
 }
 
 /// The directory with the backup of a partition.
-pub(super) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
+pub(crate) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
     let dir = set.join(place(partition, of));
     match !dir.exists() && next_dir(&dir).exists() {
         true => next_dir(&dir),
@@ -31,7 +31,7 @@ pub(super) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
 }
 
 /// The same, after what an interrupted [`replace`] left is put in order.
-pub(super) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
+pub(crate) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
     let (dir, found) = (set.join(place(part.0, part.1)), dir_to_read(set, part));
     if found != dir {
         fs::rename(found, &dir)?;
@@ -43,7 +43,7 @@ pub(super) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
 }
 
 /// Puts the whole backup in the [`next_dir`] in the place of `dir`.
-pub(super) fn replace(set: &Path, dir: &Path) -> io::Result<()> {
+pub(crate) fn replace(set: &Path, dir: &Path) -> io::Result<()> {
     let replaced = dir.with_extension("replaced");
     fs::rename(dir, &replaced)?;
     fs::rename(next_dir(dir), dir)?;
@@ -59,7 +59,7 @@ fn remove(dir: &Path) -> io::Result<()> {
 }
 
 /// The number of partitions that the directories in `set` are called after.
-pub(super) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError> {
+pub(crate) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError> {
     let counts = named_dirs(set).filter_map(|dir| Some(part_of(&dir)?.1.count()));
     match *Vec::from_iter(BTreeSet::from_iter(counts)) {
         [] => Ok(None),
@@ -72,7 +72,7 @@ pub(super) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError
 }
 
 /// Makes or opens the directory for a backup. No other one runs there while the result lives.
-pub(super) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
+pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     let failed = |error| unusable(set.display(), error);
     make_dir(set).map_err(failed)?;
     let names = fs::read_dir(set).map_err(failed)?.flatten();

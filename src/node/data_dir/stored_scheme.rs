@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::NodeError;
+use crate::node::NodeError;
 use headcount_log_amqp::{division_to_keep, kept_division};
 use headcount_model::Division;
 use headcount_store::make_dir;
@@ -20,7 +20,7 @@ const FILE_NAME: &str = ".division";
 ///
 /// # Errors
 /// The file can't be read.
-pub(super) fn read(data_dir: &Path) -> Result<Option<Division>, NodeError> {
+pub(crate) fn read(data_dir: &Path) -> Result<Option<Division>, NodeError> {
     let path = data_dir.join(FILE_NAME);
     let read = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -41,7 +41,7 @@ pub(super) fn read(data_dir: &Path) -> Result<Option<Division>, NodeError> {
 ///
 /// # Errors
 /// The file can't be written.
-pub(super) fn write(data_dir: &Path, division: &Division) -> Result<(), NodeError> {
+pub(crate) fn write(data_dir: &Path, division: &Division) -> Result<(), NodeError> {
     let (path, bytes) = (data_dir.join(FILE_NAME), division_to_keep(division));
     if fs::read(&path).is_ok_and(|kept| kept == bytes) {
         return Ok(());

@@ -19,7 +19,7 @@ use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;
 
 /// A node with signal handlers, metrics and a listen address, and nothing else yet.
-pub(super) struct Skeleton {
+pub(super) struct Lifecycle {
     pub(super) supervisor: Supervisor,
     /// Renders the metrics.
     pub(super) metrics: Box<dyn Fn() -> String + Send + Sync>,
@@ -37,7 +37,7 @@ pub(super) struct Server {
     shutdown_delay: Duration,
 }
 
-impl Skeleton {
+impl Lifecycle {
     /// Opens what every node needs. Files are reserved for the number of its `stores`.
     ///
     /// # Errors

@@ -6,8 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::NodeError;
 use crate::config::ApiArgs;
+use crate::node::NodeError;
 use headcount_keys::{AccessKey, KeyFile, Keys, Revision};
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::{Supervisor, Task};
@@ -16,7 +16,7 @@ use headcount_runtime::supervisor::{Supervisor, Task};
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The keys of a service that listens at `address`, from `file` if the service may have one.
-pub(super) fn open_keys(
+pub(crate) fn open_keys(
     config: &ApiArgs,
     file: Option<KeyFile>,
     address: &SocketAddress,

@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::NodeError;
 use super::stores::{is_data_dir, refuse_file};
+use crate::node::NodeError;
 use headcount_cluster::partitions::place;
 use headcount_model::{Partition, Partitioning};
 use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
@@ -14,10 +14,10 @@ use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
 const CHOSEN_MAX: usize = 8;
 
 /// The extension of a data directory while `headcount repartition` makes it.
-pub(super) const UNFINISHED: &str = "unfinished";
+pub(crate) const UNFINISHED: &str = "unfinished";
 
 /// The partition whose [`place`] a directory is called after. The number of a change may follow.
-pub(super) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {
+pub(crate) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {
     let dir = std::path::absolute(dir).ok()?;
     let (partition, rest) = dir
         .file_name()?
@@ -48,7 +48,7 @@ pub fn is_used(path: &Path) -> bool {
 
 /// Refuses one of several partitions as the data directory of a node that has only one: it would
 /// take a part of the items for all of them.
-pub(super) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
+pub(crate) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
     let linked = || whole_of(&data_dir.canonicalize().ok()?);
     match whole_of(data_dir)
         .or_else(linked)
@@ -67,7 +67,7 @@ pub(super) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
 }
 
 /// Refuses the data directory of one partition where there should be one for each of several.
-pub(super) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
+pub(crate) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
     match is_data_dir(data_dir) {
         false => Ok(()),
         true => Err(NodeError::Setting {
@@ -82,12 +82,12 @@ pub(super) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
 }
 
 /// The data directory of a partition in `data_dir` that is not `known`.
-pub(super) fn another_dir(data_dir: &Path, known: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+pub(crate) fn another_dir(data_dir: &Path, known: impl Fn(&Path) -> bool) -> Option<PathBuf> {
     named_dirs(data_dir).find(|path| !known(path) && is_data_dir(path))
 }
 
 /// The data directories of the partitions in `data_dir`, in order.
-pub(super) fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
     let mut dirs: Vec<_> = named_dirs(data_dir)
         .filter(|path| is_data_dir(path))
         .collect();
@@ -96,7 +96,7 @@ pub(super) fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 /// The entries of `data_dir` that are called after a partition.
-pub(super) fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+pub(crate) fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
     // It does not exist yet, or opening it fails with the reason.
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     // Others may have other directories there, such as `lost+found`, which only root can read.
@@ -109,7 +109,7 @@ pub(super) fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
 ///
 /// # Errors
 /// The data directory was divided in another way.
-pub(super) fn local_dirs(
+pub(crate) fn local_dirs(
     data_dir: &Path,
     partitioning: Partitioning,
 ) -> Result<Vec<PathBuf>, NodeError> {
@@ -140,7 +140,7 @@ pub(super) fn local_dirs(
 }
 
 /// Refuses a directory that `headcount repartition` has not finished.
-pub(super) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
+pub(crate) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
     match data_dir.extension().is_some_and(|it| it == UNFINISHED) {
         false => Ok(()),
         true => Err(NodeError::Setting {
@@ -176,7 +176,7 @@ pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeErr
 }
 
 /// Refuses the place of a partition that has no store, although others have.
-pub(super) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
+pub(crate) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
     match part_of(dir).is_none() || is_data_dir(dir) {
         true => Ok(()),
         false => Err(NodeError::Setting {
@@ -190,7 +190,7 @@ pub(super) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
 }
 
 /// How an existing data directory is divided.
-pub(super) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
+pub(crate) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
     match is_data_dir(data_dir) {
         true => Some(Partitioning::SINGLE),
         false => Some(part_of(part_dirs(data_dir).first()?)?.1),
@@ -199,7 +199,7 @@ pub(super) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
 
 /// The partitions of a new service on so many cores. Parsing takes about as long as counting, so
 /// each store has two.
-pub(super) fn partitioning_for(cores: usize) -> Partitioning {
+pub(crate) fn partitioning_for(cores: usize) -> Partitioning {
     Partitioning::new((cores / 2).min(CHOSEN_MAX) as u16).unwrap_or(Partitioning::SINGLE)
 }
 

@@ -9,10 +9,10 @@ use std::time::SystemTime;
 
 use tokio::sync::watch;
 
-use super::NodeError;
-use super::fit::{is_identified, place_of};
+use super::consistency::{is_identified, place_of};
 use super::partition_dirs::{named_dirs, whole_of};
-use super::system::new_epoch;
+use crate::node::NodeError;
+use crate::node::system::new_epoch;
 use headcount_model::{Origin, Restored, Service, ServiceId};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, Identity, LOCAL_COUNTER};
@@ -21,7 +21,7 @@ use headcount_store::origin::of_dir;
 use headcount_store::{Store, StoreError};
 
 /// The origin of a store in `dir`.
-pub(super) fn origin_at(dir: &Path, service: Service, restored: Option<Restored>) -> Origin {
+pub(crate) fn origin_at(dir: &Path, service: Service, restored: Option<Restored>) -> Origin {
     let (partition, partitioning) = place_of(dir);
     Origin {
         service,
@@ -32,7 +32,7 @@ pub(super) fn origin_at(dir: &Path, service: Service, restored: Option<Restored>
 }
 
 /// History that no other store is known to have.
-pub(super) fn new_history(taken_at_ms: u64, is_identified: bool) -> Result<Restored, NodeError> {
+pub(crate) fn new_history(taken_at_ms: u64, is_identified: bool) -> Result<Restored, NodeError> {
     Ok(Restored {
         epoch: new_epoch()?,
         taken_at_ms,
@@ -41,13 +41,13 @@ pub(super) fn new_history(taken_at_ms: u64, is_identified: bool) -> Result<Resto
 }
 
 /// All ids of these services.
-pub(super) fn union<'s>(services: impl IntoIterator<Item = &'s Service>) -> Service {
+pub(crate) fn union<'s>(services: impl IntoIterator<Item = &'s Service>) -> Service {
     Vec::from_iter(services.into_iter().flat_map(Service::ids).copied()).into()
 }
 
 /// The service of stores that belong together: what they know, or else an id by the oldest. That is
 /// the same at each start, also if a full disk does not keep it.
-pub(super) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
+pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
     let known = union(
         stores
             .iter()
@@ -63,7 +63,7 @@ pub(super) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
 }
 
 /// Makes the open stores of `serve` one service. They are not those of a backup any more.
-pub(super) fn settle_local(
+pub(crate) fn settle_local(
     dirs: &[PathBuf],
     stores: &[DiskStore],
 ) -> Result<Vec<Origin>, NodeError> {
@@ -85,7 +85,7 @@ pub(super) fn settle_local(
 }
 
 /// The origin of a counter's open store, which gets the node's id if it has none.
-pub(super) fn settle_replica(dir: &Path, reader: &DiskReader) -> Result<Origin, StoreError> {
+pub(crate) fn settle_replica(dir: &Path, reader: &DiskReader) -> Result<Origin, StoreError> {
     let restored = match of_dir(dir)?.1 {
         Some(origin) if origin.service.name().is_some() => return Ok(origin),
         origin => origin.and_then(|it| it.restored),
@@ -105,7 +105,7 @@ pub(super) fn settle_replica(dir: &Path, reader: &DiskReader) -> Result<Origin, 
 }
 
 /// Keeps each change of an origin.
-pub(super) async fn keep_changes(
+pub(crate) async fn keep_changes(
     reader: DiskReader,
     mut origin: watch::Receiver<Origin>,
 ) -> Infallible {
@@ -124,12 +124,12 @@ fn keep(reader: &DiskReader, origin: &Origin) {
 }
 
 /// Whether the history of the store in `dir` came from a backup or from `serve`.
-pub(super) fn is_restored(dir: &Path) -> bool {
+pub(crate) fn is_restored(dir: &Path) -> bool {
     of_dir(dir).is_ok_and(|(_, origin)| origin.is_some_and(|it| it.restored.is_some()))
 }
 
 /// Whether `dir` is restored, and no node has taken it yet.
-pub(super) fn is_unclaimed(dir: &Path) -> bool {
+pub(crate) fn is_unclaimed(dir: &Path) -> bool {
     is_local(dir) && is_restored(dir)
 }
 
@@ -138,7 +138,7 @@ fn is_local(dir: &Path) -> bool {
 }
 
 /// The origin with which the store of a stopped `serve` enters a cluster.
-pub(super) fn as_history(dir: &Path, stopped_at_ms: u64) -> Result<Origin, NodeError> {
+pub(crate) fn as_history(dir: &Path, stopped_at_ms: u64) -> Result<Origin, NodeError> {
     let known = of_dir(dir)?.1;
     let history = new_history(stopped_at_ms, known.as_ref().is_some_and(is_identified))?;
     let mut origin = known.unwrap_or_else(|| origin_at(dir, Service::default(), None));
@@ -147,7 +147,7 @@ pub(super) fn as_history(dir: &Path, stopped_at_ms: u64) -> Result<Origin, NodeE
 }
 
 /// When a file of these stores was last written, in milliseconds since the Unix epoch.
-pub(super) fn last_written_ms(dirs: &[PathBuf]) -> u64 {
+pub(crate) fn last_written_ms(dirs: &[PathBuf]) -> u64 {
     let files = dirs.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let last = files
         .filter_map(|file| file.metadata().ok()?.modified().ok())
@@ -157,7 +157,7 @@ pub(super) fn last_written_ms(dirs: &[PathBuf]) -> u64 {
 }
 
 /// Makes those of these stores that `serve` has used restored ones, which a counter takes.
-pub(super) fn adopt(dirs: &[PathBuf]) -> Result<(), NodeError> {
+pub(crate) fn adopt(dirs: &[PathBuf]) -> Result<(), NodeError> {
     let stopped_at_ms = last_written_ms(dirs);
     for dir in dirs {
         if is_local(dir) {

@@ -3,20 +3,22 @@
 //! Invariant: a backup replaces an earlier one, and a data directory gets a store, only once
 //! everything in it was recounted.
 
+pub(crate) mod client;
+pub(crate) mod restore;
+pub(crate) mod set;
+
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::origins::union;
+use super::data_dir::origins::union;
 use super::system::{new_epoch, system};
 use super::{NodeError, RepartitionError};
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
-use headcount_counter::{BackupChunks, CopyFiles};
 use headcount_http::{BackupSecret, BackupStores, Backups};
 use headcount_log_amqp::division_to_keep;
 use headcount_model::{Division, Origin, Service};
@@ -24,7 +26,7 @@ use headcount_rpc::QueryError;
 use headcount_rpc::messages::{BackupPlan, PlannedStore, SECRET_FILE_NAME};
 use headcount_runtime::clock::now_ms;
 use headcount_store::StoreError;
-use headcount_store::disk::{BackupError, BackupSummary, DiskReader};
+use headcount_store::disk::{BackupError, BackupSummary};
 
 /// The file of a backup directory with the name of the counter that was requested. All partitions
 /// of a service that runs alone have the same name in their stores.
@@ -154,14 +156,6 @@ pub(super) fn serve_backups(
 ) -> Result<Backups, NodeError> {
     let secret = backup_secret(cluster, data_dir)?;
     Ok(Backups::of_stores(stores, secret))
-}
-
-/// Copies the files of a store for backups.
-pub(super) fn copy_files(reader: DiskReader) -> CopyFiles {
-    Arc::new(move |has, taken_at_ms| {
-        let chunks = reader.backup(has, taken_at_ms)?;
-        Ok(Box::new(chunks) as BackupChunks)
-    })
 }
 
 /// What a node with the stores of these counters has to back up.

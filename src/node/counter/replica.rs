@@ -8,14 +8,15 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 
-use super::NodeError;
-use super::backup::copy_files;
-use super::cluster::announcement;
-use super::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
-use super::partitions::check_items;
-use super::stores::{RunningCounter, is_data_dir, open_store, run_counter};
-use super::system::{barrier_epochs, new_life};
 use crate::config::{CounterArgs, DataDirArgs, StoreArgs};
+use crate::node::NodeError;
+use crate::node::cluster::announcement;
+use crate::node::data_dir::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
+use crate::node::data_dir::replica_dirs::check_items;
+use crate::node::data_dir::stores::{
+    RunningCounter, copy_files, is_data_dir, open_store, run_counter,
+};
+use crate::node::system::{barrier_epochs, new_life};
 use headcount_cluster::partitions::{OwnReplica, Tenure};
 use headcount_cluster::{Connect, CounterNode, CounterSettings};
 use headcount_counter::{CounterControl, CounterError, Handover};
@@ -29,7 +30,7 @@ use headcount_store::data_dir::ExpectedOwner;
 use headcount_store::disk::{DiskReader, DiskStore};
 
 /// What the replicas of a node have in common.
-pub(super) struct Surroundings {
+pub(crate) struct Surroundings {
     /// The log of the whole cluster.
     pub amqp: AmqpOptions,
     /// Where the node listens.
@@ -38,7 +39,7 @@ pub(super) struct Surroundings {
 }
 
 /// A counter that runs.
-pub(super) struct Replica {
+pub(crate) struct Replica {
     pub counter: Arc<dyn Peer>,
     /// Resolves if a discovered node can't run together with this one.
     pub conflicts: Option<oneshot::Receiver<String>>,
@@ -57,7 +58,7 @@ pub(super) struct Replica {
 
 impl Replica {
     /// Starts the counter of a replica. `amqp` is of its partition.
-    pub(super) fn start(
+    pub(crate) fn start(
         config: &CounterArgs,
         own: &OwnReplica<'_>,
         store: DiskStore,
@@ -102,27 +103,27 @@ impl Replica {
     }
 
     /// Stops the counter and closes its store.
-    pub(super) async fn stop(self) -> Result<(), CounterError> {
+    pub(crate) async fn stop(self) -> Result<(), CounterError> {
         // Fails if the counter has already ended.
         let _ = self.control.stop().await;
         self.task.end().await
     }
 
     /// The same while the process goes on.
-    pub(super) async fn stop_alone(self) -> Result<(), CounterError> {
+    pub(crate) async fn stop_alone(self) -> Result<(), CounterError> {
         self.task.may_end();
         self.stop().await
     }
 }
 
 /// Whether `adopt` applies to a replica. Not to one that came with a change after the start.
-pub(super) fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
+pub(crate) fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
     let is_first = || own.since <= config.division.counters().changes().len();
     config.adopt && (is_first() || is_restored(&own.dir))
 }
 
 /// Opens the store of a replica. `stores` have the memory together.
-pub(super) fn open_own_store(
+pub(crate) fn open_own_store(
     config: &CounterArgs,
     own: &OwnReplica<'_>,
     stores: usize,

@@ -12,11 +12,11 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
-use super::fit::{Place, is_identified};
-use super::origins::{new_history, union};
-use super::stores::refuse_file;
-use super::{backup_set, kept_division};
+use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
+use crate::node::data_dir::consistency::{Place, is_identified};
+use crate::node::data_dir::origins::{new_history, union};
+use crate::node::data_dir::stored_scheme;
+use crate::node::data_dir::stores::refuse_file;
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_cluster::partitions::place;
@@ -186,16 +186,16 @@ impl<'a> Run<'a> {
             );
             return Err(unusable(self.url, why));
         }
-        let _lock = backup_set::open(set, of)?;
+        let _lock = set::open(set, of)?;
         let mut labels = Vec::new();
         for partition in of.all() {
-            let dir = backup_set::dir_to_read(set, (partition, of));
+            let dir = set::dir_to_read(set, (partition, of));
             let label = BackupDir::label(&dir)?;
             self.refuse_other_service(&dir, label.as_ref())?;
             labels.push(label);
         }
         if let Some(division) = &self.division {
-            kept_division::write(set, division)?;
+            stored_scheme::write(set, division)?;
         }
         let (mut made, mut failed) = (Vec::new(), Vec::new());
         for (partition, before) in of.all().zip(labels) {
@@ -278,26 +278,24 @@ impl<'a> Run<'a> {
         progress: Progress<'_>,
     ) -> Result<BackupSummary, CopyError> {
         let failed = |error| unusable(set.display(), error);
-        let dir = backup_set::dir_to_write(set, part).map_err(failed)?;
+        let dir = set::dir_to_write(set, part).map_err(failed)?;
         let source = self.source(replica)?;
         match self.store(&source, &dir, progress).await {
             Err(CopyError::Backup(BackupError::OtherStore { .. })) => {}
             continued => return continued,
         }
         // The files of two stores have the same names, and nothing else in common.
-        let summary = self
-            .store(&source, &backup_set::next_dir(&dir), progress)
-            .await?;
+        let summary = self.store(&source, &set::next_dir(&dir), progress).await?;
         if summary.items < items_min {
             let why = format!(
                 "it has {items_min} items, but the service only {}; keep this backup, and use an \
                  empty directory",
                 summary.items
             );
-            backup_set::dir_to_write(set, part).map_err(failed)?;
+            set::dir_to_write(set, part).map_err(failed)?;
             return Err(unusable(dir.display(), why));
         }
-        backup_set::replace(set, &dir).map_err(failed)?;
+        set::replace(set, &dir).map_err(failed)?;
         Ok(summary)
     }
 }

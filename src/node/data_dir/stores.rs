@@ -11,13 +11,13 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::NodeError;
-use super::fit::{check_place, is_identified, place_of};
+use super::consistency::{check_place, is_identified, place_of};
 use super::owner::Owner;
 use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
-use super::system::{new_epoch, system};
 use crate::config::StoreArgs;
-use headcount_counter::{CounterError, CounterTask, host};
+use crate::node::NodeError;
+use crate::node::system::{new_epoch, system};
+use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host};
 use headcount_log::Deliveries;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
@@ -28,7 +28,7 @@ use headcount_store::verify::{Recount, finer_part, recount, recount_part};
 use headcount_store::{Store, StoreError, StoreReader, StoreShape, origin};
 
 /// A running counter.
-pub(super) struct RunningCounter {
+pub(crate) struct RunningCounter {
     task: JoinHandle<()>,
     /// Whether it was asked to end while the node goes on.
     is_asked: Arc<AtomicBool>,
@@ -36,7 +36,7 @@ pub(super) struct RunningCounter {
 }
 
 /// Starts a counter, and runs `beside` until it ends.
-pub(super) fn run_counter<S: Store, D: Deliveries>(
+pub(crate) fn run_counter<S: Store, D: Deliveries>(
     supervisor: &Supervisor,
     task: CounterTask<S, D>,
     beside: impl Future<Output = Infallible> + Send + 'static,
@@ -67,12 +67,12 @@ pub(super) fn run_counter<S: Store, D: Deliveries>(
 
 impl RunningCounter {
     /// Lets it end while the node goes on.
-    pub(super) fn may_end(&self) {
+    pub(crate) fn may_end(&self) {
         self.is_asked.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the counter ends. A panic leaves no result here; the supervisor reports it.
-    pub(super) async fn end(self) -> Result<(), CounterError> {
+    pub(crate) async fn end(self) -> Result<(), CounterError> {
         let _ = self.task.await;
         self.result.await.unwrap_or(Ok(()))
     }
@@ -80,7 +80,7 @@ impl RunningCounter {
 
 /// State of an opened store.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Opened {
+pub(crate) struct Opened {
     /// Whether the store is complete.
     pub complete: bool,
     /// Whether the store has ever applied a batch.
@@ -88,7 +88,7 @@ pub(super) struct Opened {
 }
 
 /// Opens the store in the data directory; creates it if it is missing.
-pub(super) fn open_store(
+pub(crate) fn open_store(
     config: &StoreArgs,
     owner: &ExpectedOwner,
 ) -> Result<(DiskStore, Opened), NodeError> {
@@ -125,7 +125,7 @@ fn shape_of(identity: &Identity) -> StoreShape {
     }
 }
 
-pub(super) fn options(memory_bytes_max: usize) -> DiskOptions {
+pub(crate) fn options(memory_bytes_max: usize) -> DiskOptions {
     DiskOptions {
         memory_bytes_max,
         ..DiskOptions::default()
@@ -134,7 +134,7 @@ pub(super) fn options(memory_bytes_max: usize) -> DiskOptions {
 
 /// Refuses a file in the place of the directory `path`, or of one above it. The operating system
 /// would name neither the file nor the `flag` that has it.
-pub(super) fn refuse_file(path: &Path, flag: &str) -> Result<(), StoreError> {
+pub(crate) fn refuse_file(path: &Path, flag: &str) -> Result<(), StoreError> {
     // Without a final slash, with which a file is not found.
     let mut parts = path.components().as_path().ancestors();
     match parts.find(|part| part.exists()) {
@@ -147,7 +147,7 @@ pub(super) fn refuse_file(path: &Path, flag: &str) -> Result<(), StoreError> {
 }
 
 /// Opens the existing store of counter `name`.
-pub(super) fn open_existing(config: &StoreArgs, name: &str) -> Result<DiskStore, NodeError> {
+pub(crate) fn open_existing(config: &StoreArgs, name: &str) -> Result<DiskStore, NodeError> {
     refuse_file(&config.dir.data_dir, "--data-dir")?;
     let dir = DataDir::open_existing(&config.dir.data_dir)?;
     let owner = &dir.identity().counter;
@@ -186,7 +186,7 @@ pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examin
 
 /// Refuses a store that does not know its origin, if its items are of a smaller partition than its
 /// place.
-pub(super) fn refuse_finer(path: &Path, reader: &DiskReader) -> Result<(), StoreError> {
+pub(crate) fn refuse_finer(path: &Path, reader: &DiskReader) -> Result<(), StoreError> {
     if origin::of_dir(path)?.1.as_ref().is_some_and(is_identified) {
         return Ok(());
     }
@@ -194,7 +194,7 @@ pub(super) fn refuse_finer(path: &Path, reader: &DiskReader) -> Result<(), Store
 }
 
 /// Opens the store of a directory that is only read.
-pub(super) fn open_reader(
+pub(crate) fn open_reader(
     dir: &ReadOnlyDir,
     options: DiskOptions,
 ) -> Result<DiskReader, StoreError> {
@@ -203,7 +203,7 @@ pub(super) fn open_reader(
 
 /// Whether a node has used the data directory at `path`, also if it is in use, damaged, or can't be
 /// read.
-pub(super) fn is_data_dir(path: &Path) -> bool {
+pub(crate) fn is_data_dir(path: &Path) -> bool {
     !matches!(ReadOnlyDir::open(path), Err(StoreError::Foreign { .. }))
 }
 
@@ -251,4 +251,12 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;
     Ok((salvaged, recount))
+}
+
+/// Copies the files of a store for backups.
+pub(crate) fn copy_files(reader: DiskReader) -> CopyFiles {
+    Arc::new(move |has, taken_at_ms| {
+        let chunks = reader.backup(has, taken_at_ms)?;
+        Ok(Box::new(chunks) as BackupChunks)
+    })
 }

@@ -3,24 +3,29 @@
 //! Invariant: a counter acknowledges to the broker only what its store has committed, and stops
 //! when its store fails.
 
+pub(crate) mod replica;
+pub(crate) mod replicas;
+pub(crate) mod retirement;
+
 use std::time::Duration;
 
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
-use super::origins::is_restored;
-use super::partition_dirs::{part_dirs, partitioning_of};
-use super::partitions::own_replicas;
-use super::replica::Surroundings;
-use super::replicas::{Replicas, stores_of};
-use super::scheme_watch::Changes;
-use super::skeleton::{Skeleton, end};
-use super::stores::refuse_file;
-use super::{CLOSE_TIMEOUT, Listening, NodeError, kept_division};
+use super::data_dir::origins::is_restored;
+use super::data_dir::partition_dirs::{part_dirs, partitioning_of};
+use super::data_dir::replica_dirs::own_replicas;
+use super::data_dir::stored_scheme;
+use super::data_dir::stores::refuse_file;
+use super::lifecycle::{Lifecycle, end};
+use super::reload::scheme_watch::Changes;
+use super::{CLOSE_TIMEOUT, Listening, NodeError};
 use crate::config::{CounterArgs, DivisionArgs, Reload};
 use headcount_cluster::partitions::partitions;
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
 use headcount_log_amqp::AmqpOptions;
 use headcount_model::Partitioning;
+use replica::Surroundings;
+use replicas::{Replicas, stores_of};
 
 /// Limits on requests of other nodes: they contain names and positions, but no items.
 const INTERNAL_BODIES: BodyLimits = BodyLimits {
@@ -43,12 +48,12 @@ pub async fn counter(
     let known = known(&config)?;
     let stores = known.as_ref().map(|it| stores_to_come(&config, it));
     let stores = stores.transpose()?.unwrap_or(1);
-    let Skeleton {
+    let Lifecycle {
         supervisor,
         metrics,
         address,
         server,
-    } = Skeleton::open(&config.common, AccessLimits::default(), stores, reload).await?;
+    } = Lifecycle::open(&config.common, AccessLimits::default(), stores, reload).await?;
     let mut amqp = amqp_options(&config.cluster, &supervisor);
     amqp.prefetch = config.prefetch;
     let health = amqp.health.clone();
@@ -116,7 +121,7 @@ fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
     let kept = match (config.adopt, partitioning_of(data_dir)) {
         (false, None) => return Ok(None),
         _ if is_restored && !(config.adopt && own.has_counters()) => {
-            match kept_division::read(data_dir)? {
+            match stored_scheme::read(data_dir)? {
                 None if !own.has_counters() => return Ok(None),
                 kept => kept,
             }
@@ -130,7 +135,7 @@ fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
                     .to_owned(),
             });
         }
-        (false, Some(of)) if of.only().is_none() => kept_division::read(data_dir)?,
+        (false, Some(of)) if of.only().is_none() => stored_scheme::read(data_dir)?,
         _ => None,
     };
     let (known, why) = match kept {

@@ -6,41 +6,41 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::NodeError;
 use super::partition_dirs::{named_dirs, part_of};
+use crate::node::NodeError;
 use headcount_cluster::partitions::place;
 use headcount_model::{Origin, Partition, Partitioning};
 use headcount_store::data_dir::LOCAL_COUNTER;
 use headcount_store::{StoreError, origin};
 
 /// A partition, and how many there are.
-pub(super) type Place = (Partition, Partitioning);
+pub(crate) type Place = (Partition, Partitioning);
 
 /// The place of a store with all items.
-pub(super) const WHOLE: Place = (Partition(0), Partitioning::SINGLE);
+pub(crate) const WHOLE: Place = (Partition(0), Partitioning::SINGLE);
 
 /// The last second that a date can show, in milliseconds since the Unix epoch.
 const DATE_MAX_MS: u64 = 253_402_300_799_000;
 
 /// A store or a backup that knows its origin.
-pub(super) struct Piece {
+pub(crate) struct Piece {
     pub path: PathBuf,
     pub origin: Origin,
     pub is_of_counter: bool,
 }
 
 /// What a directory passes for by its name.
-pub(super) fn place_of(dir: &Path) -> Place {
+pub(crate) fn place_of(dir: &Path) -> Place {
     part_of(dir).unwrap_or(WHOLE)
 }
 
 /// Whether the service of an origin is that from which its items are.
-pub(super) fn is_identified(origin: &Origin) -> bool {
+pub(crate) fn is_identified(origin: &Origin) -> bool {
     origin.restored.is_none_or(|it| it.is_identified)
 }
 
 /// The stores in a data directory that know their origin.
-pub(super) fn pieces(data_dir: &Path) -> Vec<Piece> {
+pub(crate) fn pieces(data_dir: &Path) -> Vec<Piece> {
     let dirs: BTreeSet<_> = named_dirs(data_dir).chain([data_dir.to_owned()]).collect();
     let piece = |path: PathBuf| {
         // Whoever opens the store reports why it can't be read.
@@ -66,7 +66,7 @@ pub fn check_dir(data_dir: &Path) -> Result<Option<String>, NodeError> {
 }
 
 /// A directory that does not fit is a wrong setting of a node.
-pub(super) fn as_setting(error: StoreError) -> NodeError {
+pub(crate) fn as_setting(error: StoreError) -> NodeError {
     NodeError::Setting {
         key: "data-dir",
         detail: error.to_string(),
@@ -75,7 +75,7 @@ pub(super) fn as_setting(error: StoreError) -> NodeError {
 
 /// Checks pieces that are to be used together. A counter that `adopts` takes restored history of
 /// another service than its cluster's.
-pub(super) fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
+pub(crate) fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
     for (at, piece) in pieces.iter().enumerate() {
         let origin = &piece.origin;
         check_place(&piece.path, (origin.partition, origin.partitioning))?;
@@ -110,7 +110,7 @@ fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
 }
 
 /// Checks that `dir` is the place for the items of this partition.
-pub(super) fn check_place(dir: &Path, is: Place) -> Result<(), StoreError> {
+pub(crate) fn check_place(dir: &Path, is: Place) -> Result<(), StoreError> {
     let (passes_for, name, count) = (place_of(dir), place(is.0, is.1), is.1.count());
     let detail = if is == passes_for {
         return Ok(());
@@ -136,7 +136,7 @@ pub(super) fn check_place(dir: &Path, is: Place) -> Result<(), StoreError> {
 }
 
 /// Names the oldest and the newest of the pieces, if they are from different backups.
-pub(super) fn different_backups(pieces: &[Piece]) -> Option<String> {
+pub(crate) fn different_backups(pieces: &[Piece]) -> Option<String> {
     let times = pieces
         .iter()
         .filter_map(|it| Some((it.origin.restored?.taken_at_ms, &it.path)));

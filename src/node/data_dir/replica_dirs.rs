@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use super::NodeError;
 use super::partition_dirs::{another_dir, refuse_part, refuse_undivided};
+use crate::node::NodeError;
 use headcount_cluster::partitions::{ClusterPart, OwnReplica, place};
 use headcount_model::{CounterName, Partition, Partitioning};
 use headcount_store::{Store, StoreReader};
@@ -15,7 +15,7 @@ const GROUPS_CHECKED: usize = 1_000;
 
 /// Checks that the items of a store belong to a partition. They do not if a backup of another
 /// partition was restored there, and then would count twice. A look at some of them shows it.
-pub(super) fn check_items(
+pub(crate) fn check_items(
     store: &impl Store,
     partition: Partition,
     partitioning: Partitioning,
@@ -43,7 +43,7 @@ pub(super) fn check_items(
 /// # Errors
 /// Its data directory has items that it never held by these settings: they would be missing or
 /// count twice.
-pub(super) fn own_replicas<'p>(
+pub(crate) fn own_replicas<'p>(
     parts: &'p [ClusterPart],
     counter: &CounterName,
     data_dir: &Path,

@@ -7,17 +7,18 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::backup::{COUNTER_FILE_NAME, Copied, CopyError, unusable};
-use super::fit::{self, Piece, Place, WHOLE, is_identified, place_of};
-use super::origins::{as_history, last_written_ms, origin_at, union};
-use super::owner::Owner;
-use super::partition_dirs::{is_used, local_dirs, partitioning_of, whole_of};
-use super::partitions::own_replicas;
-use super::repartition::{Source, open_sources};
-use super::stores::{options, refuse_file, verify};
-use super::system::raise_files_limit;
-use super::{LOCAL_COUNTER, Recount, backup_set, kept_division};
+use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::config::{DivisionArgs, StoreArgs};
+use crate::node::data_dir::consistency::{self, Piece, Place, WHOLE, is_identified, place_of};
+use crate::node::data_dir::origins::{as_history, last_written_ms, origin_at, union};
+use crate::node::data_dir::owner::Owner;
+use crate::node::data_dir::partition_dirs::{is_used, local_dirs, partitioning_of, whole_of};
+use crate::node::data_dir::replica_dirs::own_replicas;
+use crate::node::data_dir::stored_scheme;
+use crate::node::data_dir::stores::{options, refuse_file, verify};
+use crate::node::repartition::{Source, open_sources};
+use crate::node::system::raise_files_limit;
+use crate::node::{LOCAL_COUNTER, Recount};
 use headcount_cluster::partitions::{Tenure, partitions, place};
 use headcount_model::{CounterName, Epoch, ItemHash, Origin, Partitioning, Restored, Service};
 use headcount_runtime::clock::now_ms;
@@ -89,7 +90,7 @@ pub fn restore_for(
     } else if is_used(from) {
         raise_files_limit();
         of_stopped(open_sources(from)?)
-    } else if let Some(of) = backup_set::partitioning(from)? {
+    } else if let Some(of) = set::partitioning(from)? {
         of.all().map(|it| of_set(from, (it, of))).collect()
     } else {
         let why = "not a backup directory: it has no file BACKUP, and no partitions";
@@ -137,14 +138,16 @@ fn restore_all(
             is_of_counter: false,
         });
     }
-    fit::check(&pieces, false)?;
+    consistency::check(&pieces, false)?;
     copied.warnings.dedup();
-    copied.warnings.extend(fit::different_backups(&pieces));
+    copied
+        .warnings
+        .extend(consistency::different_backups(&pieces));
     copied.service = union(stores.iter().map(|(.., at)| &pieces[*at].origin.service));
     let (owner, mut made) = (Owner::of(data_dir), Made::default());
     made.watch(data_dir);
     if let Some(division) = &copied.division {
-        kept_division::write(data_dir, division)?;
+        stored_scheme::write(data_dir, division)?;
     }
     for (input, counter, at) in stores {
         made.watch(&pieces[at].path);
@@ -215,7 +218,7 @@ fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
             whole.display(),
             format!("it is of a service with {its} partitions, not {count}; name an empty one"),
         )),
-        _ => Ok(fit::pieces(&whole)),
+        _ => Ok(consistency::pieces(&whole)),
     }
 }
 
@@ -237,8 +240,8 @@ fn targets(
             .collect());
     };
     let kept = match of.only().is_some() || settings.is_sufficient() {
-        true => kept_division::read(from).unwrap_or_default(),
-        false => kept_division::read(from)?,
+        true => stored_scheme::read(from).unwrap_or_default(),
+        false => stored_scheme::read(from)?,
     };
     let division = settings
         .restoring(of, kept)
@@ -402,7 +405,7 @@ fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
 }
 
 fn of_set(set: &Path, part: Place) -> Result<Input<'static>, CopyError> {
-    of_dir(&backup_set::dir_to_read(set, part))?.ok_or_else(|| {
+    of_dir(&set::dir_to_read(set, part))?.ok_or_else(|| {
         let name = place(part.0, part.1);
         let why = format!("not restored: it has no backup of {name}; put one there");
         unusable(set.display(), why)

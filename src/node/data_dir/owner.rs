@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use rustix::process::geteuid;
 
 /// The owner of a place, if root makes something there, and the place.
-pub(super) struct Owner(Option<(u32, u32, PathBuf)>);
+pub(crate) struct Owner(Option<(u32, u32, PathBuf)>);
 
 impl Owner {
     /// Whom the directory at `path` belongs to, or else the nearest one above it.
-    pub(super) fn of(path: &Path) -> Self {
+    pub(crate) fn of(path: &Path) -> Self {
         if !geteuid().is_root() {
             return Self(None);
         }
@@ -28,7 +28,7 @@ impl Owner {
 
     /// Takes over the directory at `path`, with everything in it, and the directories above it that
     /// were made for it.
-    pub(super) fn take(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn take(&self, path: &Path) -> io::Result<()> {
         let Some((user, group, place)) = &self.0 else {
             return Ok(());
         };

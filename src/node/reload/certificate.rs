@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::NodeError;
 use crate::config::{TlsArgs, check_private};
+use crate::node::NodeError;
 use headcount_http::Certificate;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
@@ -20,7 +20,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 type Pair = [Vec<u8>; 2];
 
 /// The certificate that the settings name, if they name one.
-pub(super) fn open_certificate(
+pub(crate) fn open_certificate(
     config: &TlsArgs,
     supervisor: &Supervisor,
 ) -> Result<Option<Certificate>, NodeError> {

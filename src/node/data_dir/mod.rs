@@ -1,0 +1,11 @@
+//! A node's data directory: its stores, the directories of partitions, and what they are part of.
+//!
+//! Invariant: a store is opened only in the place, and for the service, that it belongs to.
+
+pub(crate) mod consistency;
+pub(crate) mod origins;
+pub(crate) mod owner;
+pub(crate) mod partition_dirs;
+pub(crate) mod replica_dirs;
+pub(crate) mod stored_scheme;
+pub(crate) mod stores;
