@@ -10,22 +10,23 @@ use std::time::Duration;
 
 use lapin::{Node, Nodes};
 use parking_lot::Mutex;
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, watch};
 
 use crate::link::{Network, Remote};
 use crate::machine::{Machine, RunningCounter};
-use crate::moves::Tenure;
+use crate::moves::{Tenure, follow_settings};
 use crate::plan::Plan;
 use crate::steps::{Published, Witnessed};
 use crate::world::{Life, World};
 use headcount_auth::ClusterSecret;
+use headcount_cluster::partitions::Parts;
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
 use headcount_http::{App, BodyLimits, HttpLimits, Routes};
-use headcount_log_amqp::{AmqpOptions, Announcement, NamedCounters, QueueType, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, QueueType, Role};
 use headcount_model::{BarrierEpochs, CounterName, Entropy, Epoch};
 use headcount_rpc::Peer;
-use headcount_runtime::supervisor::Supervisor;
+use headcount_runtime::supervisor::{Supervisor, Task};
 
 /// The options of all coordinators. With a limit of 2 waiting posts, some are refused.
 fn options(waiting_posts_max: usize) -> CoordinatorOptions {
@@ -106,6 +107,10 @@ pub(crate) struct SimCluster {
     pub removed: Mutex<BTreeSet<String>>,
     /// The counters whose place others have taken. Settings name them for ever.
     pub former: Mutex<BTreeMap<String, Tenure>>,
+    /// The present settings.
+    pub settings: watch::Sender<Parts>,
+    /// The last settings that were given to coordinators while they run.
+    pub reloaded: watch::Sender<Parts>,
     /// Held by hardships: exclusively by those that happen alone.
     pub calm: RwLock<()>,
     /// The batches of all coordinators.
@@ -143,7 +148,7 @@ impl SimCluster {
         let machines = counters
             .iter()
             .map(|name| (name.clone(), Machine::default()));
-        Arc::new_cyclic(|this| Self {
+        let cluster = Arc::new_cyclic(|this| Self {
             world: Arc::clone(world),
             broker: broker.clone(),
             hosts: (1..=plan.broker_nodes).map(broker_host).collect(),
@@ -159,11 +164,15 @@ impl SimCluster {
             witnessed: Mutex::default(),
             removed: Mutex::default(),
             former: Mutex::default(),
+            settings: watch::Sender::default(),
+            reloaded: watch::Sender::default(),
             calm: RwLock::default(),
             published: Published::default(),
             losses: Mutex::default(),
             this: this.clone(),
-        })
+        });
+        cluster.change_settings();
+        cluster
     }
 
     /// Makes the broker reachable at all of its hosts, except for one where another node answers.
@@ -309,25 +318,27 @@ impl SimCluster {
         }
         *number += 1;
         let client = format!("{name}-{number}");
-        let NamedCounters {
-            counters, former, ..
-        } = self.named();
+        let parts = self.settings.borrow().clone();
+        let amqp = self.amqp(&client, &supervisor, Vec::new());
         let node = CoordinatorNode::start(CoordinatorSettings {
-            amqp: self.amqp(&client, &supervisor, Vec::new()),
+            amqp: amqp.clone(),
             own: Announcement {
                 role: Role::Coordinator,
                 name: identity.name,
                 life: identity.life,
                 ..self.announcement()
             },
-            counters,
-            former,
+            counters: parts[0].counters(),
+            former: parts[0].former(),
             epoch: identity.epoch,
             barrier_epochs: self.barrier_epochs(identity.first_barriers),
             options: options(self.waiting_posts_max),
             queue_messages_max: QUEUE_MESSAGES_MAX,
             connect: self.connect(&name),
         });
+        let node = Arc::new(node);
+        let following = follow_settings(Arc::clone(&node), parts, self.reloaded.subscribe(), amqp);
+        supervisor.spawn(Task::Members, following);
         let app = App::new(node.coordinator.clone(), LIMITS, Box::new(String::new));
         *running = Some(RunningCoordinator {
             coordinator: node.coordinator.clone(),
@@ -336,7 +347,7 @@ impl SimCluster {
             number: *number,
             client,
             supervisor,
-            node: Arc::new(node),
+            node,
         });
         self.world.ledger.lock().start(face, *number);
         self.world.tell(format_args!("{name} starts"));

@@ -128,7 +128,7 @@ pub(crate) const BROKEN_MS: u64 = 8_000;
 /// Operations of a disk until a fault, at most.
 const OPERATIONS_MAX: u64 = 400;
 /// The least space that a full disk has, at most.
-const SPACE_BYTES_MAX: u64 = 20_000;
+pub(crate) const SPACE_BYTES_MAX: u64 = 20_000;
 /// The least age of a copy of a disk that is noticed.
 pub(crate) const COPY_AGE_MIN: Duration = Duration::from_secs(45);
 /// Counters at most.
@@ -305,7 +305,9 @@ async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
 
 async fn join_counter(cluster: &Arc<SimCluster>, faces: usize) {
     if cluster.names().len() < COUNTERS_MAX {
-        cluster.start_counter(&format!("n{}", cluster.world.below(1 << 20)));
+        let name = format!("n{}", cluster.world.below(1 << 20));
+        cluster.add_counter(&name);
+        cluster.start_counter(&name);
         cluster.world.pause(BROKEN_MS).await;
         operator::name_all(cluster, faces).await;
     }

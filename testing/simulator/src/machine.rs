@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 
 use crate::cluster::SimCluster;
 use crate::contents::check_counts;
-use crate::moves::Tenure;
+use crate::moves::{Tenure, retire};
 use crate::steps::{CoveredItems, Doubt};
 use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
@@ -68,6 +69,15 @@ pub(crate) struct RunningCounter {
     pub covered: Arc<Mutex<CoveredItems>>,
 }
 
+/// The process on a counter's machine. It outlives a counter that retires.
+#[derive(Clone)]
+pub(crate) struct Process {
+    /// Its user at the broker.
+    pub client: String,
+    pub supervisor: Supervisor,
+    pub retirement: AbortHandle,
+}
+
 /// The machine of a counter.
 #[derive(Default)]
 pub(crate) struct Machine {
@@ -77,31 +87,49 @@ pub(crate) struct Machine {
     /// Whether a bit of its disk has flipped, so that the process may not start, or end.
     is_rotten: bool,
     starts: u64,
+    /// The number of the change that added it.
+    pub since: usize,
+    pub process: Option<Process>,
     pub running: Option<RunningCounter>,
 }
 
 impl SimCluster {
-    /// Starts a counter on its disk, unless it runs, or has ended for good.
+    /// Starts the process of a counter, unless it runs, or nothing remains of it.
     pub(crate) fn start_counter(self: &Arc<Self>, name: &str) {
         let tenure = self.former.lock().get(name).copied();
-        if tenure.is_some_and(|tenure| tenure != Tenure::Former) {
+        if tenure == Some(Tenure::Removed) {
             return;
         }
         let (disk, client) = {
             let mut machines = self.counters.lock();
             let machine = machines.entry(name.to_owned()).or_default();
-            if machine.running.is_some() {
+            if machine.process.is_some() {
                 return;
             }
             machine.starts += 1;
             machine.is_faulty = false;
             (machine.disk.clone(), format!("{name}-{}", machine.starts))
         };
-        let Some(running) = self.run_counter(name, &disk, client) else {
-            return;
+        let running = match tenure {
+            Some(Tenure::Ended) => None,
+            _ => match self.run_counter(name, &disk, client.clone()) {
+                None => return,
+                running => running,
+            },
         };
+        let supervisor = running.as_ref().map(|it| it.supervisor.clone());
+        let supervisor = supervisor.unwrap_or_default();
+        let counter = CounterName::new(name).expect("the simulator chooses valid names");
+        let amqp = self.amqp(&client, &supervisor, vec![counter.clone()]);
+        let retirement = retire(Arc::clone(self), counter, running.clone(), amqp);
+        let retirement = tokio::spawn(supervisor.pause().clone().hold_up(retirement));
         if let Some(machine) = self.counters.lock().get_mut(name) {
-            machine.running = Some(running);
+            machine.running = running;
+            machine.process = Some(Process {
+                client,
+                supervisor,
+                retirement: retirement.abort_handle(),
+            });
         }
         self.world.tell(format_args!("{name} starts"));
     }
@@ -178,7 +206,7 @@ impl SimCluster {
         let Some(machine) = machines.get_mut(name) else {
             return;
         };
-        let running = machine.running.take();
+        let (running, process) = (machine.running.take(), machine.process.take());
         let death = match death {
             // The machine went down before.
             Death::Process if machine.disk.is_down() => Death::Power,
@@ -193,13 +221,35 @@ impl SimCluster {
         drop(machines);
         if let Some(running) = running {
             running.life.end();
+        }
+        if let Some(process) = process {
             match death {
-                Death::Process => self.broker.disconnect(&running.client),
-                Death::Power | Death::Disk => self.lose_power(&running.client),
+                Death::Process => self.broker.disconnect(&process.client),
+                Death::Power | Death::Disk => self.lose_power(&process.client),
             }
-            running.supervisor.kill();
+            process.retirement.abort();
+            process.supervisor.kill();
         }
         self.world.tell(format_args!("{name} ends: {death:?}"));
+    }
+
+    /// Stops a counter while its process goes on.
+    pub(crate) fn stop_replica(&self, name: &str) {
+        let running = self.counters.lock().get_mut(name).and_then(|machine| {
+            machine.disk.kill();
+            machine.running.take()
+        });
+        if let Some(running) = running {
+            running.life.end();
+            self.broker.disconnect(&running.client);
+            running.supervisor.kill();
+        }
+        self.world.tell(format_args!("{name} stops"));
+    }
+
+    /// The process on the machine of a counter.
+    pub(crate) fn process(&self, name: &str) -> Option<Process> {
+        self.counters.lock().get(name)?.process.clone()
     }
 
     /// A copy of the disk of a counter, which may run.

@@ -2,25 +2,37 @@
 //!
 //! Invariant: a former counter ends by itself, as its node decides, and nobody else relies on it.
 
+use std::convert::Infallible;
+use std::path::Path;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, stream};
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::cluster::SimCluster;
-use crate::hardship::BROKEN_MS;
-use crate::machine::Death;
+use crate::hardship::{BROKEN_MS, SPACE_BYTES_MAX};
+use crate::machine::RunningCounter;
 use crate::operator::name_all;
-use headcount_cluster::PartitionMove;
-use headcount_log_amqp::{NamedCounters, Nodes, Rename, Role, Sighting, remove_counter_unless};
-use headcount_model::CounterName;
-use headcount_runtime::supervisor::Supervisor;
+use headcount_cluster::CoordinatorNode;
+use headcount_cluster::partitions::{
+    self, ClusterPart, FormerReplica, Parts, Retirements, RetiringReplica, ended_dir,
+    follow_changes,
+};
+use headcount_counter::NotHandedOver;
+use headcount_log_amqp::{AmqpOptions, Nodes, Rename, Role, Sighting};
+use headcount_model::{CounterName, Holders};
+use headcount_runtime::supervisor::{Ended, Task};
 use headcount_store::StoreReader;
+use headcount_store::disk::sim_disk::Fault;
 
-/// As in `src/node/former_replica.rs`.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// The longest time that a directory takes to be renamed or deleted, in milliseconds. Long, so that
+/// processes die between the steps of a retirement.
+const DIRECTORY_MS: u64 = 4_000;
 
 /// As in `crates/log-amqp/src/peers/announcement.rs`.
 const LIVES_FOR: Duration = Duration::from_secs(10);
@@ -45,14 +57,31 @@ impl SimCluster {
         names
     }
 
-    /// What the settings of a coordinator say about the counters.
-    pub(crate) fn named(&self) -> NamedCounters {
-        let former = self.former.lock().clone().into_keys();
-        NamedCounters {
-            counters: successors(self),
-            former: former.filter_map(|name| CounterName::new(&name)).collect(),
-            layout: None,
+    /// Gives the present settings to the counters, and to the coordinators that start from now on.
+    pub(crate) fn change_settings(&self) {
+        let mut holders = Holders::default();
+        let (machines, former) = (self.counters.lock(), self.former.lock());
+        for (name, machine) in machines.iter().filter(|it| !former.contains_key(it.0)) {
+            let name = CounterName::new(name);
+            holders.present.extend(name.map(|it| (it, machine.since)));
         }
+        for name in former.keys() {
+            let since = machines.get(name).map_or(0, |machine| machine.since);
+            holders
+                .former
+                .extend(CounterName::new(name).map(|it| (it, since)));
+        }
+        self.settings
+            .send_replace(Arc::new([ClusterPart::undivided(holders)]));
+    }
+
+    /// Adds the machine of a counter to the settings, as their next change.
+    pub(crate) fn add_counter(&self, name: &str) {
+        let mut machines = self.counters.lock();
+        let last = machines.values().map(|machine| machine.since).max();
+        machines.entry(name.to_owned()).or_default().since = last.unwrap_or(0) + 1;
+        drop(machines);
+        self.change_settings();
     }
 
     /// Notes if a counter that others rely on hears a coordinator that does not name it. At its
@@ -91,123 +120,173 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces
     let world = &cluster.world;
     let number = world.below(1 << 20);
     let next = format!("n{number}");
-    world.tell(format_args!("{next} takes the place of {name}"));
-    cluster.counters.lock().entry(next.clone()).or_default();
-    cluster
-        .former
-        .lock()
-        .insert(name.to_owned(), Tenure::Former);
-    tokio::spawn(retire(Arc::clone(cluster), name.to_owned()));
+    if cluster.names().len() > 1 && world.happens(25) {
+        // A common reason for a move. It lasts until a restart, or until all hardship ends.
+        cluster.break_disk(name, Fault::FullCopying(world.below(SPACE_BYTES_MAX)), 1);
+    }
+    begin_move(cluster, name, &next);
     if world.happens(50) {
         cluster.start_counter(&next);
         world.pause(BROKEN_MS).await;
     }
     match number % 4 {
         0 => name_all(cluster, faces).await,
-        // To wait for complete counters must not be what makes a change safe.
-        way => (0..faces).for_each(|face| {
-            tokio::spawn(rename(Arc::clone(cluster), face, way > 1));
-        }),
+        way => {
+            announce_move(cluster);
+            // To wait for complete counters must not be what makes a change safe.
+            for face in (0..faces).filter(|_| way == 1) {
+                rename_at_once(cluster, face);
+            }
+        }
     }
     cluster.start_counter(&next);
 }
 
-/// Gives the present names to a coordinator that runs, as `src/node/coordinator.rs` does if it
-/// `is_patient`. One that starts has them.
-async fn rename(cluster: Arc<SimCluster>, face: usize, is_patient: bool) {
-    loop {
-        sleep(LOOK_INTERVAL).await;
-        let Some(running) = cluster.coordinator(face) else {
-            return;
-        };
-        if running.supervisor.pause().is_on() {
-            continue;
-        }
-        let (named, node) = (cluster.named(), &running.node);
-        if is_patient && !node.is_ready_for(&named.counters) {
-            node.log.rename(named, Rename::IfNeeded);
-            continue;
-        }
-        let (client, counters, world) = (&running.client, &named.counters, &cluster.world);
-        world.tell(format_args!("{client} is to name {counters:?}"));
-        return node.log.rename(named, Rename::Now);
-    }
+/// Changes the settings so that `next` takes the place of `name`.
+pub(crate) fn begin_move(cluster: &SimCluster, name: &str, next: &str) {
+    cluster
+        .world
+        .tell(format_args!("{next} takes the place of {name}"));
+    cluster
+        .former
+        .lock()
+        .insert(name.to_owned(), Tenure::Former);
+    cluster.add_counter(next);
 }
 
-/// Ends a former counter once nobody needs it, and removes what is left of it.
-async fn retire(cluster: Arc<SimCluster>, name: String) {
-    let Some(former) = CounterName::new(&name) else {
+/// Gives the present settings to the coordinators that run.
+pub(crate) fn announce_move(cluster: &SimCluster) {
+    cluster.world.tell("the coordinators get the new settings");
+    cluster
+        .reloaded
+        .send_replace(cluster.settings.borrow().clone());
+}
+
+/// Lets a coordinator name new counters before they are complete.
+fn rename_at_once(cluster: &SimCluster, face: usize) {
+    let Some(running) = cluster.coordinator(face) else {
         return;
     };
-    wait_until_over(&cluster, &former).await;
-    cluster.former.lock().insert(name.clone(), Tenure::Ended);
-    cluster.kill_counter(&name, Death::Process);
-    // Its node restarts with each change of the names.
-    let why_not = |nodes: &Nodes| {
-        let moved = PartitionMove::new(former.clone(), successors(&cluster));
-        moved.why_needed(nodes, Instant::now())
+    let (world, settings) = (Arc::clone(&cluster.world), cluster.reloaded.subscribe());
+    let rename = async move {
+        sleep(Duration::from_secs(1)).await;
+        let named = settings.borrow()[0].named();
+        let (client, counters) = (&running.client, &named.counters);
+        world.tell(format_args!("{client} is to name {counters:?}"));
+        running.node.rename(named, Rename::Now);
+        Ended::Done
     };
-    let supervisor = Supervisor::default();
-    loop {
-        let client = format!("{name}-at-its-end");
-        let amqp = cluster.amqp(&client, &supervisor, vec![former.clone()]);
-        let removed = remove_counter_unless(amqp, &former, &why_not).await;
-        let is_removed = removed.is_ok();
-        let world = &cluster.world;
-        world.tell(format_args!("{name} has moved: {removed:?}"));
-        if is_removed {
-            break;
-        }
-        sleep(RETRY_PAUSE).await;
+    running.supervisor.spawn(Task::Members, rename);
+}
+
+/// The part of a coordinator's process that follows its settings.
+pub(crate) async fn follow_settings(
+    node: Arc<CoordinatorNode>,
+    parts: Parts,
+    reloaded: watch::Receiver<Parts>,
+    amqp: AmqpOptions,
+) -> Infallible {
+    let changes = stream::unfold(reloaded, |mut reloaded| async {
+        reloaded.changed().await.ok()?;
+        let parts = reloaded.borrow_and_update().clone();
+        Some((parts, reloaded))
+    });
+    follow_changes(slice::from_ref(&*node), &parts, changes, &amqp).await
+}
+
+/// The part of a counter's process that retires it, once the settings say so. Without a `running`
+/// counter, the process has found the mark of one that has ended.
+pub(crate) async fn retire(
+    cluster: Arc<SimCluster>,
+    name: CounterName,
+    running: Option<RunningCounter>,
+    amqp: AmqpOptions,
+) -> Option<Infallible> {
+    let mut settings = cluster.settings.subscribe();
+    let has_moved = |parts: &Parts| parts[0].former().contains(&name);
+    let parts = settings.wait_for(has_moved).await.ok()?.clone();
+    let dir = Path::new(name.as_str());
+    let found = running
+        .as_ref()
+        .map_or_else(|| ended_dir(dir), |_| dir.to_owned());
+    let mut own = parts[0]
+        .replicas_of(&name, dir, |path| path == found)
+        .into_iter();
+    let own = own.find(|own| own.tenure != partitions::Tenure::Present)?;
+    let former = FormerReplica::new(&own, amqp, settings);
+    let (mut retirements, disk) = (Retirements::default(), Disk { cluster, name });
+    match running {
+        Some(running) => retirements.begin(former, Retiring { running, disk }),
+        None => retirements.resume(former, disk),
     }
-    cluster.removed.lock().insert(name.clone());
-    cluster.counters.lock().remove(&name);
-    cluster.former.lock().insert(name, Tenure::Removed);
-}
-
-/// The counters that the settings name.
-fn successors(cluster: &SimCluster) -> Vec<CounterName> {
-    let names = cluster.names();
-    let names = names.iter().filter_map(|name| CounterName::new(name));
-    names.collect()
-}
-
-/// Waits until a former counter may end, which it checks every second.
-async fn wait_until_over(cluster: &SimCluster, former: &CounterName) {
-    let mut known: Option<(u64, Vec<String>, PartitionMove)> = None;
-    let mut told = None;
     loop {
-        sleep(LOOK_INTERVAL).await;
-        let running = cluster.running(former.as_str());
-        let Some(running) = running.filter(|it| !it.supervisor.pause().is_on()) else {
-            continue;
+        let Ok(()) = retirements.step().await;
+    }
+}
+
+/// The disk of a former counter.
+struct Disk {
+    cluster: Arc<SimCluster>,
+    name: CounterName,
+}
+
+/// A former counter that runs.
+struct Retiring {
+    running: RunningCounter,
+    disk: Disk,
+}
+
+impl RetiringReplica for Retiring {
+    type Data = Disk;
+    type Error = Infallible;
+
+    fn nodes(&self) -> Nodes {
+        self.running.presence.nodes().borrow().as_ref().clone()
+    }
+
+    fn check_handover(
+        &self,
+        successors: Vec<CounterName>,
+        others_had_its_queue: bool,
+    ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
+        let (handover, name) = (self.running.handover.clone(), self.disk.name.clone());
+        let world = Arc::clone(&self.disk.cluster.world);
+        let checked = async move {
+            let checked = handover.check(&successors, others_had_its_queue).await;
+            world.tell(format_args!(
+                "{name} leaves: {checked:?}; others had its queue: {others_had_its_queue}"
+            ));
+            checked
         };
-        let names = cluster.names();
-        // A process that starts with other names knows nothing of the time before.
-        let same = known
-            .take()
-            .filter(|(number, before, _)| *number == running.number && *before == names);
-        let mut moved = same.map_or_else(
-            || PartitionMove::new(former.clone(), successors(cluster)),
-            |(.., moved)| moved,
-        );
-        let nodes = Arc::clone(&running.presence.nodes().borrow());
-        let why = moved.why_needed(&nodes, Instant::now());
-        if told.as_ref() != Some(&why) {
-            let why = why.as_deref().unwrap_or("nothing, if that lasts");
-            cluster.world.tell(format_args!("{former} waits: {why}"));
+        checked.boxed()
+    }
+
+    async fn end(self) -> Result<Disk, Infallible> {
+        let Self { running, disk } = self;
+        drop(running);
+        let (cluster, name) = (&disk.cluster, disk.name.to_string());
+        cluster.stop_replica(&name);
+        cluster.world.pause(DIRECTORY_MS).await;
+        cluster.world.tell(format_args!("{name} has ended"));
+        cluster.former.lock().insert(name, Tenure::Ended);
+        Ok(disk)
+    }
+
+    async fn delete(Disk { cluster, name }: Disk) -> Result<(), Infallible> {
+        cluster
+            .world
+            .tell(format_args!("{name} has no queue any more"));
+        cluster.removed.lock().insert(name.to_string());
+        cluster.world.pause(DIRECTORY_MS).await;
+        cluster.world.tell(format_args!("{name} has moved"));
+        cluster
+            .former
+            .lock()
+            .insert(name.to_string(), Tenure::Removed);
+        let machine = cluster.counters.lock().remove(name.as_str());
+        if let Some(process) = machine.and_then(|machine| machine.process) {
+            process.retirement.abort();
         }
-        told = Some(why);
-        if moved.is_settled(&nodes, Instant::now()) {
-            let checked = running.handover.check(moved.successors(), false).await;
-            cluster
-                .world
-                .tell(format_args!("{former} leaves: {checked:?}"));
-            if checked.is_ok() {
-                return;
-            }
-            moved.unsettle();
-        }
-        known = Some((running.number, names, moved));
+        Ok(())
     }
 }

@@ -147,6 +147,7 @@ pub(crate) async fn name_all(cluster: &SimCluster, faces: usize) {
 pub(crate) async fn remove(cluster: &SimCluster, name: &str, faces: usize) {
     cluster.kill_counter(name, Death::Process);
     cluster.counters.lock().remove(name);
+    cluster.change_settings();
     cluster.removed.lock().insert(name.to_owned());
     name_all(cluster, faces).await;
     delete_queues(cluster, name).await;

@@ -12,9 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimCluster;
 use crate::machine::Death;
+use crate::moves::{self, Tenure};
 use crate::run::HEALING_MAX;
 use crate::{losses, operator, surroundings};
 use headcount_store::StoreReader;
+use headcount_store::disk::sim_disk::Fault;
 
 /// Long enough for some posts, and for every node to act on what has happened.
 const STEP: Duration = Duration::from_secs(8);
@@ -47,15 +49,20 @@ pub(crate) enum Scenario {
     UnmarkedBeforeRenewal,
     /// 37: the history arrives after the other counters have begun empty, and its counter crashes
     HistoryComesLate,
+    /// a counter with a full disk is replaced, and leaves its queue to those that are as old
+    FullCounterLeaves,
+    /// the only counter has a full disk when it is replaced, and stays until it has read its queue
+    FullCounterStays,
 }
 
 impl Scenario {
     /// The number of its counters, which are `c1`, `c2` and so on.
     pub(crate) fn counters(self) -> usize {
         match self {
-            Self::QueueLostBeforeStart | Self::QueueDeclaredAgain | Self::UnmarkedBeforeRenewal => {
-                1
-            }
+            Self::QueueLostBeforeStart
+            | Self::QueueDeclaredAgain
+            | Self::UnmarkedBeforeRenewal
+            | Self::FullCounterStays => 1,
             _ => 3,
         }
     }
@@ -73,6 +80,8 @@ impl Scenario {
                 | Self::EarlyConsumer
                 | Self::JoinsAtLoneNode
                 | Self::HistoryComesLate
+                | Self::FullCounterLeaves
+                | Self::FullCounterStays
         )
     }
 
@@ -109,6 +118,7 @@ impl Scenario {
             Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
             Self::UnmarkedBeforeRenewal => scene.unmark_before_renewal(&all).await,
             Self::HistoryComesLate => scene.bring_history_late(&all).await,
+            Self::FullCounterLeaves | Self::FullCounterStays => scene.replace_full(&all).await,
         }
         scene.start(&all).await;
         if self.loses_items() {
@@ -180,7 +190,7 @@ impl Scene<'_> {
         cluster.world.tell(format_args!("{host} answers alone"));
         cluster.install_broker(Some((host, &node)));
         cluster.broker.disconnect_host(host);
-        cluster.counters.lock().entry(new[0].clone()).or_default();
+        cluster.add_counter(&new[0]);
         self.start(&new).await;
         sleep(4 * STEP).await;
         if !cluster.complete().contains_key(&new[0]) {
@@ -252,6 +262,35 @@ impl Scene<'_> {
         sleep(STEP).await;
         world.set_lenient(false);
         sleep(4 * STEP).await;
+    }
+
+    /// Replaces the first counter. Its disk fills after the new one has caught up, and before the
+    /// coordinators know of that one.
+    async fn replace_full(&self, all: &[String]) {
+        let (cluster, name, new) = (self.cluster, &all[0], ["new".to_owned()]);
+        self.start(all).await;
+        moves::begin_move(cluster, name, &new[0]);
+        while !cluster.complete().contains_key(&new[0]) && !cluster.world.is_over() {
+            self.start(&new).await;
+        }
+        cluster.break_disk(name, Fault::FullCopying(0), 1);
+        sleep(2 * STEP).await;
+        if cluster.has_all(name) {
+            let why = "the scenario needs a counter that can't read its queue";
+            cluster.world.violated(why);
+        }
+        moves::announce_move(cluster);
+        sleep(WATCHED + 2 * STEP).await;
+        let stays = cluster.former.lock().get(name) == Some(&Tenure::Former);
+        match (stays, all.len()) {
+            (true, 2..) => cluster
+                .world
+                .violated("a full counter that nobody needs stays"),
+            (false, 1) => cluster
+                .world
+                .violated("a full counter left batches in its queue"),
+            _ => {}
+        }
     }
 
     /// The number of coordinators that answer a strong read exactly.

@@ -220,7 +220,7 @@ pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, face: usize) {
 /// Pauses the process of a counter or of a coordinator.
 pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, face: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
-    let counter = cluster.running(name).map(|it| (it.client, it.supervisor));
+    let counter = cluster.process(name).map(|it| (it.client, it.supervisor));
     let coordinator = cluster
         .coordinator(face)
         .map(|it| (it.client, it.supervisor));
@@ -273,7 +273,7 @@ pub(crate) async fn slow_down(cluster: &SimCluster) {
 
 /// The user of a counter or of a coordinator at the broker.
 fn client(cluster: &SimCluster, name: &str, face: usize) -> String {
-    let counter = cluster.running(name).map(|running| running.client);
+    let counter = cluster.process(name).map(|process| process.client);
     let coordinator = cluster.coordinator(face).map(|running| running.client);
     let chosen = match cluster.world.happens(50) {
         true => counter,
