@@ -193,3 +193,21 @@ async fn a_counter_that_hears_nobody_does_not_choose_a_node() {
     cluster.counter("c2").stays_quiet(RENEWED).await;
     assert_eq!(wiped.generations("c2").await, None);
 }
+
+/// The generation that the counter misses at one node is at the other, which is silent for now.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_reports_no_loss_while_an_address_is_silent() {
+    let mut cluster = Cluster::new();
+    let log = cluster.coordinator(&["c1"]);
+    let store = with_history(&cluster, &log).await;
+    let wiped = Cluster::new();
+    wiped.import(&cluster);
+    let relay = cluster.relay();
+    relay.down();
+    cluster.options.urls = vec![wiped.options.urls[0].clone(), cluster.url_by(&relay)];
+    let mut counter = cluster.counter_over("c1", store);
+    counter.stays_quiet(2 * RENEWED).await;
+    relay.up();
+    counter.consumes().await;
+    assert!(counter.store_status.lock().complete);
+}
