@@ -78,7 +78,7 @@ const VARIANTS: [&str; 12] = [
 
 /// A stage: its name, the tools that it needs, and its script. `$PORT` is free. Tests
 /// around a broker often wait for elections, timeouts and restarts, so they run in `$THREADS`
-/// threads: two more than there are processors.
+/// threads: one more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
 const STAGES: [Stage; 19] = [
@@ -272,7 +272,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         needed.push("rabbitmq-4");
     }
     tools::prepare(workspace, &needed, options.install)?;
-    let threads = 2 + std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = 1 + std::thread::available_parallelism().map_or(1, usize::from);
     let mut table = String::new();
     let outcome = stages.iter().try_for_each(|(name, _, script)| {
         println!("\n=== {name} ===");
