@@ -205,6 +205,8 @@ async fn a_counter_reports_no_loss_while_an_address_is_silent() {
     let relay = cluster.relay();
     relay.down();
     cluster.options.urls = vec![wiped.options.urls[0].clone(), cluster.url_by(&relay)];
+    // Until it hears a coordinator, a counter decides nothing at such a node.
+    let _heard = cluster.coordinator_that_hears(&["c1"]);
     let mut counter = cluster.counter_over("c1", store);
     counter.stays_quiet(2 * RENEWED).await;
     relay.up();
