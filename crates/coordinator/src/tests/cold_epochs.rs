@@ -98,12 +98,7 @@ async fn a_counter_that_gets_only_what_a_query_carries_is_not_exact() {
 async fn a_counter_that_lacks_a_cold_epoch_is_compared_once_and_delays_no_strong_read() {
     let world = with_cold_epochs();
     world.start().await;
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     let counter = &world.counters[2];
     counter.lose_disk();
     apply_all(counter, EPOCHS - 1);

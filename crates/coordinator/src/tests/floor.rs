@@ -17,12 +17,7 @@ async fn shown_many() -> World {
             counter.apply(&batch(Epoch(epoch), 1));
         }
     }
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     assert_eq!(world.count(Consistency::Session).await, Ok((50, true)));
     world
 }
@@ -42,12 +37,7 @@ async fn queries_and_answers_carry_few_epochs_however_many_there_are() {
     assert_eq!(world.count(Consistency::Session).await, Ok((50, true)));
     assert!(world.counters[0].0.lock().carried.0 >= 50);
     raise(&world);
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     world.counters[0].apply(&foreign(1));
     for consistency in [Consistency::Session, Consistency::Strong] {
         assert_eq!(world.count(consistency).await, Ok((51, true)));
@@ -64,12 +54,7 @@ async fn queries_and_answers_carry_few_epochs_however_many_there_are() {
 async fn reads_do_not_carry_what_the_floor_has() {
     let world = shown_many().await;
     raise(&world);
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     let session = &world.coordinator.inner.reader.session;
     let floor = session.floor().expect("started");
     session.note_shown(&floor.batches);
@@ -89,12 +74,7 @@ async fn a_counter_that_went_back_covers_the_whole_floor_again() {
     }
     assert_eq!(world.count(Consistency::Session).await, Ok((51, true)));
     raise(&world);
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     *world.counters[0].0.lock() = before;
     world.counters[1].set(Mode::Gone);
     world.counters[2].set(Mode::Gone);
@@ -110,12 +90,7 @@ async fn what_was_shown_before_a_raise_is_still_required() {
     for looks in [false, true] {
         raise(&world);
         if looks {
-            world
-                .coordinator
-                .inner
-                .reader
-                .poll_counters(Duration::from_millis(50))
-                .await;
+            world.poll_counters(Duration::from_millis(50)).await;
         }
         world.counters[0].set(Mode::Gone);
         assert_eq!(world.count(Consistency::Session).await, Ok((50, false)));
@@ -137,12 +112,7 @@ async fn a_counter_that_was_away_covers_the_whole_floor_again() {
         for epoch in epoch..epoch + 10 {
             world.counters[0].apply(&batch(Epoch(epoch), 1));
         }
-        world
-            .coordinator
-            .inner
-            .reader
-            .poll_counters(Duration::from_millis(50))
-            .await;
+        world.poll_counters(Duration::from_millis(50)).await;
         assert!(is_exact(&world).await);
         raise(&world);
     }
@@ -163,12 +133,7 @@ async fn a_counter_that_was_away_covers_the_whole_floor_again() {
 async fn coordinators_that_post_on_do_not_raise_the_floor() {
     let world = shown_many().await;
     raise(&world);
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     for sequence in 2..6 {
         for epoch in 100..110 {
             world.counters[0].apply(&batch(Epoch(epoch), sequence));
@@ -176,12 +141,7 @@ async fn coordinators_that_post_on_do_not_raise_the_floor() {
         }
         assert!(is_exact(&world).await);
         raise(&world);
-        world
-            .coordinator
-            .inner
-            .reader
-            .poll_counters(Duration::from_secs(5))
-            .await;
+        world.poll_counters(Duration::from_secs(5)).await;
         let (required, named) = world.counters[1].0.lock().carried;
         assert!(required <= 11 && named <= 10, "{required}, {named}");
     }

@@ -168,6 +168,11 @@ impl World {
         let take = |counter: &Scripted| std::mem::take(&mut counter.0.lock().asked);
         self.counters.iter().map(take).collect()
     }
+
+    /// Queries every counter, as a round of maintenance does.
+    async fn poll_counters(&self, timeout: Duration) {
+        self.coordinator.inner.reader.poll_counters(timeout).await;
+    }
 }
 
 fn tenant() -> TenantName {

@@ -62,12 +62,7 @@ async fn a_counter_that_takes_nothing_more_is_asked_last() {
     world.counters[0].0.lock().problem = Some("a batch can't be read".into());
     world.reach(&[1, 2]);
     world.post(2).await;
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     assert_eq!(world.count(Consistency::Eventual).await, Ok((2, false)));
     assert_eq!(world.asked(), [0, 1, 0]);
     world.counters[1].set(Mode::Gone);
@@ -265,12 +260,7 @@ async fn what_a_counter_held_when_maintenance_asked_is_not_taken_back_by_another
     world.start().await;
     world.counters[0].apply(&foreign(1));
     world.counters[0].restart();
-    world
-        .coordinator
-        .inner
-        .reader
-        .poll_counters(Duration::from_secs(5))
-        .await;
+    world.poll_counters(Duration::from_secs(5)).await;
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
     world.counters[0].set(Mode::Gone);
     assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));

@@ -312,7 +312,7 @@ async fn a_counter_that_stays_silent_is_not_waited_for_again() {
     };
     world.counters[0].set(Mode::Gone);
     let timeout = Duration::from_millis(10);
-    world.coordinator.inner.reader.poll_counters(timeout).await;
+    world.poll_counters(timeout).await;
     let gone = QueryError::Unreachable("gone".into());
     assert_eq!(views().await, [Some(gone.clone()), None]);
     // It is still reported with its last error, not with that of a timeout.
