@@ -1,0 +1,12 @@
+//! Times as users write them: the time of an event, and the buckets of a period in a zone.
+//!
+//! Invariant: nothing is guessed or rounded, and nothing depends on the machine: the zone data is
+//! part of the program, and the present time is an argument.
+
+mod event_time;
+mod schedule;
+mod zone;
+
+pub use event_time::{TimeError, event_quarter, parse_time, parse_unix};
+pub use schedule::{Asked, Schedule, ScheduleError, Step};
+pub use zone::{ZoneError, zone};

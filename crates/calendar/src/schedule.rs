@@ -1,0 +1,292 @@
+//! The buckets of a period: range, step and zone become boundaries.
+//!
+//! Invariant: boundary k is `from` plus k steps, never the one before plus a step, so the 31st
+//! survives February. Every boundary is on a quarter-hour, or the period is refused.
+
+use std::str::FromStr;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Span, Timestamp};
+use thiserror::Error;
+
+use crate::event_time::{TimeError, Written, parse_unix};
+use headcount_model::{BUCKETS_MAX, Period, QUARTER_SECONDS, Quarter};
+
+/// The length of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Fifteen minutes.
+    Quarter,
+    /// Sixty minutes.
+    Hour,
+    /// A day of the calendar.
+    Day,
+    /// Seven of these.
+    Week,
+    /// A month of the calendar.
+    Month,
+    /// A year of the calendar.
+    Year,
+}
+
+impl Step {
+    /// All steps, ascending.
+    pub const ALL: [Self; 6] = [
+        Self::Quarter,
+        Self::Hour,
+        Self::Day,
+        Self::Week,
+        Self::Month,
+        Self::Year,
+    ];
+
+    /// Its name in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Quarter => "15m",
+            Self::Hour => "hour",
+            Self::Day => "day",
+            Self::Week => "week",
+            Self::Month => "month",
+            Self::Year => "year",
+        }
+    }
+
+    /// The instant `count` steps after `from`; `None` beyond the calendar.
+    fn after(self, from: Moment, count: i64, zone: &TimeZone) -> Option<Timestamp> {
+        let elapsed = |minutes| from.instant.checked_add(SignedDuration::from_mins(minutes));
+        let span = match self {
+            Self::Quarter => return elapsed(15 * count).ok(),
+            Self::Hour => return elapsed(60 * count).ok(),
+            Self::Day => Span::new().try_days(count),
+            Self::Week => Span::new().try_weeks(count),
+            Self::Month => Span::new().try_months(count),
+            Self::Year => Span::new().try_years(count),
+        };
+        zone.to_timestamp(from.civil.checked_add(span.ok()?).ok()?)
+            .ok()
+    }
+}
+
+impl FromStr for Step {
+    type Err = ScheduleError;
+
+    fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        let found = Self::ALL.into_iter().find(|step| step.as_str() == text);
+        found.ok_or(ScheduleError::Step)
+    }
+}
+
+/// Why there are no such buckets.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ScheduleError {
+    /// The step is unknown.
+    #[error("step must be 15m, hour, day, week, month or year; without it there is one bucket")]
+    Step,
+    /// `from` or `to`, as named, has none of the forms.
+    #[error(
+        "{0} must be a date like 2025-05-01, or an instant like 2025-05-01T12:00:00Z; in a URL, \
+         the + of an offset is %2B"
+    )]
+    Form(&'static str),
+    /// `from` or `to` is not in the calendar.
+    #[error("{0} names a day, a time of day or an offset that does not exist")]
+    Impossible(&'static str),
+    /// A boundary is not on a quarter-hour.
+    #[error(
+        "{name} is {boundary}, which is not on a quarter-hour of UTC; the nearest ones are \
+         {before} and {after}"
+    )]
+    OffQuarter {
+        /// Which boundary it is.
+        name: &'static str,
+        /// The boundary.
+        boundary: String,
+        /// The quarter-hour before it.
+        before: String,
+        /// The quarter-hour after it.
+        after: String,
+    },
+    /// The period has no length.
+    #[error("to ({to}) must be later than from ({from}), because it is excluded")]
+    Empty {
+        /// Its beginning.
+        from: String,
+        /// Its end.
+        to: String,
+    },
+    /// There are too many buckets.
+    #[error(
+        "the period has more than {BUCKETS_MAX} buckets: use a longer step, or a shorter range"
+    )]
+    TooMany,
+}
+
+/// A period as it is asked for.
+#[derive(Debug, Clone, Copy)]
+pub struct Asked<'a> {
+    /// Its beginning: a date or a time in `zone`, or an instant.
+    pub from: &'a str,
+    /// Its end, which is excluded. By default, that of the present quarter-hour.
+    pub to: Option<&'a str>,
+    /// The length of its buckets. Without one, the period is one bucket.
+    pub step: Option<Step>,
+    /// The zone of its dates.
+    pub zone: &'a TimeZone,
+}
+
+/// An instant, and the date from which steps of days count.
+#[derive(Debug, Clone, Copy)]
+struct Moment {
+    instant: Timestamp,
+    /// As it was given, even if the zone skips that time on this day.
+    civil: DateTime,
+}
+
+/// The boundaries of adjacent buckets, in a zone.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    zone: TimeZone,
+    boundaries: Vec<Timestamp>,
+    period: Period,
+}
+
+impl Schedule {
+    /// Makes the buckets that are asked for, when the clock shows `now` Unix seconds.
+    ///
+    /// # Errors
+    /// [`ScheduleError`], whose message names the remedy.
+    pub fn new(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
+        let zone = asked.zone;
+        let from = moment("from", asked.from, zone)?;
+        let present = Quarter::nearest(now + QUARTER_SECONDS).start_seconds();
+        let to = match asked.to {
+            Some(to) => moment("to", to, zone)?.instant,
+            None => Timestamp::from_second(present).unwrap_or(Timestamp::MAX),
+        };
+        if to <= from.instant {
+            let [from, to] = [from.instant, to].map(|it| written(it, zone));
+            return Err(ScheduleError::Empty { from, to });
+        }
+        let inner = (1..).map_while(|count| asked.step?.after(from, count, zone));
+        let inner = inner.take_while(|it| *it < to).take(BUCKETS_MAX);
+        let boundaries = Vec::from_iter([from.instant].into_iter().chain(inner).chain([to]));
+        let quarters = boundaries.iter().map(|it| quarter("a boundary", *it, zone));
+        let period = Period::new(quarters.collect::<Result<_, _>>()?);
+        Ok(Self {
+            zone: zone.clone(),
+            boundaries,
+            period: period.ok_or(ScheduleError::TooMany)?,
+        })
+    }
+
+    /// The buckets for counters. A boundary before or after all events is the nearest quarter-hour.
+    #[must_use]
+    pub fn period(&self) -> &Period {
+        &self.period
+    }
+
+    /// The name of the zone, as the database spells it.
+    #[must_use]
+    pub fn zone_name(&self) -> &str {
+        self.zone.iana_name().unwrap_or("UTC")
+    }
+
+    /// The boundaries in RFC 3339, each with the offset that the zone has there.
+    #[must_use]
+    pub fn boundaries(&self) -> Vec<String> {
+        let boundaries = self.boundaries.iter();
+        boundaries.map(|it| written(*it, &self.zone)).collect()
+    }
+}
+
+/// Reads `from` or `to`.
+fn moment(name: &'static str, text: &str, zone: &TimeZone) -> Result<Moment, ScheduleError> {
+    let impossible = |_| ScheduleError::Impossible(name);
+    let of_instant = |instant| (instant, zone.to_datetime(instant));
+    let ((instant, civil), has_fraction) = match Written::read(&with_plus(text)) {
+        Ok(it) => match it.offset {
+            Some(offset) => (
+                of_instant(offset.to_timestamp(it.civil).map_err(impossible)?),
+                it.has_fraction,
+            ),
+            None => (
+                (zone.to_timestamp(it.civil).map_err(impossible)?, it.civil),
+                it.has_fraction,
+            ),
+        },
+        Err(TimeError::Impossible) => return Err(ScheduleError::Impossible(name)),
+        Err(_) => {
+            let (seconds, has_fraction) = unix(text).ok_or(ScheduleError::Form(name))?;
+            (
+                of_instant(Timestamp::from_second(seconds).map_err(impossible)?),
+                has_fraction,
+            )
+        }
+    };
+    if has_fraction {
+        return Err(off_quarter(name, text.to_owned(), instant, zone));
+    }
+    quarter(name, instant, zone).map(|_| Moment { instant, civil })
+}
+
+/// Restores the `+` of an offset, which a URL turns into a space unless it is encoded.
+fn with_plus(text: &str) -> String {
+    match text.rsplit_once(' ') {
+        Some((time, offset))
+            if time.contains(':') && offset.starts_with(|it: char| it.is_ascii_digit()) =>
+        {
+            format!("{time}+{offset}")
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Reads a Unix time in digits, and whether it has a part of a second. A number as short as a year
+/// or `20250501` is none.
+fn unix(text: &str) -> Option<(i64, bool)> {
+    let seconds = parse_unix(text).ok().filter(|it| *it >= 100_000_000)?;
+    let finer = text.strip_prefix(&seconds.to_string())?;
+    let is_digits = finer
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.');
+    is_digits.then(|| (seconds, finer.contains(|it| !matches!(it, '0' | '.'))))
+}
+
+fn quarter(name: &'static str, at: Timestamp, zone: &TimeZone) -> Result<Quarter, ScheduleError> {
+    match at.as_second().rem_euclid(QUARTER_SECONDS) {
+        0 => Ok(Quarter::nearest(at.as_second())),
+        _ => Err(off_quarter(name, written(at, zone), at, zone)),
+    }
+}
+
+fn off_quarter(
+    name: &'static str,
+    boundary: String,
+    at: Timestamp,
+    zone: &TimeZone,
+) -> ScheduleError {
+    let before = at.as_second() - at.as_second().rem_euclid(QUARTER_SECONDS);
+    let [before, after] = [before, before + QUARTER_SECONDS]
+        .map(|seconds| written(Timestamp::from_second(seconds).unwrap_or(at), zone));
+    ScheduleError::OffQuarter {
+        name,
+        boundary,
+        before,
+        after,
+    }
+}
+
+/// An instant in RFC 3339, which has no offsets with seconds.
+fn written(instant: Timestamp, zone: &TimeZone) -> String {
+    let offset = zone.to_offset(instant);
+    match offset.is_zero() || offset.seconds() % 60 != 0 {
+        true => instant.to_string(),
+        false => instant.display_with_offset(offset).to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

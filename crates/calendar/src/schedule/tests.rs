@@ -1,0 +1,167 @@
+//! Calendars as meters get them wrong.
+//!
+//! Invariant: expected boundaries are written out, not computed.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::zone;
+
+/// 2025-05-01T12:07:00Z.
+const NOW: i64 = 1_746_101_220;
+
+fn schedule(from: &str, to: &str, step: &str, tz: &str) -> Result<Schedule, ScheduleError> {
+    let asked = Asked {
+        from,
+        to: Some(to).filter(|to| !to.is_empty()),
+        step: step.parse().ok(),
+        zone: &zone(tz).expect("a zone"),
+    };
+    Schedule::new(asked, NOW)
+}
+
+fn boundaries(from: &str, to: &str, step: &str, tz: &str) -> Vec<String> {
+    schedule(from, to, step, tz).expect("valid").boundaries()
+}
+
+fn error(from: &str, to: &str, step: &str, tz: &str) -> String {
+    schedule(from, to, step, tz)
+        .expect_err("invalid")
+        .to_string()
+}
+
+#[test]
+fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
+    let days = boundaries("2025-01-31", "2025-04-15", "month", "UTC");
+    let days = Vec::from_iter(days.iter().map(|it| &it[..10]));
+    assert_eq!(
+        days,
+        ["2025-01-31", "2025-02-28", "2025-03-31", "2025-04-15"]
+    );
+    let years = boundaries("2024-02-29", "2028-03-01", "year", "UTC");
+    assert_eq!(
+        [&years[1][..10], &years[4][..10]],
+        ["2025-02-28", "2028-02-29"]
+    );
+}
+
+#[test]
+fn hours_elapse_and_days_follow_the_calendar() {
+    let of = |from, to, step| boundaries(from, to, step, "America/New_York");
+    assert_eq!(of("2025-03-09", "2025-03-10", "hour").len(), 24);
+    let fall = of("2025-11-02", "2025-11-03", "hour");
+    assert_eq!(fall.len(), 26);
+    assert_eq!(
+        fall[1..3],
+        ["2025-11-02T01:00:00-04:00", "2025-11-02T01:00:00-05:00"]
+    );
+    assert_eq!(
+        of("2025-03-08T17:00:00Z", "2025-03-10", "day")[1],
+        "2025-03-09T12:00:00-04:00"
+    );
+}
+
+#[test]
+fn a_day_without_midnight_does_not_shift_the_later_ones() {
+    let days = boundaries("2018-11-04", "2018-11-06", "day", "America/Sao_Paulo");
+    assert_eq!(
+        days[..2],
+        ["2018-11-04T01:00:00-02:00", "2018-11-05T00:00:00-02:00"]
+    );
+}
+
+#[test]
+fn a_day_that_a_zone_skipped_is_an_empty_bucket() {
+    let days = boundaries("2011-12-29", "2012-01-01", "day", "Pacific/Apia");
+    assert_eq!(days.len(), 4);
+    assert_eq!(days[1], days[2]);
+}
+
+#[test]
+fn to_is_the_end_of_the_present_quarter_hour_by_default() {
+    let ends = ["2025-05-01T00:00:00+05:45", "2025-05-01T18:00:00+05:45"];
+    assert_eq!(boundaries("2025-05-01", "", "", "Asia/Kathmandu"), ends);
+}
+
+#[test]
+fn instants_have_many_spellings() {
+    let spellings = [
+        "2025-05-01T12:00:00Z",
+        "2025-05-01T12:00:00.000Z",
+        "2025-05-01T14:00:00+02:00",
+        "2025-05-01T14:00:00 02:00",
+        "2025-05-01 12:00",
+        "1746100800",
+        "1746100800000",
+    ];
+    for from in spellings {
+        assert_eq!(
+            boundaries(from, "", "", "UTC")[0],
+            "2025-05-01T12:00:00Z",
+            "{from}"
+        );
+    }
+    for from in ["2025", "20250501", "2025-05", "01/05/2025", "today", ""] {
+        assert!(
+            error(from, "", "", "UTC").starts_with("from must be a date"),
+            "{from}"
+        );
+    }
+    assert!(error("2025-02-30", "", "", "UTC").contains("does not exist"));
+}
+
+#[test]
+fn a_boundary_off_a_quarter_hour_is_refused_with_the_nearest_ones() {
+    for from in [
+        "2025-05-01T00:07:00Z",
+        "2025-05-01T00:00:00.001Z",
+        "1746057600001",
+    ] {
+        let error = error(from, "2025-05-02", "", "UTC");
+        assert!(
+            error.ends_with("2025-05-01T00:00:00Z and 2025-05-01T00:15:00Z"),
+            "{error}"
+        );
+    }
+    let error = error("2025-05-01", "2025-05-01T23:59:59Z", "", "UTC");
+    assert!(
+        error.starts_with("to is") && error.ends_with("2025-05-02T00:00:00Z"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_period_has_one_to_ten_thousand_buckets() {
+    let of = |to| schedule("2025-01-01", to, "15m", "UTC").map(|it| it.period().buckets());
+    assert_eq!(of("2025-04-15T04:00:00Z"), Ok(10_000));
+    assert_eq!(of("2025-04-15T04:15:00Z"), Err(ScheduleError::TooMany));
+    assert!(matches!(of("2025-01-01"), Err(ScheduleError::Empty { .. })));
+}
+
+#[test]
+fn a_period_may_reach_beyond_all_events() {
+    let schedule = schedule("0001-01-01", "9999-01-01", "", "UTC").expect("valid");
+    assert_eq!(
+        schedule.period().boundaries(),
+        [Quarter::FIRST, Quarter::LAST]
+    );
+}
+
+proptest! {
+    #[test]
+    fn no_date_causes_a_panic_and_boundaries_read_back(
+        from in "(0000|19[0-9]{2}|20[0-9]{2}|9999)-(01|03|10|12)-[0-3][0-9]",
+        to in "(20[0-9]{2}|9999)-12-(30|31)",
+        step in "day|week|month|year|",
+        tz in "UTC|Pacific/Kiritimati|Africa/Monrovia|Australia/Lord_Howe|Europe/London",
+    ) {
+        if let Ok(made) = schedule(&from, &to, &step, &tz) {
+            let written = made.boundaries();
+            for (text, quarter) in written.iter().zip(made.period().boundaries()).take(50) {
+                if let Ok(seconds) = crate::parse_time(text) {
+                    prop_assert_eq!(Quarter::nearest(seconds), *quarter);
+                }
+            }
+        }
+    }
+}
