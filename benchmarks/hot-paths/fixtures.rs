@@ -63,7 +63,7 @@ pub fn ndjson() -> Vec<u8> {
 pub fn groups(items: Range<u32>) -> Vec<TenantItems> {
     (0..TENANTS)
         .map(|tenant_number| TenantItems {
-            tenant: tenant(tenant_number),
+            tenant: tenant(tenant_number).into(),
             hashes: items
                 .clone()
                 .filter(|item| item % TENANTS == tenant_number)

@@ -25,7 +25,7 @@ pub fn batch(epoch: u128, sequence: Sequence) -> Arc<Batch> {
         sequence,
     };
     let items = TenantItems {
-        tenant: TenantName::new("t").expect("valid"),
+        tenant: TenantName::new("t").expect("valid").into(),
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     };
     Arc::new(Batch::new(id, 0, vec![items]))

@@ -172,7 +172,7 @@ pub fn items(snapshot: Snapshot) -> Vec<(TenantName, ItemHash)> {
     let items = snapshot.items.map(|items| items.expect("intact"));
     let each = |items: TenantItems| {
         let hashes = items.hashes.into_iter();
-        hashes.map(move |hash| (items.tenant.clone(), hash))
+        hashes.map(move |hash| (items.tenant.tenant().into(), hash))
     };
     items.flat_map(each).collect()
 }

@@ -195,7 +195,7 @@ fn insert_all(store: &mut impl Store, model: &mut Model, groups: &[(u8, Vec<u32>
                 }
             }
             items.push(TenantItems {
-                tenant: tenant(&name),
+                tenant: tenant(&name).into(),
                 hashes: hashes.into(),
             });
         }

@@ -180,7 +180,7 @@ fn a_snapshot_is_what_was_written() {
 #[test]
 fn a_batch_is_what_was_written() {
     let of = |name: &str, ids: &[&str]| TenantItems {
-        tenant: TenantName::new(name).expect("valid"),
+        tenant: TenantName::new(name).expect("valid").into(),
         hashes: ids.iter().map(|id| ItemHash::of_id(id)).collect(),
     };
     let items = vec![of("asd", &["5", "6", "5"]), of("Ünïcode 🦀", &["ü"])];

@@ -88,6 +88,7 @@ problems! {
     invalid_parameter: 400 "invalid-parameter", "A parameter is not valid";
     invalid_request: 400 "invalid-request", "The request is malformed";
     malformed_body: 400 "malformed-body", "The body is not valid JSON";
+    scan_too_large: 400 "scan-too-large", "The period has too many events";
     unreadable_body: 400 "unreadable-body", "The body could not be read";
     unauthorized: 401 "unauthorized", "The cluster secret is missing or wrong";
     no_key: 401 "key-required", "The API key is missing or not valid";
@@ -277,6 +278,9 @@ impl From<ReadError> for Problem {
         match error {
             ReadError::NoCounter | ReadError::NotCovered => Self::no_counter(detail),
             ReadError::NoMajority => Self::no_majority(detail),
+            ReadError::TooManyScans => {
+                Self::overloaded(format!("The read was rejected: {error}. Retry it later."))
+            }
             ReadError::TooManyStrong | ReadError::TooManyWaiting => Self::overloaded(format!(
                 "The read was rejected: {error}. Retry it, or use a weaker consistency."
             )),

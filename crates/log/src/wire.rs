@@ -8,14 +8,14 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCB` | 3 |
-//! | format version, 1 or 2 | 1 |
+//! | format version, 1 to 3 | 1 |
 //! | partition | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
 //! | accepted at, ms since the Unix epoch | 8 |
 //! | number of tenants | 4 |
 //! | per tenant, ascending: length of its name in bytes | 2 |
-//! | … its name, UTF-8 | 1 to 1,024 |
+//! | … its name, UTF-8; in version 3 also that of sightings | 1 to 1,030 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes | 12 each |
 //! | kind of the rest, see below | 1 |
@@ -31,15 +31,16 @@
 //! without being named; 3, as 1, and the named counters become complete. Kind 3 exists only in
 //! version 2.
 //!
-//! Version 2 is used only for kind 3, which version 1 cannot express, because a counter of an
-//! earlier release halts at a batch that it cannot decode.
+//! A batch has the lowest version that can express it, because a counter of an earlier release
+//! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events.
+//! An event is the hash of its id in a [group of sightings](headcount_model::GroupName).
 
 use thiserror::Error;
 
 use headcount_model::{
     Acceptance, Batch, BatchId, Completes, CounterName, Epoch, Fields, ITEM_HASH_BYTES, ItemHash,
     ItemHashes, LOSSES_PER_RECORD_MAX, LossId, Malformed, NamedLosses, Partition, TenantItems,
-    is_sequence,
+    has_events, is_sequence,
 };
 
 const MAGIC: [u8; 3] = *b"HCB";
@@ -50,8 +51,11 @@ const VERSION: u8 = 1;
 /// The format version of loss acceptances that name counters.
 const VERSION_NAMING: u8 = 2;
 
+/// The format version of batches with events.
+pub const VERSION_EVENTS: u8 = 3;
+
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_NAMING;
+pub const VERSION_READ_MAX: u8 = VERSION_EVENTS;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -154,13 +158,21 @@ pub fn version_of(acceptance: Option<&Acceptance>) -> u8 {
     }
 }
 
+/// The format version of a batch with this content.
+fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
+    match has_events(items) {
+        true => VERSION_EVENTS,
+        false => version_of(acceptance),
+    }
+}
+
 /// Encodes a batch.
 #[must_use]
 pub fn encode(batch: &Batch) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(batch_bytes(batch.tenants()));
     let id = batch.id();
     bytes.extend_from_slice(&MAGIC);
-    bytes.push(version_of(batch.acceptance()));
+    bytes.push(version_for(batch.tenants(), batch.acceptance()));
     bytes.extend_from_slice(&id.partition.0.to_le_bytes());
     bytes.extend_from_slice(&id.epoch.0.to_le_bytes());
     bytes.extend_from_slice(&id.sequence.to_le_bytes());
@@ -225,7 +237,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
     }
     let acceptance = decode_acceptance(&mut fields)?;
     fields.end()?;
-    if version_of(acceptance.as_ref()) != version {
+    if version_for(&items, acceptance.as_ref()) != version {
         return Err(BatchDecodeError::Malformed(
             "the kind does not match the format version",
         ));
@@ -356,7 +368,7 @@ mod tests {
             });
         let hashes = prop::collection::vec(any::<[u8; ITEM_HASH_BYTES]>().prop_map(ItemHash), 0..5);
         let items = (name, hashes).prop_map(|(tenant, hashes)| TenantItems {
-            tenant,
+            tenant: tenant.into(),
             hashes: hashes.into(),
         });
         let id = (any::<u16>(), any::<u128>(), sequences());
@@ -660,7 +672,9 @@ mod tests {
     fn group(tenant: usize, items: usize) -> TenantItems {
         let hash = |item: usize| ItemHash::of_id(&format!("{tenant}-{item}"));
         TenantItems {
-            tenant: TenantName::new(&format!("{tenant:04}")).expect("valid"),
+            tenant: TenantName::new(&format!("{tenant:04}"))
+                .expect("valid")
+                .into(),
             hashes: (0..items).map(hash).collect(),
         }
     }

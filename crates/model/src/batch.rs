@@ -273,7 +273,7 @@ mod tests {
 
     fn items(tenant: &str, ids: &[&str]) -> TenantItems {
         TenantItems {
-            tenant: TenantName::new(tenant).expect("valid"),
+            tenant: TenantName::new(tenant).expect("valid").into(),
             hashes: ids.iter().map(|id| ItemHash::of_id(id)).collect(),
         }
     }

@@ -6,7 +6,7 @@
 //! The files of a store have a decoder of their own, `bytes.rs` in `headcount-store`: their formats
 //! have checksums and variable-length integers, and their errors name a place in a file.
 
-use super::{ITEM_HASH_BYTES, TenantName};
+use super::{GroupName, ITEM_HASH_BYTES};
 
 /// Why bytes violate their format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,11 +41,11 @@ impl<'b> Fields<'b> {
     ///
     /// # Errors
     /// If there are fewer bytes, or the name is not valid.
-    pub fn take_tenant(&mut self) -> Result<(TenantName, &'b [[u8; ITEM_HASH_BYTES]]), Malformed> {
+    pub fn take_tenant(&mut self) -> Result<(GroupName, &'b [[u8; ITEM_HASH_BYTES]]), Malformed> {
         let name_bytes = usize::from(u16::from_le_bytes(self.take()?));
         let name = std::str::from_utf8(self.take_slice(name_bytes)?)
             .map_err(|_| Malformed("tenant name is not UTF-8"))?;
-        let tenant = TenantName::new(name).map_err(|_| Malformed("invalid tenant name"))?;
+        let tenant = GroupName::new(name).map_err(|_| Malformed("invalid tenant name"))?;
         let count = u32::from_le_bytes(self.take()?) as usize;
         let hashes = self.take_slice(count.saturating_mul(ITEM_HASH_BYTES))?;
         match hashes.as_chunks() {

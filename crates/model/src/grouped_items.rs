@@ -8,17 +8,17 @@ use std::ops::Deref;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{ItemHash, Partition, Partitioning, TenantName};
+use super::{GroupName, ItemHash, Partition, Partitioning};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
 pub type ItemHashes = SmallVec<[ItemHash; 1]>;
 
-/// Items of one tenant, as hashes.
+/// Items of one tenant, as hashes: plain ones, or its events of one quarter-hour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantItems {
-    /// The tenant of the items.
-    pub tenant: TenantName,
+    /// The tenant of the items, with the quarter-hour if they are events.
+    pub tenant: GroupName,
     /// The hashes of the items' ids. Duplicates are harmless.
     pub hashes: ItemHashes,
 }
@@ -27,6 +27,13 @@ pub struct TenantItems {
 #[must_use]
 pub fn item_count(groups: &[TenantItems]) -> usize {
     groups.iter().map(|group| group.hashes.len()).sum()
+}
+
+/// Whether any of these ascending groups has events.
+#[must_use]
+pub fn has_events(groups: &[TenantItems]) -> bool {
+    let first = groups.first();
+    first.is_some_and(|group| group.tenant.is_sightings())
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.
@@ -202,11 +209,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::TenantName;
 
     fn group(tenant: u8, ids: &[u8]) -> TenantItems {
         let hash = |id: &u8| ItemHash::of_id(&id.to_string());
         TenantItems {
-            tenant: TenantName::new(&format!("t{tenant}")).expect("valid"),
+            tenant: TenantName::new(&format!("t{tenant}"))
+                .expect("valid")
+                .into(),
             hashes: ids.iter().map(hash).collect(),
         }
     }

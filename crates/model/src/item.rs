@@ -6,11 +6,12 @@
 //! every release, because the hash is part of the formats on disk and on the wire.
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Deref;
 
-use smol_str::SmolStr;
 use thiserror::Error;
+
+use super::{GroupName, Quarter};
 
 /// The maximum number of characters (Unicode scalar values) in an item's id.
 pub const ITEM_ID_CHARS_MAX: usize = 512;
@@ -109,28 +110,22 @@ impl fmt::Debug for ItemHash {
     }
 }
 
-/// A valid tenant name; cheap to clone. Names of up to 23 bytes are stored inline, without an
-/// allocation, because every item has one.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct TenantName(SmolStr);
+/// A valid tenant name; cheap to clone. It is also the name of the group of the tenant's ids.
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TenantName(pub(crate) GroupName);
 
-impl Ord for TenantName {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.as_str().cmp(other.as_str())
-    }
-}
+impl Deref for TenantName {
+    type Target = GroupName;
 
-impl PartialOrd for TenantName {
     #[inline]
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
+    fn deref(&self) -> &GroupName {
+        &self.0
     }
 }
 
 /// A text that is a valid tenant name. It becomes a [`TenantName`] without a second check.
 #[derive(Debug, Clone, Copy)]
-pub struct CheckedTenant<'t>(&'t str);
+pub struct CheckedTenant<'t>(pub(crate) &'t str);
 
 impl<'t> CheckedTenant<'t> {
     /// Checks `text`.
@@ -150,7 +145,7 @@ impl<'t> CheckedTenant<'t> {
 
 impl From<CheckedTenant<'_>> for TenantName {
     fn from(checked: CheckedTenant<'_>) -> Self {
-        Self(SmolStr::new(checked.0))
+        Self(checked.into())
     }
 }
 
@@ -167,26 +162,32 @@ impl TenantName {
     #[inline]
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        self.0.as_str()
+    }
+
+    /// The group of the tenant's sightings in a quarter-hour.
+    #[must_use]
+    pub fn sightings(&self, quarter: Quarter) -> GroupName {
+        GroupName::of_sightings(CheckedTenant(self.as_str()), quarter)
     }
 }
 
 impl Borrow<str> for TenantName {
     #[inline]
     fn borrow(&self) -> &str {
-        &self.0
+        self.as_str()
     }
 }
 
 impl fmt::Debug for TenantName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        fmt::Debug::fmt(self.as_str(), f)
     }
 }
 
 impl fmt::Display for TenantName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 

@@ -11,7 +11,8 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{ItemHash, TenantName};
+use super::group_name::tenant_of;
+use super::{GroupName, ItemHash};
 
 /// The maximum number of partitions of a cluster.
 pub const PARTITIONS_MAX: u16 = 1024;
@@ -24,7 +25,7 @@ const REMEMBERED_BYTES_MAX: usize = 64;
 thread_local! {
     /// The hashes of the tenants in recent posts. In a body with many tenants, their names take
     /// nearly as long to hash as the ids.
-    static TENANT_HASHES: RefCell<HashMap<TenantName, ItemHash>> = RefCell::default();
+    static TENANT_HASHES: RefCell<HashMap<GroupName, ItemHash>> = RefCell::default();
 }
 
 /// The number of a partition, from 0.
@@ -81,12 +82,13 @@ impl Partitioning {
         SmallVec::from_elem(0, usize::from(self.count))
     }
 
-    /// How the items of a tenant are divided.
+    /// How the items of a tenant are divided. The name of any of its groups gives the same, so the
+    /// sightings of an id are in its partition.
     #[must_use]
     pub fn of_tenant(self, tenant: &str) -> TenantPartitioning {
         let first = match self.count {
             1 => 0,
-            count => scaled(&ItemHash::of_id(tenant), count),
+            count => scaled(&ItemHash::of_id(tenant_of(tenant)), count),
         };
         TenantPartitioning {
             count: self.count,
@@ -95,15 +97,16 @@ impl Partitioning {
     }
 
     /// The same for a tenant that is likely to come again.
-    pub(crate) fn of_recent_tenant(self, tenant: &TenantName) -> TenantPartitioning {
+    pub(crate) fn of_recent_tenant(self, group: &GroupName) -> TenantPartitioning {
+        let tenant = group.tenant();
         let hash = TENANT_HASHES.with_borrow_mut(|hashes| {
-            hashes.get(tenant).copied().unwrap_or_else(|| {
+            hashes.get(tenant.as_str()).copied().unwrap_or_else(|| {
                 let hash = ItemHash::of_id(tenant.as_str());
                 if hashes.len() == REMEMBERED_MAX {
                     hashes.clear();
                 }
                 if tenant.as_str().len() <= REMEMBERED_BYTES_MAX {
-                    hashes.insert(tenant.clone(), hash);
+                    hashes.insert(tenant.into(), hash);
                 }
                 hash
             })
@@ -155,6 +158,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::TenantName;
 
     /// The most by which one of four partitions may differ from 1,000 of 4,000 items.
     const UNEVEN_MAX: u32 = 150;

@@ -4,6 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::is_sightings;
+
 /// A range of tenants, in ascending order of the bytes of their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantRange {
@@ -16,9 +18,12 @@ pub struct TenantRange {
 }
 
 impl TenantRange {
-    /// Whether `name` comes before the range. Of ascending names, this is true for the first ones.
+    /// Whether the group `name` comes before the range, as all sightings do. Of ascending names,
+    /// this is true for the first ones.
     #[must_use]
     pub fn begins_after(&self, name: &str) -> bool {
-        name < self.prefix.as_str() || self.after.as_deref().is_some_and(|after| name <= after)
+        is_sightings(name)
+            || name < self.prefix.as_str()
+            || self.after.as_deref().is_some_and(|after| name <= after)
     }
 }

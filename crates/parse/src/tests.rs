@@ -25,7 +25,7 @@ pub(super) fn items(groups: &[(&str, &[&str])]) -> Items {
     let tenants: Vec<TenantItems> = groups
         .iter()
         .map(|(tenant, ids)| TenantItems {
-            tenant: TenantName::new(tenant).expect("valid"),
+            tenant: TenantName::new(tenant).expect("valid").into(),
             hashes: ids.iter().map(|id| ItemHash::of_id(id)).collect(),
         })
         .collect();

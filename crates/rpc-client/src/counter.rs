@@ -34,11 +34,11 @@ use crate::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, GROWTH_PATH, LIST_PATH, Message,
-    Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
+    Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ListQuery, Peer, Query,
-    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    QueryError, ReadRequirement, Replica, SnapshotStream, Status, UsageQuery,
 };
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
@@ -142,6 +142,7 @@ impl RemoteCounter {
         )]
         tokio::spawn(async move {
             let _permit = permit;
+            let wait = wait + Q::WORK_TIME_MAX;
             let result = tokio::select! {
                 result = address.fetch(Q::PATH, sent, wait + ANSWER_GRACE) => result,
                 () = async { answer.closed().await; sleep(ABANDONED_GRACE).await } => return,
@@ -201,6 +202,7 @@ macro_rules! sent_alone {
 sent_alone! {
     ContainsQuery, CONTAINS_PATH;
     ListQuery, LIST_PATH;
+    UsageQuery, USAGE_PATH;
 }
 
 /// Counts are sent in groups, unless they wait or request a whole position.

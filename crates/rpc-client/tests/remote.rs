@@ -109,7 +109,7 @@ fn id(epoch: u128, sequence: u64) -> BatchId {
 /// A batch with one item of each tenant.
 fn batch(sequence: u64, tenants: &[&str]) -> Arc<Batch> {
     let items = tenants.iter().map(|name| TenantItems {
-        tenant: tenant(name),
+        tenant: tenant(name).into(),
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     });
     Arc::new(Batch::new(id(1, sequence), 0, items.collect()))

@@ -13,12 +13,14 @@
 mod cold_epochs;
 pub mod messages;
 mod query;
+mod usage;
 
 pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
 pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
     ReadRequirement, Revision,
 };
+pub use usage::{SCAN_TIME_MAX, Scanned, USAGE_CELLS_MAX, USAGE_TENANTS_MAX, UsageQuery};
 
 pub use headcount_model::TenantRange;
 
@@ -44,7 +46,7 @@ pub type Answering<'a, Q> = BoxFuture<'a, Result<Answer<<Q as Query>::Value>, Qu
 
 /// A counter that coordinators can query. The module documents the contract.
 pub trait Replica:
-    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + 'static
+    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery> + 'static
 {
     /// The counter's name.
     fn name(&self) -> &str;

@@ -19,6 +19,9 @@ pub trait Query: Clone + Send + Sync + 'static {
     /// What one counter answers.
     type Value: Serialize + DeserializeOwned + Send + 'static;
 
+    /// How long a counter may work on it. Zero for a query that takes a few reads of the disk.
+    const WORK_TIME_MAX: Duration = Duration::ZERO;
+
     /// Whether an answer that was received has the form that this query requests.
     fn fits(&self, answer: &Answer<Self::Value>) -> bool;
 }

@@ -20,6 +20,7 @@ mod fs;
 pub mod memory;
 pub mod origin;
 mod state;
+pub mod usage;
 mod util;
 pub mod verify;
 
@@ -30,14 +31,15 @@ pub use state::key::{KEY_BYTES, Key};
 pub use state::stored_position::{ReadEpoch, StoredPosition};
 pub use state::tenants::TenantNumber;
 use state::write_batch::WriteBatch;
+use usage::{Scan, UsageOf};
 #[cfg(feature = "test-util")]
 pub use util::hash::repeat_seeds;
 
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts, Partitioning,
-    Position, TenantItems, TenantName, TenantRange, Verdict,
+    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts,
+    Partitioning, Position, TenantItems, TenantName, TenantRange, Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -59,7 +61,9 @@ pub struct StoreStats {
 ///   after [`commit`](Self::commit) returns.
 /// - `commit` makes the write batch durable and visible atomically. It survives a crash of the
 ///   machine. A commit of an empty write batch costs nothing.
-/// - A tenant's count in a partition always equals the number of its keys in that partition.
+/// - A tenant's count in a partition always equals the number of its ids in that partition.
+/// - Sightings are keys like ids, in groups of their own. They are in no count, list, total or
+///   growth. Whoever inserts one inserts its id before the same commit.
 /// - A snapshot of another store is ingested by [`begin_ingest`](Self::begin_ingest), any number of
 ///   [`ingest`](Self::ingest), and [`finish_ingest`](Self::finish_ingest). Inserts, records and
 ///   commits may happen between these calls. Neither readers nor `insert` nor `judge` see the
@@ -97,7 +101,7 @@ pub trait Store: Send + 'static {
     fn insert(
         &mut self,
         partition: Partition,
-        tenant: &TenantName,
+        tenant: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<u64, StoreError> {
         let items = TenantItems {
@@ -138,7 +142,7 @@ pub trait Store: Send + 'static {
     /// # Errors
     /// [`StoreError::NoIngest`] when no ingest is open; other errors when the keys cannot be
     /// written or the seen-set cannot be read.
-    fn ingest(&mut self, tenant: &TenantName, hashes: &[ItemHash]) -> Result<(), StoreError>;
+    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError>;
 
     /// Commits the write batch, as [`commit`](Self::commit) does. Then makes the ingested keys
     /// durable and visible, together with the union of the store's position and `position`. If
@@ -199,12 +203,15 @@ pub trait Store: Send + 'static {
 /// A tenant with its counts, one for each partition in order.
 pub type TenantCounts = (TenantName, PartitionCounts);
 
-/// All items of one commit, ascending by tenant, then by hash. A tenant with many has several
-/// groups. An error ends the iterator.
+/// A group of any kind with the numbers of its keys, one for each partition in order.
+pub type GroupCounts = (GroupName, PartitionCounts);
+
+/// All keys of one commit, ascending by group, then by hash. A group with many comes in several
+/// parts. An error ends the iterator.
 pub type AllItems = Box<dyn Iterator<Item = Result<TenantItems, StoreError>> + Send>;
 
-/// All tenants of one commit with their stored counts, ascending. An error ends the iterator.
-pub type AllCounts = Box<dyn Iterator<Item = Result<TenantCounts, StoreError>> + Send>;
+/// All groups of one commit with their stored counts, ascending. An error ends the iterator.
+pub type AllCounts = Box<dyn Iterator<Item = Result<GroupCounts, StoreError>> + Send>;
 
 /// A consistent copy of one committed state with its items. The store can be changed while it is
 /// read.
@@ -281,6 +288,14 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
     ) -> Reading<Vec<TenantCounts>>;
+
+    /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
+    /// returned. The reading itself is short; it leaves a long scan to its caller.
+    fn usage(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        asked: &UsageOf,
+    ) -> Reading<Scan>;
 
     /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
     /// called while a [`committed`](Self::committed) is held.

@@ -15,12 +15,13 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts, Position,
-    TenantItems, TenantName, TenantRange, Verdict,
+    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, Partition,
+    PartitionCounts, Position, TenantItems, TenantName, TenantRange, Usage, Verdict,
 };
 
 use crate::state::growth_sample::GrowthSample;
 use crate::state::tenants::{Tenants, TenantsCopy};
+use crate::usage::{Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, KEY_BYTES, Key, Reading, Snapshot, Store, StoreError, StoreReader,
     StoreShape, StoreStats, TenantCounts, WriteBatch,
@@ -36,7 +37,7 @@ pub struct MemoryStore {
     staged_keys: HashSet<Key>,
     position: Position,
     /// The keys of the open ingest.
-    ingest: Option<BTreeMap<TenantName, BTreeSet<ItemHash>>>,
+    ingest: Option<BTreeMap<GroupName, BTreeSet<ItemHash>>>,
     /// Whether commits fail with [`StoreError::Full`].
     is_full: Arc<AtomicBool>,
 }
@@ -63,6 +64,42 @@ struct Items {
 }
 
 impl Items {
+    /// The usage of a tenant, by its definition.
+    fn usage(
+        &self,
+        tenant: &TenantName,
+        UsageOf {
+            period, measure, ..
+        }: &UsageOf,
+    ) -> Usage {
+        let mut usage = Usage::none(period);
+        let mut places = BTreeMap::<ItemHash, BTreeSet<usize>>::new();
+        for key in &self.keys {
+            let name = &self.tenants.names()[key.tenant().0 as usize];
+            if let Some(quarter) = name.quarter()
+                && name.tenant().as_str() == tenant.as_str()
+                && period.read_by(*measure).contains(&quarter)
+            {
+                usage.sightings += 1;
+                places
+                    .entry(key.hash())
+                    .or_default()
+                    .insert(period.passed(quarter));
+            }
+        }
+        let counted = match measure {
+            Measure::Distinct => usize::MAX,
+            Measure::New => 1,
+        };
+        for places in places.values().filter(|places| !places.contains(&0)) {
+            usage.total += 1;
+            for place in places.iter().take(counted) {
+                usage.buckets[place - 1] += 1;
+            }
+        }
+        usage
+    }
+
     /// Copies the tenants and the keys of each, ascending.
     fn sorted(&self) -> Vec<TenantItems> {
         let mut keys: Vec<Key> = self.keys.iter().copied().collect();
@@ -202,7 +239,7 @@ impl Store for MemoryStore {
         let mut items = self.shared.items.write();
         items.keys.extend(self.staged_keys.drain());
         items.tenants.apply(&self.staged);
-        committed.apply(&self.staged);
+        committed.apply(&self.staged, &items.tenants);
         let added = self.staged.added_by_name(&items.tenants);
         self.shared.growth.lock().add(added, Instant::now());
         self.staged.clear();
@@ -214,7 +251,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn ingest(&mut self, tenant: &TenantName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         let ingest = self.ingest.as_mut().ok_or(StoreError::NoIngest)?;
         if !hashes.is_empty() {
             ingest.entry(tenant.clone()).or_default().extend(hashes);
@@ -315,7 +352,15 @@ impl StoreReader for MemoryReader {
         let is_before = |name: &str| range.begins_after(name);
         let mut listed = items.tenants.list(is_before, range.limit);
         listed.retain(|(name, _)| name.as_str().starts_with(&range.prefix));
-        Reading::Known(listed)
+        let tenants = listed.into_iter();
+        let tenants = tenants.filter_map(|(name, counts)| Some((name.into_tenant()?, counts)));
+        Reading::Known(tenants.collect())
+    }
+
+    fn usage(&self, _: &RwLockReadGuard<'_, CommittedState>, asked: &UsageOf) -> Reading<Scan> {
+        let items = self.shared.items.read();
+        let each = asked.tenants.iter().map(|it| items.usage(it, asked));
+        Reading::Known(Scan::Done(each.collect()))
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {

@@ -5,14 +5,14 @@
 //! are wrong.
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
-use crate::{Snapshot, StoreError, StoreReader, TenantCounts};
-use headcount_model::{Partition, Partitioning, TenantItems, TenantName};
+use crate::{GroupCounts, Snapshot, StoreError, StoreReader};
+use headcount_model::{GroupName, Partition, Partitioning, TenantItems};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// The tenant.
-    pub tenant: TenantName,
+    pub tenant: GroupName,
     /// The stored count, over all partitions.
     pub stored: u64,
     /// The number of stored items.
@@ -106,7 +106,7 @@ pub fn recount_part(
         }
         let mut known = vec![0; recounted.len()];
         if let Some((_, counts_of_it)) =
-            stored.take_if(|(known, _): &mut TenantCounts| *known == tenant)
+            stored.take_if(|(known, _): &mut GroupCounts| *known == tenant)
         {
             known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;

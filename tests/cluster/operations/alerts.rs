@@ -201,7 +201,7 @@ fn publish_a_fork(cluster: &Cluster, counter: &str) {
             sequence: 1,
         };
         let items = TenantItems {
-            tenant: TenantName::new("forked").expect("a name"),
+            tenant: TenantName::new("forked").expect("a name").into(),
             hashes: [ItemHash::of_id(id)].into(),
         };
         let bytes = encode(&Batch::new(batch_id, now_ms(), vec![items]));

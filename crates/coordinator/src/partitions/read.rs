@@ -9,7 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{Growth, Partition, Partitioning, TenantGrowth, TenantName};
-use headcount_rpc::{Answers, ContainsQuery, CountsQuery, ListQuery, Replica};
+use headcount_rpc::{Answers, ContainsQuery, CountsQuery, ListQuery, Replica, Scanned, UsageQuery};
 
 /// A query that can be divided among partitions.
 pub trait Divide: Combine {
@@ -52,6 +52,20 @@ impl Divide for ContainsQuery {
 
     fn sum(&self, answers: Vec<bool>) -> bool {
         answers.contains(&true)
+    }
+}
+
+impl Divide for UsageQuery {
+    fn sum(&self, answers: Vec<Scanned>) -> Scanned {
+        let add = |sum, part| match (sum, part) {
+            (Scanned::Usage(mut sums), Scanned::Usage(each)) => {
+                let both = sums.iter_mut().zip(&each);
+                both.for_each(|(sum, usage)| sum.add(usage));
+                Scanned::Usage(sums)
+            }
+            (refused @ Scanned::TooLarge { .. }, _) | (_, refused) => refused,
+        };
+        answers.into_iter().fold(self.nothing(), add)
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use headcount_model::{Partition, PartitionCounts, Partitioning, Requirement, TenantName};
-use headcount_rpc::{Answer, ContainsQuery, CountsQuery, ListQuery, Query};
+use headcount_rpc::{Answer, ContainsQuery, CountsQuery, ListQuery, Query, Scanned, UsageQuery};
 
 /// The answers to a read, in order of arrival.
 pub struct Selection<T> {
@@ -125,6 +125,22 @@ impl Combine for ContainsQuery {
 
     fn combine(&self, selection: &Selection<Self::Value>) -> bool {
         selection.chosen().any(|answer| answer.value.counted)
+    }
+}
+
+impl Combine for UsageQuery {
+    type Output = Scanned;
+
+    /// Takes one answer whole: the greatest count of each bucket would be the usage of no set of
+    /// events.
+    fn combine(&self, selection: &Selection<Scanned>) -> Scanned {
+        let sightings = |scanned: &&Scanned| match scanned {
+            Scanned::Usage(each) => each.iter().map(|usage| usage.sightings).sum(),
+            Scanned::TooLarge { sightings, .. } => *sightings,
+        };
+        let answers = selection.chosen().map(|answer| &answer.value);
+        let fullest = answers.max_by_key(sightings).cloned();
+        fullest.unwrap_or_else(|| self.nothing())
     }
 }
 

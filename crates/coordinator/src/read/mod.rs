@@ -11,6 +11,7 @@ mod fanout;
 mod hedging;
 pub(crate) mod meters;
 mod requirement;
+mod scan;
 
 pub use combine::{Combine, Selection};
 pub(super) use fanout::CounterReport;
@@ -96,6 +97,9 @@ pub enum ReadError {
     /// The limit of concurrent strong reads is reached.
     #[error("too many strong reads are running")]
     TooManyStrong,
+    /// The limit of long scans is reached, or one did not end in time.
+    #[error("too many scans of usage are running")]
+    TooManyScans,
 }
 
 /// The reading half of a coordinator.
@@ -191,7 +195,13 @@ impl Reader {
         let timed = Q::IS_LISTING.then_some(&self.listing_time);
         let left = || deadline.saturating_duration_since(Instant::now());
         let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
-        let gathered = self.hedged_query(&members, (delay, deadline), ask).await;
+        let gathered = match Q::WORK_TIME_MAX.is_zero() {
+            true => self.hedged_query(&members, (delay, deadline), ask).await,
+            false => {
+                let covered = (&requirement, floor.as_deref());
+                Box::pin(self.scan(&members, query, covered, deadline)).await
+            }
+        };
         timed.inspect(|last| last.note(now.elapsed()));
         let selection = match gathered {
             Ok(selection) => selection,

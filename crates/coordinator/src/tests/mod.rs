@@ -181,7 +181,7 @@ fn tenant() -> TenantName {
 
 fn items(id: u32) -> Vec<TenantItems> {
     vec![TenantItems {
-        tenant: tenant(),
+        tenant: tenant().into(),
         hashes: [ItemHash::of_id(&id.to_string())].into(),
     }]
 }

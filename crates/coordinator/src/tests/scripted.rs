@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use headcount_model::{
     AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Partition, Position,
-    Requirement, Sequence, TenantName,
+    Requirement, Sequence, TenantName, Usage,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
-    Listing, QueryError, ReadRequirement, Replica, Revision, Status,
+    Listing, QueryError, ReadRequirement, Replica, Revision, Scanned, Status, UsageQuery,
 };
 
 /// How a scripted counter answers.
@@ -255,6 +255,33 @@ impl Answers<ListQuery> for Scripted {
             tokio::time::sleep(PAGE_TIME).await;
             let (tenants, more) = (Vec::new(), false);
             let value = Listing { tenants, more };
+            Ok(Answer { coverage, value })
+        }
+        .boxed()
+    }
+}
+
+/// How long a scripted counter takes for a scan.
+pub(super) const SCAN_TIME: Duration = Duration::from_secs(10);
+
+/// The total is the count of the tenant. A scan counts as a query for it.
+impl Answers<UsageQuery> for Scripted {
+    fn read<'a>(
+        &'a self,
+        query: &'a UsageQuery,
+        asked: &'a ReadRequirement,
+    ) -> Answering<'a, UsageQuery> {
+        async move {
+            let one = CountsQuery([super::tenant()].into());
+            let Answer { coverage, value } = self.read(&one, asked).await?;
+            tokio::time::sleep(SCAN_TIME).await;
+            let (total, none) = (value[0][0], Usage::none(query.period()));
+            let usage = Usage {
+                total,
+                sightings: total,
+                ..none
+            };
+            let value = Scanned::Usage(vec![usage]);
             Ok(Answer { coverage, value })
         }
         .boxed()

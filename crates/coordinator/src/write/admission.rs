@@ -199,7 +199,7 @@ mod tests {
     fn waiting_items_count_as_much_as_the_memory_that_they_take() {
         for (chars, capacity) in [(1, 0), (60, 0), (60, 1), (1, 1_000)] {
             let items = TenantItems {
-                tenant: TenantName::new(&"t".repeat(chars)).expect("valid"),
+                tenant: TenantName::new(&"t".repeat(chars)).expect("valid").into(),
                 hashes: Vec::with_capacity(capacity).into(),
             };
             let memory = size_of::<TenantItems>() + chars + capacity * ITEM_HASH_BYTES;

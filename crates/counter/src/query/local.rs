@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::answer::CommittedGuard;
 use super::progress::Watching;
+use super::usage::LONG_SCANS_MAX;
 use super::waiting::Lack;
 use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
@@ -34,6 +35,8 @@ pub struct LocalCounter<R> {
     pub(crate) progress: Watching,
     pub(crate) is_alone: bool,
     disk_reads: Arc<Semaphore>,
+    /// Places for long scans.
+    pub(crate) scans: Arc<Semaphore>,
     disconnected: Disconnected,
 }
 
@@ -55,6 +58,7 @@ impl<R: StoreReader> LocalCounter<R> {
             progress,
             is_alone: false,
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
+            scans: Arc::new(Semaphore::new(LONG_SCANS_MAX)),
             disconnected: Arc::new(|| None),
         }
     }

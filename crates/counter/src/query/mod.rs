@@ -5,4 +5,5 @@
 pub(crate) mod answer;
 pub(crate) mod local;
 pub(crate) mod progress;
+pub(crate) mod usage;
 pub(crate) mod waiting;

@@ -183,7 +183,14 @@ mod tests {
     async fn append(log: &LocalLog, id: BatchId) {
         let tenant = TenantName::new("t").expect("valid");
         let hashes = [ItemHash::of_id("5")].into();
-        let batch = Batch::new(id, 0, vec![TenantItems { tenant, hashes }]);
+        let batch = Batch::new(
+            id,
+            0,
+            vec![TenantItems {
+                tenant: tenant.into(),
+                hashes,
+            }],
+        );
         log.append(Arc::new(batch)).await.expect("appended");
     }
 

@@ -94,6 +94,7 @@ mod tests {
         ItemHash, KeptGeneration, Partition, PartitionCounts, Partitioning, TenantName, TenantRange,
     };
     use headcount_store::memory::MemoryStore;
+    use headcount_store::usage::{Scan, UsageOf};
     use headcount_store::{
         CommittedState, Reading, Snapshot, Store, StoreShape, StoreStats, TenantCounts,
     };
@@ -133,6 +134,14 @@ mod tests {
             range: &TenantRange,
         ) -> Reading<Vec<TenantCounts>> {
             self.inside.list(committed, range)
+        }
+
+        fn usage(
+            &self,
+            committed: &RwLockReadGuard<'_, CommittedState>,
+            asked: &UsageOf,
+        ) -> Reading<Scan> {
+            self.inside.usage(committed, asked)
         }
 
         fn snapshot(&self) -> Result<Snapshot, StoreError> {

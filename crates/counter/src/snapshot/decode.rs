@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION,
+    POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
 };
 use headcount_model::{
-    Epoch, EpochPosition, Fields, ItemHash, Partition, Partitioning, Position, Sequence, Sequences,
-    TenantName,
+    Epoch, EpochPosition, Fields, GroupName, ItemHash, Partition, Partitioning, Position, Sequence,
+    Sequences,
 };
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
@@ -35,7 +35,7 @@ pub struct SnapshotDecoder {
     tenants: u64,
     items: u64,
     /// The tenant of the last group, and its last hash.
-    last: Option<(TenantName, ItemHash)>,
+    last: Option<(GroupName, ItemHash)>,
     failed: Option<SnapshotError>,
 }
 
@@ -167,7 +167,7 @@ impl SnapshotDecoder {
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
         match u32::from_le_bytes(fields.take()?) {
-            VERSION => {}
+            VERSION | VERSION_DATED => {}
             version => return Err(SnapshotError::Version(version)),
         }
         self.all.update(preamble);

@@ -7,10 +7,10 @@ use std::iter::Peekable;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    RANGES_MAX, VERSION,
+    RANGES_MAX, VERSION, VERSION_DATED,
 };
 use headcount_model::{
-    EpochKey, EpochPosition, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems, TenantName,
+    EpochKey, EpochPosition, GroupName, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems,
 };
 use headcount_store::{AllItems, CommittedState, ReadEpoch, Snapshot, StoreError, StoredPosition};
 
@@ -31,7 +31,7 @@ pub struct SnapshotEncoder {
     ranges_done: usize,
     frames: Frames,
     /// The tenant of the last key.
-    tenant: Option<TenantName>,
+    tenant: Option<GroupName>,
     /// Tenants and items so far.
     tenants: u64,
     items: u64,
@@ -74,7 +74,11 @@ impl SnapshotEncoder {
         content.extend_from_slice(&self.committed.partitioning().count().to_le_bytes());
         content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        let version = match self.committed.sightings() {
+            0 => VERSION,
+            _ => VERSION_DATED,
+        };
+        out.extend_from_slice(&version.to_le_bytes());
         self.frames.put_raw(&out);
         out.extend_from_slice(&self.frames.frame(&content));
         out
@@ -142,7 +146,7 @@ impl SnapshotEncoder {
     }
 
     fn end(&mut self) -> Result<Vec<u8>, StoreError> {
-        if self.items != self.committed.items() {
+        if self.items != self.committed.keys() {
             // Counts and keys that differ must not spread. Verifying this store shows where they
             // differ.
             return Err(StoreError::Poisoned);

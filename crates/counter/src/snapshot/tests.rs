@@ -28,7 +28,7 @@ fn snapshot(items: &Items, epochs: &[(u128, u64, u64)]) -> Snapshot {
     };
     let mut store = MemoryStore::new(shape);
     for (name, hashes) in items {
-        let tenant = TenantName::new(name).expect("valid");
+        let tenant = GroupName::new(name).expect("valid");
         store
             .insert(Partition(0), &tenant, hashes)
             .expect("inserted");
@@ -247,7 +247,7 @@ fn a_snapshot_that_cannot_be_read_never_ends() {
     let items = Items::from([("a".to_owned(), hashes)]);
     let one = || {
         Ok(TenantItems {
-            tenant: TenantName::new("a").expect("valid"),
+            tenant: GroupName::new("a").expect("valid"),
             hashes: [hash(1)].into(),
         })
     };

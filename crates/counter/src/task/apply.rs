@@ -4,7 +4,9 @@
 //! the number of distinct hashes among them. The seen-set ensures this; the position only saves
 //! work and records coverage.
 
-use headcount_model::{Acceptance, Batch, BatchId, NewItems, Verdict};
+use headcount_model::{
+    Acceptance, Batch, BatchId, Marks, NewItems, TenantItems, Verdict, has_events,
+};
 use headcount_store::{Store, StoreError};
 
 /// The outcome of applying a batch.
@@ -41,12 +43,12 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     // its last batch only, and a cloned coordinator that lags sends other items under an earlier
     // sequence.
     let mut marks = batch.unmarked();
-    let count = store.insert_all(id.partition, batch.tenants(), marks.as_mut())?;
+    let (count, sightings) = insert(store, batch, marks.as_mut())?;
     let new = NewItems {
         count,
         marks: marks.unwrap_or_default(),
     };
-    if verdict == Verdict::Applied && count == 0 {
+    if verdict == Verdict::Applied && count == 0 && sightings == 0 {
         tracing::debug!("batch was applied before");
         return Ok((Applied::Skipped, new));
     }
@@ -62,6 +64,38 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
         fork: verdict != Verdict::New,
     };
     Ok((counted, new))
+}
+
+/// Inserts the keys of a batch. Returns the numbers of new ids and of new sightings.
+///
+/// The id of an event is derived here. As an entry of its own it could come in another batch, or
+/// not at all.
+fn insert(
+    store: &mut impl Store,
+    batch: &Batch,
+    marks: Option<&mut Marks>,
+) -> Result<(u64, u64), StoreError> {
+    let (partition, groups) = (batch.id().partition, batch.tenants());
+    if !has_events(groups) {
+        return Ok((store.insert_all(partition, groups, marks)?, 0));
+    }
+    // In the order of the batch, by which marks go.
+    let mut ids: Vec<TenantItems> = Vec::new();
+    for group in groups {
+        let tenant = group.tenant.tenant();
+        match ids.last_mut() {
+            Some(last) if last.tenant.as_str() == tenant.as_str() => {
+                last.hashes.extend_from_slice(&group.hashes);
+            }
+            _ => ids.push(TenantItems {
+                tenant: tenant.into(),
+                hashes: group.hashes.clone(),
+            }),
+        }
+    }
+    let new = store.insert_all(partition, &ids, marks)?;
+    let dated = groups.partition_point(|group| group.tenant.is_sightings());
+    Ok((new, store.insert_all(partition, &groups[..dated], None)?))
 }
 
 /// Records accepted losses as applied, so that nothing waits for them. The counter's task decides
@@ -103,7 +137,9 @@ mod tests {
 
     fn batch(epoch: u128, sequence: u64, posted: &Posted) -> Batch {
         let items = posted.iter().map(|(tenant, id)| TenantItems {
-            tenant: TenantName::new(&format!("t{tenant}")).expect("valid"),
+            tenant: TenantName::new(&format!("t{tenant}"))
+                .expect("valid")
+                .into(),
             hashes: [ItemHash::of_id(&id.to_string())].into(),
         });
         let id = BatchId {

@@ -66,7 +66,7 @@ fn tenant() -> TenantName {
 
 fn batch(epoch: u128, sequence: Sequence, ids: &[u32]) -> Arc<Batch> {
     let items = TenantItems {
-        tenant: tenant(),
+        tenant: tenant().into(),
         hashes: ids
             .iter()
             .map(|id| ItemHash::of_id(&id.to_string()))

@@ -9,14 +9,14 @@ use tokio::sync::{mpsc, oneshot};
 use super::{CounterError, CounterTask};
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
-use headcount_model::{ItemHash, Position, TenantName};
+use headcount_model::{GroupName, ItemHash, Position};
 use headcount_store::{Store, StoreError};
 
 /// Items per command while a snapshot is ingested.
 const INGEST_ITEMS_MAX: usize = 16_384;
 
 /// Keys of a snapshot, by tenant.
-pub(crate) type SnapshotKeys = Vec<(TenantName, Vec<ItemHash>)>;
+pub(crate) type SnapshotKeys = Vec<(GroupName, Vec<ItemHash>)>;
 
 /// A command to the task.
 pub(crate) enum Command {
@@ -255,7 +255,7 @@ mod tests {
     async fn the_keys_of_a_snapshot_count_only_once_it_is_finished() {
         let world = World::start();
         world.control.send(Command::Begin).await.expect("it runs");
-        let tenant = TenantName::new("t").expect("valid");
+        let tenant = GroupName::new("t").expect("valid");
         let keys = Command::Keys(vec![(tenant, vec![ItemHash::of_id("1")])]);
         world.control.send(keys).await.expect("it runs");
         assert_eq!(world.state().await, (0, false));

@@ -263,7 +263,7 @@ mod tests {
     fn batch(sequence: Sequence, items: u64) -> Arc<Batch> {
         let hashes = (0..items).map(|item| ItemHash::of_id(&format!("{sequence}-{item}")));
         let items = TenantItems {
-            tenant: TenantName::new("t").expect("valid"),
+            tenant: TenantName::new("t").expect("valid").into(),
             hashes: hashes.collect(),
         };
         let id = BatchId {

@@ -49,7 +49,7 @@ fn batch(sequence: u64, ids: &[u32]) -> Arc<Batch> {
         .map(|id| ItemHash::of_id(&id.to_string()))
         .collect();
     let items = TenantItems {
-        tenant: tenant(),
+        tenant: tenant().into(),
         hashes: hashes.into_iter().collect(),
     };
     Arc::new(Batch::new(id(1, sequence), 0, vec![items]))

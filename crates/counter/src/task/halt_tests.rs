@@ -90,7 +90,7 @@ pub(crate) fn tenant() -> TenantName {
 
 fn batch(sequence: u64) -> Next {
     let items = TenantItems {
-        tenant: tenant(),
+        tenant: tenant().into(),
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     };
     let id = BatchId {

@@ -208,7 +208,7 @@ where
     if !grant.is_valid(&app.keys) {
         return Err(unauthorized());
     }
-    grant.check_all(items.tenants.iter().map(|items| &items.tenant))?;
+    grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
     grant.take_items(items.count)?;
     // The coordinator has its own limit for what waits.
     let held = (!items.left_out.is_empty()).then_some(permit);

@@ -112,7 +112,7 @@ mod tests {
             sequence,
         };
         let items = TenantItems {
-            tenant: TenantName::new("t").expect("valid"),
+            tenant: TenantName::new("t").expect("valid").into(),
             hashes: [ItemHash::of_id(&sequence.to_string())].into(),
         };
         Batch::new(id, 0, vec![items])

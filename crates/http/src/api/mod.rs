@@ -12,6 +12,7 @@ pub(crate) mod item_schema;
 pub(crate) mod items;
 pub(crate) mod loss;
 pub(crate) mod tenants;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 
@@ -98,6 +99,8 @@ pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(counts::get_count))
         .routes(routes!(counts::get_counts))
         .routes(routes!(tenants::get_tenants))
+        .routes(routes!(usage::get_usage))
+        .routes(routes!(usage::get_all_usage))
         .routes(routes!(growth::get_growing))
         .routes(routes!(counters::get_counters))
         .routes(routes!(health::healthz))

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::counts::{TenantCount, read_with, row};
 use crate::app::App;
@@ -36,6 +36,26 @@ const LARGE_PAGES_MAX: usize = 4;
 const PAGE_DEFAULT: u64 = 100;
 
 static LARGE_PAGES: Semaphore = Semaphore::const_new(LARGE_PAGES_MAX);
+
+/// Which tenants a page has.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `range` parses the parameters"
+)]
+pub(super) struct PageParams {
+    /// Lists only tenants with this prefix.
+    #[param(nullable = false, max_length = 256)]
+    prefix: Option<String>,
+    /// Maximum number of tenants in the page; 100 by default. A page may have fewer although more
+    /// follow: only the last one has no `next_cursor`.
+    #[param(nullable = false, minimum = 1, maximum = 10_000)]
+    limit: Option<u64>,
+    /// The `next_cursor` of the previous page.
+    #[param(nullable = false, max_length = 256)]
+    cursor: Option<String>,
+}
 
 /// A page of tenants.
 #[derive(Debug, Serialize, ToSchema)]
@@ -69,29 +89,7 @@ pub(crate) struct TenantsAnswer {
     get,
     path = "/tenants",
     tag = "counts",
-    params(
-        (
-            "prefix" = Option<String>,
-            Query,
-            description = "Lists only tenants with this prefix.",
-            max_length = 256,
-        ),
-        (
-            "limit" = Option<u64>,
-            Query,
-            description = "Maximum number of tenants in the page; 100 by default. A page may \
-                have fewer although more follow: only the last one has no `next_cursor`.",
-            minimum = 1,
-            maximum = 10_000,
-        ),
-        (
-            "cursor" = Option<String>,
-            Query,
-            description = "The `next_cursor` of the previous page.",
-            max_length = 256,
-        ),
-        super::ReadParams,
-    ),
+    params(PageParams, super::ReadParams),
     responses(
         (status = 200, description = "A page of tenants.", body = TenantsAnswer),
         super::ReadProblems,
@@ -107,6 +105,33 @@ pub(crate) async fn get_tenants(
     let mut range = range(&query)?;
     let _permit = admit(&mut range.limit, &LARGE_PAGES);
     let mut options = query.read_options(app.coordinator.partitioning())?;
+    let page = page(&app, (&caller, &grant), range, &mut options).await?;
+    let tenants = page.tenants.iter().map(|(name, count)| row(name, *count));
+    let answer = TenantsAnswer {
+        tenants: tenants.collect(),
+        next_cursor: page.next_cursor,
+        exact: page.exact,
+        missing_partitions: page.missing_partitions,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// The tenants of a page, with their counts.
+pub(super) struct TenantsPage {
+    pub(super) tenants: Vec<(TenantName, u64)>,
+    pub(super) next_cursor: Option<String>,
+    pub(super) exact: bool,
+    pub(super) missing_partitions: BTreeSet<Partition>,
+}
+
+/// Reads the first tenants of `range` that the request may name. If it waits for an exact answer in
+/// vain, it changes `options` so that further reads do not.
+pub(super) async fn page(
+    app: &App,
+    (caller, grant): (&Caller, &Grant),
+    range: TenantRange,
+    options: &mut ReadOptions,
+) -> Result<TenantsPage, Problem> {
     let mut parts = match grant.restricted() {
         None => vec![Part::Range(range)],
         Some(key) => parts_of(key, &range),
@@ -125,7 +150,7 @@ pub(crate) async fn get_tenants(
                 "The tenants of the key could not be read in time.",
             ));
         }
-        let read = part.read(&app, &caller, options.clone()).await?;
+        let read = part.read(app, caller, options.clone()).await?;
         exact &= read.exact;
         if !read.exact && read.missing.is_empty() {
             // Each further part would wait as long for the same, in vain.
@@ -136,19 +161,15 @@ pub(crate) async fn get_tenants(
         (tenants, more) = (found, has_more || parts.peek().is_some());
     }
     let last = tenants.last().map(|(name, _)| name.to_string());
-    let answer = TenantsAnswer {
-        tenants: tenants
-            .iter()
-            .map(|(name, count)| row(name, *count))
-            .collect(),
+    Ok(TenantsPage {
+        tenants,
         next_cursor: last.filter(|_| more),
         exact,
         missing_partitions,
-    };
-    app.large_answer(&grant, &answer)
+    })
 }
 
-fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
+pub(super) fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
     let limit = query.number("limit", 1, PAGE_MAX)?.unwrap_or(PAGE_DEFAULT);
     let prefix = query.text("prefix", TENANT_CHARS_MAX)?;
     let after = query.text("cursor", TENANT_CHARS_MAX)?;

@@ -40,10 +40,11 @@ use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, GROWTH_PATH, LIST_PATH,
     Message, NODE_COUNTS_PATH, NodeCountsGroup, Request as Asked, SNAPSHOT_PATH, STATUS_PATH,
-    WAIT_MAX,
+    USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answers, ContainsQuery, ListQuery, Peer, Query, QueryError, ReadRequirement, Status,
+    UsageQuery,
 };
 use headcount_runtime::supervisor::Supervisor;
 use served::ServedCounters;
@@ -147,6 +148,7 @@ pub fn counter_routes(app: CounterApp) -> Routes {
         .route(NODE_COUNTS_PATH, post(post_node_counts))
         .route(CONTAINS_PATH, post(post_query::<ContainsQuery>))
         .route(LIST_PATH, post(post_query::<ListQuery>))
+        .route(USAGE_PATH, post(post_query::<UsageQuery>))
         .route(STATUS_PATH, get(get_status))
         .route(GROWTH_PATH, get(get_growth))
         .route(SNAPSHOT_PATH, get(get_snapshot))
@@ -589,7 +591,13 @@ pub(crate) mod tests {
                 assert!(challenge.starts_with("Headcount-MAC "), "{challenge}");
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));
             }
-            for path in [COUNTS_PATH, NODE_COUNTS_PATH, CONTAINS_PATH, LIST_PATH] {
+            for path in [
+                COUNTS_PATH,
+                NODE_COUNTS_PATH,
+                CONTAINS_PATH,
+                LIST_PATH,
+                USAGE_PATH,
+            ] {
                 let refused = node.post(path, headers, NO_QUERY).await;
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));
             }

@@ -17,7 +17,7 @@ use super::params::tenant;
 use crate::body::memory_budget::{Client, network};
 use crate::error::Problem;
 use headcount_keys::{AccessKey, ActiveKey, Keys, Scope};
-use headcount_model::TenantName;
+use headcount_model::{CheckedTenant, TenantName};
 use headcount_runtime::clock::now_ms;
 use headcount_telemetry as telemetry;
 
@@ -34,10 +34,11 @@ enum Needed {
 
 /// What the routes require, by method and path. A path that ends in `*` stands for all that begin
 /// like it. Nodes and operators show the cluster's secret to the internal routes.
-const ROUTES: [(&str, &str, Needed); 20] = [
+const ROUTES: [(&str, &str, Needed); 21] = [
     ("POST", "/items", Needed::One(Scope::Write)),
     ("GET", "/items/*", Needed::One(Scope::Read)),
     ("GET", "/counts", Needed::One(Scope::Read)),
+    ("GET", "/usage", Needed::One(Scope::Read)),
     ("GET", "/tenants", Needed::One(Scope::Read)),
     ("GET", "/tenants/growing", Needed::One(Scope::Read)),
     ("GET", "/counters", Needed::One(Scope::Metrics)),
@@ -188,7 +189,7 @@ impl Grant {
     /// Checks whether the request may name all of these tenants.
     pub(crate) fn check_all<'t>(
         &self,
-        mut tenants: impl Iterator<Item = &'t TenantName>,
+        mut tenants: impl Iterator<Item = CheckedTenant<'t>>,
     ) -> Result<(), Problem> {
         match self.restricted() {
             None => Ok(()),

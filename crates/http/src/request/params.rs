@@ -44,6 +44,22 @@ pub(crate) const TENANTS_PARAMS: &[&str] = &[
     "consistency",
     "timeout_ms",
 ];
+/// The parameters of `GET /usage`.
+pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
+    "prefix",
+    "limit",
+    "cursor",
+    "from",
+    "to",
+    "step",
+    "tz",
+    "measure",
+    "after",
+    "consistency",
+    "timeout_ms",
+];
+/// The parameters of `GET /items/{tenant}/usage`: those without a page.
+pub(crate) const USAGE_PARAMS: &[&str] = ALL_USAGE_PARAMS.split_at(3).1;
 
 /// Maximum number of characters of an unknown parameter's name that are compared and reported.
 const UNKNOWN_CHARS_MAX: usize = 64;

@@ -187,6 +187,7 @@ mod repair;
 mod run;
 #[cfg(any(test, fuzzing))]
 mod sample;
+mod scan;
 #[cfg(any(test, fuzzing, feature = "test-util"))]
 pub mod sim_disk;
 

@@ -8,12 +8,13 @@
 use std::collections::BTreeSet;
 
 use headcount_model::{
-    Epoch, EpochKey, EpochPosition, Partitioning, Position, Requirement, TenantName,
+    Epoch, EpochKey, EpochPosition, GroupName, Partitioning, Position, Requirement,
 };
 
 use super::distinct::DistinctNames;
 use super::recent_epochs::RecentEpochs;
 use super::stored_position::EpochSpill;
+use super::tenants::Tenants;
 use crate::{StoreError, StoredPosition, WriteBatch};
 
 /// Totals and position of one commit. Copies share most of it.
@@ -22,6 +23,8 @@ pub struct CommittedState {
     partitioning: Partitioning,
     tenants: DistinctNames,
     items: u64,
+    /// The keys that are not items. A checkpoint omits their number: the runs have it.
+    pub(crate) sightings: u64,
     pub(crate) position: StoredPosition,
     /// The number of commits since the store was opened, and of those that were recovered then.
     commits: u64,
@@ -48,6 +51,7 @@ impl CommittedState {
             partitioning,
             tenants,
             items,
+            sightings: 0,
             position: position.into(),
             commits: 0,
             recent: RecentEpochs::default(),
@@ -83,6 +87,18 @@ impl CommittedState {
     #[must_use]
     pub fn items(&self) -> u64 {
         self.items
+    }
+
+    /// The number of sightings of all tenants.
+    #[must_use]
+    pub fn sightings(&self) -> u64 {
+        self.sightings
+    }
+
+    /// The number of keys of all kinds.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.items + self.sightings
     }
 
     /// The applied batches.
@@ -127,11 +143,13 @@ impl CommittedState {
         self.complete
     }
 
-    /// Applies one commit. None of its epochs may be cold.
-    pub(crate) fn apply(&mut self, staged: &WriteBatch) {
+    /// Applies one commit, whose groups `tenants` has by now. None of its epochs may be cold.
+    pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &Tenants) {
         self.commits += 1;
         self.tenants.add(staged.tenants());
-        self.items += staged.added().map(|(.., added)| added).sum::<u64>();
+        let sightings = staged.added_sightings(tenants);
+        self.items += staged.added().map(|(.., added)| added).sum::<u64>() - sightings;
+        self.sightings += sightings;
         for &(id, checksum) in staged.records() {
             self.position.live.record(id, checksum);
             self.recent.note(self.commits, (id.partition, id.epoch));
@@ -141,10 +159,13 @@ impl CommittedState {
         }
     }
 
-    /// Counts `items` ingested items of a tenant.
-    pub(crate) fn add_ingested(&mut self, tenant: &TenantName, items: u64) {
+    /// Counts `items` ingested keys of a group.
+    pub(crate) fn add_ingested(&mut self, tenant: &GroupName, items: u64) {
         self.tenants.add(std::slice::from_ref(tenant));
-        self.items += items;
+        match tenant.is_sightings() {
+            true => self.sightings += items,
+            false => self.items += items,
+        }
     }
 
     /// Ends an ingest: the position becomes the union of both, and the state complete if `complete`

@@ -7,7 +7,7 @@
 //! tells how dense they are (Beyer et al., "On synopses for distinct-value estimation under
 //! multiset operations", SIGMOD 2007). The standard error is 1/√(k − 2), which is 0.8 %.
 
-use headcount_model::TenantName;
+use headcount_model::GroupName;
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
 
@@ -32,11 +32,13 @@ impl DistinctNames {
         &self.0
     }
 
-    /// Adds names. Each kept hash moves at most once for all of them.
-    pub(crate) fn add(&mut self, names: &[TenantName]) {
+    /// Adds the names of tenants, and ignores those of sightings. Each kept hash moves at most
+    /// once for all of them.
+    pub(crate) fn add(&mut self, names: &[GroupName]) {
         let kept = &mut self.0;
         let greatest = kept.get(KEPT - 1).copied().unwrap_or(u64::MAX);
-        let hashes = names.iter().map(|it| name_hash(it.as_str(), STORED_SEEDS));
+        let tenants = names.iter().filter(|name| !name.is_sightings());
+        let hashes = tenants.map(|it| name_hash(it.as_str(), STORED_SEEDS));
         let is_new = |hash: &u64| *hash <= greatest && kept.binary_search(hash).is_err();
         let mut new: Vec<u64> = hashes.filter(is_new).collect();
         new.sort_unstable();
@@ -69,7 +71,7 @@ mod tests {
     use super::*;
 
     fn names(numbers: impl IntoIterator<Item = usize>) -> DistinctNames {
-        let name = |number| TenantName::new(&format!("tenant-{number}")).expect("valid");
+        let name = |number| GroupName::new(&format!("tenant-{number}")).expect("valid");
         let all: Vec<_> = numbers.into_iter().map(name).collect();
         let mut names = DistinctNames::default();
         all.chunks(700).for_each(|some| names.add(some));

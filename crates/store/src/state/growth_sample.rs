@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use headcount_model::{Growth, TenantGrowth, TenantName};
+use headcount_model::{GroupName, Growth, TenantGrowth};
 
 /// Number of items in a full sample. Of a tenant with 1 % of all new items it has about 40.
 const SAMPLE_ITEMS: usize = 4_096;
@@ -35,7 +35,7 @@ struct Window {
     /// Number of new items.
     items: u64,
     /// The tenants of the sampled items.
-    sample: Vec<TenantName>,
+    sample: Vec<GroupName>,
     /// Number of items to skip before the next one enters the full sample.
     skip: u64,
     /// `W` in the paper: the distribution of the greatest random key in the sample.
@@ -55,7 +55,7 @@ impl GrowthSample {
     /// Adds the counts that a commit at `now` has added.
     pub(crate) fn add<'t>(
         &mut self,
-        added: impl Iterator<Item = (&'t TenantName, u64)>,
+        added: impl Iterator<Item = (&'t GroupName, u64)>,
         now: Instant,
     ) {
         let age = now.saturating_duration_since(self.present.begun);
@@ -63,7 +63,7 @@ impl GrowthSample {
             let old = std::mem::replace(&mut self.present, Window::new(now));
             self.last = (age < 2 * WINDOW).then_some(old);
         }
-        for (tenant, count) in added {
+        for (tenant, count) in added.filter(|(name, _)| !name.is_sightings()) {
             self.present.add(tenant, count, &mut self.random);
         }
     }
@@ -73,18 +73,18 @@ impl GrowthSample {
         let is_recent = |window: &&Window| now.saturating_duration_since(window.begun) < 2 * WINDOW;
         let windows = [self.last.as_ref(), Some(&self.present)];
         let windows: Vec<&Window> = windows.into_iter().flatten().filter(is_recent).collect();
-        let mut estimates: HashMap<&TenantName, f64> = HashMap::new();
+        let mut estimates: HashMap<&GroupName, f64> = HashMap::new();
         for window in &windows {
             let weight = window.items as f64 / window.sample.len().max(1) as f64;
             for tenant in &window.sample {
                 *estimates.entry(tenant).or_default() += weight;
             }
         }
-        let mut fastest: Vec<(&TenantName, f64)> = estimates.into_iter().collect();
+        let mut fastest: Vec<(&GroupName, f64)> = estimates.into_iter().collect();
         fastest.sort_unstable_by(|(a, of_a), (b, of_b)| of_b.total_cmp(of_a).then(a.cmp(b)));
         let named = fastest.into_iter().take(limit);
         let named = named.map(|(tenant, new)| TenantGrowth {
-            tenant: tenant.clone(),
+            tenant: tenant.tenant().into(),
             new: new.round() as u64,
         });
         let begun = windows.first().map_or(now, |window| window.begun);
@@ -110,7 +110,7 @@ impl Window {
         }
     }
 
-    fn add(&mut self, tenant: &TenantName, count: u64, random: &mut Random) {
+    fn add(&mut self, tenant: &GroupName, count: u64, random: &mut Random) {
         self.items += count;
         let mut left = count;
         if self.sample.len() < SAMPLE_ITEMS {
@@ -169,8 +169,8 @@ impl Random {
 mod tests {
     use super::*;
 
-    fn name(number: usize) -> TenantName {
-        TenantName::new(&format!("t{number}")).expect("a name")
+    fn name(number: usize) -> GroupName {
+        GroupName::new(&format!("t{number}")).expect("a name")
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
             let begun = Instant::now();
             let mut sample = GrowthSample::new(begun);
             let mut random = Random(at_once);
-            let names: Vec<TenantName> = (0..20).map(name).collect();
+            let names: Vec<GroupName> = (0..20).map(name).collect();
             let mut expected = [0_u64; 20];
             let mut total = 0;
             while total < ITEMS {

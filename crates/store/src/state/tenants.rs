@@ -1,4 +1,5 @@
-//! The tenants of a memtable: their names, and how many of its keys each has.
+//! The tenants of a memtable: their names, and how many of its keys each has. To the engine, a
+//! group of sightings is a tenant like any other.
 //!
 //! Invariant: numbers start at 0, in order of first appearance, without gaps. A tenant's count is
 //! the number of its keys in the same memtable.
@@ -6,11 +7,11 @@
 use std::collections::BinaryHeap;
 use std::ops::Range;
 
-use headcount_model::{Partition, Partitioning, TenantName};
+use headcount_model::{GroupName, Partition, Partitioning};
 
 use crate::util::hash::{name_hash, random};
 use crate::util::hash_index::HashIndex;
-use crate::{TenantCounts, WriteBatch};
+use crate::{GroupCounts, WriteBatch};
 
 /// Memory of a tenant in bytes: its name, its count, its slots in an index that is half full, and
 /// a share of what doubling leaves unused.
@@ -25,7 +26,7 @@ pub struct TenantNumber(pub u32);
 /// See the module documentation.
 pub(crate) struct Tenants {
     partitioning: Partitioning,
-    names: Vec<TenantName>,
+    names: Vec<GroupName>,
     /// Numbers by the hash of the name. A table with room for all tenants that a memtable can have
     /// would mostly be empty, and would not fit into the processor's caches.
     numbers: HashIndex,
@@ -35,10 +36,11 @@ pub(crate) struct Tenants {
     /// partitions.
     counts: Vec<u64>,
     long_names_bytes: usize,
+    has_sightings: bool,
 }
 
 /// Memory in bytes that a name takes beside its place.
-pub(crate) fn long_name_bytes(name: &TenantName) -> usize {
+pub(crate) fn long_name_bytes(name: &GroupName) -> usize {
     let length = name.as_str().len();
     if length > INLINE_BYTES { length } else { 0 }
 }
@@ -54,6 +56,7 @@ impl Tenants {
             seeds: (random(), random()),
             counts: Vec::new(),
             long_names_bytes: 0,
+            has_sightings: false,
         }
     }
 
@@ -72,8 +75,13 @@ impl Tenants {
         self.names.len()
     }
 
+    /// Whether any of the names is that of sightings.
+    pub(crate) fn has_sightings(&self) -> bool {
+        self.has_sightings
+    }
+
     /// The names, by number.
-    pub(crate) fn names(&self) -> &[TenantName] {
+    pub(crate) fn names(&self) -> &[GroupName] {
         &self.names
     }
 
@@ -106,11 +114,11 @@ impl Tenants {
     /// misses at the same time.
     pub(crate) fn numbers<'n>(
         &self,
-        names: impl Iterator<Item = &'n TenantName> + Clone,
+        names: impl Iterator<Item = &'n GroupName> + Clone,
         unknown: TenantNumber,
         numbers: &mut Vec<TenantNumber>,
     ) {
-        let hash = |name: &TenantName| name_hash(name.as_str(), self.seeds);
+        let hash = |name: &GroupName| name_hash(name.as_str(), self.seeds);
         let hashes: Vec<u64> = names.clone().map(hash).collect();
         self.numbers.touch(hashes.iter().copied());
         numbers.clear();
@@ -160,21 +168,22 @@ impl Tenants {
     }
 
     /// Adds a tenant, which must be absent. Returns its number.
-    pub(crate) fn add(&mut self, name: TenantName) -> TenantNumber {
+    pub(crate) fn add(&mut self, name: GroupName) -> TenantNumber {
         let number = TenantNumber(self.names.len() as u32);
         self.extend(&[name]);
         number
     }
 
     /// Adds tenants, which must be absent and differ from each other.
-    fn extend(&mut self, names: &[TenantName]) {
-        let hash = |name: &TenantName| name_hash(name.as_str(), self.seeds);
+    fn extend(&mut self, names: &[GroupName]) {
+        let hash = |name: &GroupName| name_hash(name.as_str(), self.seeds);
         let (first, end) = (self.names.len(), self.names.len() + names.len());
         if end > self.numbers.capacity() {
             self.numbers = HashIndex::new(2 * end, self.names.iter().map(hash));
         }
         self.numbers.extend(first, names.iter().map(hash));
         self.long_names_bytes += names.iter().map(long_name_bytes).sum::<usize>();
+        self.has_sightings |= names.iter().any(GroupName::is_sightings);
         self.names.extend_from_slice(names);
         self.counts
             .resize(end * usize::from(self.partitioning.count()), 0);
@@ -202,7 +211,7 @@ impl Tenants {
     /// Lists up to `limit` tenants in ascending byte order, beginning with the first for which
     /// `is_before` is false.
     #[cfg(any(test, feature = "test-util"))]
-    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<TenantCounts> {
+    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
         let mut least = BinaryHeap::new();
         self.keep_least(0..self.len(), is_before, (&mut least, limit));
         let listed = least.into_sorted_vec().into_iter();
@@ -217,7 +226,7 @@ impl Tenants {
         &self,
         numbers: Range<usize>,
         is_before: impl Fn(&str) -> bool,
-        (least, limit): (&mut BinaryHeap<(TenantName, TenantNumber)>, usize),
+        (least, limit): (&mut BinaryHeap<(GroupName, TenantNumber)>, usize),
     ) {
         for (name, number) in self.names[numbers.clone()].iter().zip(numbers) {
             let greatest = least.peek().filter(|_| least.len() >= limit);
@@ -241,17 +250,13 @@ pub(crate) fn add_up(sums: &mut [u64], counts: &[u64]) {
 /// The tenants of a memtable at one moment.
 pub(crate) struct TenantsCopy {
     partitioning: Partitioning,
-    names: Vec<TenantName>,
+    names: Vec<GroupName>,
     counts: Vec<u64>,
 }
 
 impl TenantsCopy {
     /// Makes it from [`Tenants::names`] and [`Tenants::counts`] of the same commit.
-    pub(crate) fn new(
-        partitioning: Partitioning,
-        names: Vec<TenantName>,
-        counts: Vec<u64>,
-    ) -> Self {
+    pub(crate) fn new(partitioning: Partitioning, names: Vec<GroupName>, counts: Vec<u64>) -> Self {
         Self {
             partitioning,
             names,
@@ -260,15 +265,15 @@ impl TenantsCopy {
     }
 
     /// The names, by number.
-    pub(crate) fn names(&self) -> &[TenantName] {
+    pub(crate) fn names(&self) -> &[GroupName] {
         &self.names
     }
 
     /// The tenants with their counts, ascending.
-    pub(crate) fn into_sorted(self) -> Vec<TenantCounts> {
+    pub(crate) fn into_sorted(self) -> Vec<GroupCounts> {
         let partitions = usize::from(self.partitioning.count());
         let counts = self.counts.chunks(partitions).map(Into::into);
-        let mut tenants: Vec<TenantCounts> = self.names.into_iter().zip(counts).collect();
+        let mut tenants: Vec<GroupCounts> = self.names.into_iter().zip(counts).collect();
         tenants.sort_unstable();
         tenants
     }

@@ -5,7 +5,7 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{BatchId, Partition, TenantName};
+use headcount_model::{BatchId, GroupName, Partition};
 
 use super::tenants::Tenants;
 use crate::{Key, StoreError, TenantNumber};
@@ -14,8 +14,8 @@ use crate::{Key, StoreError, TenantNumber};
 /// batches.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WriteBatch {
-    tenants: Vec<TenantName>,
-    numbers: HashMap<TenantName, TenantNumber>,
+    tenants: Vec<GroupName>,
+    numbers: HashMap<GroupName, TenantNumber>,
     added: Vec<(TenantNumber, Partition, u64)>,
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
@@ -30,7 +30,7 @@ impl WriteBatch {
     pub(crate) fn number_or_new(
         &mut self,
         committed: &Tenants,
-        tenant: &TenantName,
+        tenant: &GroupName,
     ) -> Result<TenantNumber, StoreError> {
         if let Some(number) = self.numbers.get(tenant) {
             return Ok(*number);
@@ -93,7 +93,7 @@ impl WriteBatch {
             let Some(number) = keys.first().map(Key::tenant) else {
                 continue;
             };
-            let name = name_of(number, committed, &self.tenants).map(TenantName::as_str);
+            let name = name_of(number, committed, &self.tenants).map(GroupName::as_str);
             let of_tenant = partitioning.of_tenant(name.unwrap_or_default());
             for key in keys {
                 self.add(number, of_tenant.of(&key.hash()), 1);
@@ -112,7 +112,7 @@ impl WriteBatch {
     }
 
     /// New tenants, in order of their numbers, which continue those of the memtable.
-    pub(crate) fn tenants(&self) -> &[TenantName] {
+    pub(crate) fn tenants(&self) -> &[GroupName] {
         &self.tenants
     }
 
@@ -125,10 +125,21 @@ impl WriteBatch {
     pub(crate) fn added_by_name<'t>(
         &'t self,
         committed: &'t Tenants,
-    ) -> impl Iterator<Item = (&'t TenantName, u64)> {
+    ) -> impl Iterator<Item = (&'t GroupName, u64)> {
         let name = |number: TenantNumber| committed.names().get(number.0 as usize);
         self.added()
             .filter_map(move |(number, _, added)| Some((name(number)?, added)))
+    }
+
+    /// The number of added sightings, whose groups `committed` has by now.
+    pub(crate) fn added_sightings(&self, committed: &Tenants) -> u64 {
+        // Plain posts are spared a look at each name.
+        if !committed.has_sightings() {
+            return 0;
+        }
+        let added = self.added_by_name(committed);
+        let sightings = added.filter(|(name, _)| name.is_sightings());
+        sightings.map(|(_, added)| added).sum()
     }
 
     /// Applied batches with their checksums, in the order in which they were applied.
@@ -160,8 +171,8 @@ impl WriteBatch {
 fn name_of<'t>(
     number: TenantNumber,
     committed: &'t Tenants,
-    staged: &'t [TenantName],
-) -> Option<&'t TenantName> {
+    staged: &'t [GroupName],
+) -> Option<&'t GroupName> {
     let (names, at) = (committed.names(), number.0 as usize);
     let new = || staged.get(at.checked_sub(names.len())?);
     names.get(at).or_else(new)

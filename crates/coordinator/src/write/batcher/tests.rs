@@ -110,7 +110,7 @@ pub(crate) fn start_watched(
 
 pub(crate) fn items(id: u32) -> Vec<TenantItems> {
     vec![TenantItems {
-        tenant: TenantName::new("t").expect("valid"),
+        tenant: TenantName::new("t").expect("valid").into(),
         hashes: [ItemHash::of_id(&id.to_string())].into(),
     }]
 }

@@ -15,7 +15,7 @@ use crate::disk::DiskStore;
 use crate::disk::files::journal::Journal;
 use crate::disk::memtable::Memtable;
 use crate::state::checkpoint::Image;
-use headcount_model::Position;
+use headcount_model::{GroupName, Position};
 
 /// Number of staged keys that keep their memory between commits.
 const STAGED_KEYS_KEPT: usize = 1 << 16;
@@ -50,7 +50,7 @@ impl DiskStore {
             for (key, part) in self.continued.drain(..) {
                 committed.position.revive(key, part);
             }
-            committed.apply(&self.staged);
+            committed.apply(&self.staged, &memtable.tenants);
         }
         self.sample_growth();
         self.forget_staged();
@@ -85,6 +85,10 @@ impl DiskStore {
         };
         if is_full || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
+        }
+        if !self.is_dated && self.staged.tenants().iter().any(GroupName::is_sightings) {
+            drop(self.shared.change_manifest(|next| next.is_dated = true)?);
+            self.is_dated = true;
         }
         // The checks before and after the append ensure that nothing is written into a directory of
         // another process, and that no commit is acknowledged that the next start would not find.

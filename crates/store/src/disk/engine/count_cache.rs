@@ -10,14 +10,14 @@ use hashbrown::HashMap;
 
 use crate::disk::memtable::SharedMemtable;
 use crate::state::tenants::long_name_bytes;
-use headcount_model::{PartitionCounts, TenantName};
+use headcount_model::{GroupName, PartitionCounts};
 
 /// The counts of a tenant, and the generation that they are of.
 type Counts = (u64, PartitionCounts);
 
 /// The most that the table takes for a tenant: a slot and its control byte, in a table that has
 /// just doubled and is 7/16 full, while the table before still exists.
-const TENANT_BYTES_MAX: usize = (size_of::<(TenantName, Counts)>() + 1) * 24 / 7;
+const TENANT_BYTES_MAX: usize = (size_of::<(GroupName, Counts)>() + 1) * 24 / 7;
 
 /// See the module documentation.
 pub(crate) struct CountCache {
@@ -26,7 +26,7 @@ pub(crate) struct CountCache {
     generation: u64,
     /// The memtable that was frozen when this generation began, until it is flushed.
     frozen: Weak<SharedMemtable>,
-    counts: HashMap<TenantName, Counts>,
+    counts: HashMap<GroupName, Counts>,
     bytes: usize,
 }
 
@@ -43,7 +43,7 @@ impl CountCache {
     }
 
     /// The counts of a tenant, if they are known.
-    pub(crate) fn get(&mut self, generation: u64, tenant: &TenantName) -> Option<&[u64]> {
+    pub(crate) fn get(&mut self, generation: u64, tenant: &GroupName) -> Option<&[u64]> {
         let (of, counts) = self.counts.get_mut(tenant)?;
         if self.generation != generation {
             return None;
@@ -58,7 +58,7 @@ impl CountCache {
     }
 
     /// Remembers the counts of a tenant, unless another generation has begun.
-    pub(crate) fn put(&mut self, generation: u64, tenant: &TenantName, counts: &[u64]) {
+    pub(crate) fn put(&mut self, generation: u64, tenant: &GroupName, counts: &[u64]) {
         if self.generation != generation {
             return;
         }
@@ -92,7 +92,7 @@ mod tests {
     fn short_and_long_names_stay_within_the_limit() {
         const BYTES_MAX: usize = 1 << 20;
         for width in [8, 256] {
-            let name = |number| TenantName::new(&format!("{number:0width$}")).expect("valid");
+            let name = |number| GroupName::new(&format!("{number:0width$}")).expect("valid");
             let (mut older, mut greatest) = (CountCache::new(BYTES_MAX), 0);
             for number in 0..50_000 {
                 older.put(0, &name(number), &[1]);

@@ -15,7 +15,7 @@ use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, StoreError};
-use headcount_model::{ItemHash, Position, TenantName};
+use headcount_model::{GroupName, ItemHash, Position};
 
 impl DiskStore {
     /// Starts an ingest, and ends any other.
@@ -28,7 +28,7 @@ impl DiskStore {
     /// finish looks up the keys that are committed later.
     pub(crate) fn stage_ingest(
         &mut self,
-        tenant: &TenantName,
+        tenant: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
         let done = self.push_ingested(tenant, hashes);
@@ -38,11 +38,7 @@ impl DiskStore {
         done
     }
 
-    fn push_ingested(
-        &mut self,
-        tenant: &TenantName,
-        hashes: &[ItemHash],
-    ) -> Result<(), StoreError> {
+    fn push_ingested(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         self.shared.check_space()?;
         let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
         let mut chunks = hashes.chunks(KEYS_AT_ONCE);
@@ -186,6 +182,7 @@ impl DiskStore {
         let manifest = shared.change_manifest(|next| {
             next.set_checkpoint(number, spill.is_some());
             next.runs.extend(run.as_ref().map(RunEntry::from));
+            next.is_dated |= committed.sightings() > 0;
         })?;
         self.check_dir()?;
         let replaced = {

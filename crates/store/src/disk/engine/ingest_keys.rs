@@ -13,7 +13,7 @@ use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
 use crate::{KEY_BYTES, Key, StoreError, TenantNumber};
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// Number of runs at which the smaller half is compacted into one. It bounds the memory for reading
 /// all of them at once, about 150 KiB each.
@@ -24,7 +24,7 @@ const TENANT_KEYS: usize = 3;
 /// Keys with their tenants, in order of arrival. The numbers of the keys are places in `tenants`.
 #[derive(Default)]
 pub(crate) struct KeyBuffer {
-    pub(crate) tenants: Vec<TenantName>,
+    pub(crate) tenants: Vec<GroupName>,
     pub(crate) keys: Vec<Key>,
     /// Bytes of the names.
     names_bytes: usize,
@@ -32,7 +32,7 @@ pub(crate) struct KeyBuffer {
 
 impl KeyBuffer {
     /// Adds keys of a tenant.
-    pub(crate) fn push(&mut self, tenant: &TenantName, hashes: &[ItemHash]) {
+    pub(crate) fn push(&mut self, tenant: &GroupName, hashes: &[ItemHash]) {
         if self.tenants.last() != Some(tenant) {
             self.tenants.push(tenant.clone());
             self.names_bytes += tenant.as_str().len();
@@ -48,7 +48,7 @@ impl KeyBuffer {
     }
 
     /// The keys by tenant, in their order.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&TenantName, Vec<ItemHash>)> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&GroupName, Vec<ItemHash>)> {
         let groups = self
             .keys
             .chunk_by(|one, next| one.tenant() == next.tenant());
@@ -95,7 +95,7 @@ impl IngestKeys {
     pub(crate) fn push_absent(
         &mut self,
         shared: &Shared,
-        tenant: &TenantName,
+        tenant: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
         let weight_max = shared.options.memtable_keys_max();

@@ -16,4 +16,5 @@ pub(crate) mod reader;
 pub(crate) mod recovery;
 pub(crate) mod shared;
 pub(crate) mod staging;
+pub(crate) mod usage;
 pub(crate) mod writer;

@@ -11,6 +11,7 @@ use parking_lot::RwLockReadGuard;
 
 use super::recovery::recover_for_reading;
 use super::shared::{Background, Shared, Version};
+use super::usage::ScannedCommit;
 use crate::data_dir::ReadOnlyDir;
 use crate::disk::DiskOptions;
 use crate::disk::memtable::Memtable;
@@ -19,7 +20,9 @@ use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::counts::{LoadedBlock, TenantsIter};
 use crate::disk::run::lookup::{AskedTenant, Lookups};
 use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::scan::plan::Sizes;
 use crate::state::tenants::{TenantsCopy, add_up};
+use crate::usage::{Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, Key, Reading, Snapshot, StoreError, StoreReader, StoreShape,
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
@@ -176,10 +179,16 @@ impl StoreReader for DiskReader {
                 && let Some(next) = all.next()?
                 && next.0.as_str().starts_with(&range.prefix)
             {
-                listed.push(next);
+                listed.extend(next.0.into_tenant().zip(Some(next.1)));
             }
             Ok(listed)
         })
+    }
+
+    fn usage(&self, _: &RwLockReadGuard<'_, CommittedState>, asked: &UsageOf) -> Reading<Scan> {
+        let commit = ScannedCommit::of(&self.shared);
+        let asked = asked.clone();
+        self.read(true, move |_| commit.begin(asked, Sizes::default()))
     }
 
     fn read_position<T: Send + 'static>(

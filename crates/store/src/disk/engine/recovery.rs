@@ -223,7 +223,9 @@ fn read_committed_state(
         .runs
         .iter()
         .try_fold(0_u64, |sum, run| sum.checked_add(run.keys));
-    if keys == Some(committed.items()) {
+    let sightings = keys.and_then(|keys| keys.checked_sub(committed.items()));
+    if let Some(sightings) = sightings.filter(|it| *it == 0 || manifest.is_dated) {
+        committed.sightings = sightings;
         return Ok(committed);
     }
     Err(StoreError::Damaged {
@@ -305,7 +307,7 @@ impl Replay {
                     position.revive((id.partition, id.epoch), part);
                 }
             }
-            self.committed.apply(&staged);
+            self.committed.apply(&staged, &self.memtable.tenants);
         }
         reader.check_tail()?;
         self.base = reader.next_commit();

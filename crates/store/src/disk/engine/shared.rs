@@ -23,6 +23,7 @@ use crate::disk::files::manifest::Manifest;
 use crate::disk::memtable::{Memtable, SharedMemtable};
 use crate::disk::run::filters::{self, Filters};
 use crate::disk::run::{self, Run};
+use crate::disk::scan::cache::UsageCache;
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
@@ -114,6 +115,7 @@ pub(crate) struct Shared {
     /// The memtable that the last flush made for the next freeze.
     pub(crate) spare_memtable: Mutex<Option<Memtable>>,
     pub(crate) count_cache: Mutex<CountCache>,
+    pub(crate) usage_cache: Mutex<UsageCache>,
     pub(crate) filters: Filters,
     /// Merged runs, which the current version lacks, until the background has removed their files.
     pub(crate) obsolete: Mutex<Vec<Arc<Run>>>,
@@ -168,6 +170,7 @@ impl Shared {
             version: RwLock::new(Arc::new(recovered.version)),
             spare_memtable: Mutex::default(),
             count_cache: Mutex::new(CountCache::new(options.counts_bytes_max())),
+            usage_cache: Mutex::default(),
             filters: recovered.filters,
             obsolete: Mutex::default(),
             next_number: AtomicU64::new(manifest.next_number),

@@ -20,8 +20,8 @@ use crate::fs::vfs::Files;
 use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
 use headcount_model::{
-    BatchId, EpochKey, EpochPosition, ItemHash, KeptGeneration, Marks, Partition, Position,
-    TenantItems, TenantName, Verdict, item_count,
+    BatchId, EpochKey, EpochPosition, GroupName, ItemHash, KeptGeneration, Marks, Partition,
+    Position, TenantItems, Verdict, item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -40,6 +40,8 @@ pub struct DiskStore {
     pub(crate) journal: Journal,
     /// The number of the last commit.
     pub(crate) commit: u64,
+    /// Whether the manifest is known to allow sightings. Its lock may be held for a flush.
+    pub(crate) is_dated: bool,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
     /// The epochs of the staged batches, with everything that was applied of them.
@@ -108,7 +110,9 @@ impl DiskStore {
             }
         }
         let epochs_added = shared.committed.read().position().live().len();
+        let is_dated = shared.manifest.lock().is_dated;
         Ok(Self {
+            is_dated,
             shared: Arc::new(shared),
             journal,
             commit,
@@ -273,7 +277,7 @@ impl Store for DiskStore {
         self.shared.check()
     }
 
-    fn ingest(&mut self, tenant: &TenantName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         self.guarded(|store| store.stage_ingest(tenant, hashes))
     }
 

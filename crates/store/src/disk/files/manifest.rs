@@ -6,7 +6,7 @@
 //! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
-//! on the file of epochs (u64, not 0), CRC-32 (u32) of all preceding bytes.
+//! on the file of epochs (u64; in version 3 not 0), CRC-32 (u32) of all preceding bytes.
 
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -26,6 +26,11 @@ const FORMAT: Format = Format {
 /// releases read.
 const WITH_EPOCHS: Format = Format {
     version: 3,
+    ..FORMAT
+};
+/// Version 4: runs and journal may have sightings, which earlier releases would take for damage.
+const WITH_SIGHTINGS: Format = Format {
+    version: 4,
     ..FORMAT
 };
 /// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
@@ -59,6 +64,8 @@ impl From<&Run> for RunEntry {
 pub(crate) struct Manifest {
     /// Whether all files are those of version 1.
     pub(crate) is_former: bool,
+    /// Whether the store may have sightings. It is set before the first one is written.
+    pub(crate) is_dated: bool,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -78,6 +85,7 @@ impl Manifest {
     pub(crate) fn new(partitioning: Partitioning) -> Self {
         Self {
             is_former: false,
+            is_dated: false,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -111,8 +119,11 @@ impl Manifest {
             Err(StoreError::Version { found, .. }) if found == FORMER.version => {
                 file.read_small(&FORMER, BYTES_MAX, Self::decode)
             }
-            Err(StoreError::Version { found, .. }) if found >= WITH_EPOCHS.version => {
+            Err(StoreError::Version { found, .. }) if found == WITH_EPOCHS.version => {
                 file.read_small(&WITH_EPOCHS, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_SIGHTINGS.version => {
+                file.read_small(&WITH_SIGHTINGS, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -134,6 +145,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.is_dated => WITH_SIGHTINGS,
             (false, 0) => FORMAT,
             (false, _) => WITH_EPOCHS,
         };
@@ -147,7 +159,7 @@ impl Manifest {
         for run in &self.runs {
             out.extend_from_slice(&run.encode());
         }
-        if self.epochs != 0 {
+        if self.epochs != 0 || self.is_dated {
             out.extend_from_slice(&self.epochs.to_le_bytes());
         }
         append_checksum(&mut out);
@@ -155,10 +167,11 @@ impl Manifest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut formats = [FORMAT, WITH_EPOCHS, FORMER].into_iter();
+        let mut formats = [FORMAT, WITH_EPOCHS, WITH_SIGHTINGS, FORMER].into_iter();
         let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
         let mut manifest = Self {
             is_former: version == FORMER.version,
+            is_dated: version == WITH_SIGHTINGS.version,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -172,6 +185,8 @@ impl Manifest {
         }
         if version == WITH_EPOCHS.version {
             manifest.epochs = cursor.u64().filter(|number| *number != 0)?;
+        } else if manifest.is_dated {
+            manifest.epochs = cursor.u64()?;
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -187,7 +202,7 @@ mod tests {
         #[test]
         fn manifests_survive_the_round_trip_and_damage_is_noticed(
             numbers: [u64; 4],
-            is_former: bool,
+            (is_former, is_dated) in any::<(bool, bool)>(),
             epochs in 0_u64..3,
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
@@ -199,7 +214,7 @@ mod tests {
             let epochs = if is_former { 0 } else { epochs };
             let manifest = Manifest {
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
-                runs,
+                runs, is_dated: is_dated && !is_former,
             };
             let mut bytes = manifest.encode();
             prop_assert_eq!(Manifest::decode(&bytes), Some(manifest));

@@ -15,7 +15,7 @@
 use crate::state::tenants::Tenants;
 use crate::util::bytes::{Cursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
-use headcount_model::{BatchId, Epoch, Partition, TenantName};
+use headcount_model::{BatchId, Epoch, GroupName, Partition};
 
 /// Alignment of records in bytes.
 pub(crate) const ALIGN_BYTES: usize = 16;
@@ -131,7 +131,7 @@ fn encode_payload(out: &mut Vec<u8>, staged: &WriteBatch, keys: &[Key]) {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     pub(crate) complete: Option<bool>,
-    pub(crate) tenants: Vec<TenantName>,
+    pub(crate) tenants: Vec<GroupName>,
     pub(crate) records: Vec<(BatchId, u32)>,
     pub(crate) keys: Vec<Key>,
 }
@@ -208,9 +208,9 @@ impl Commit {
 }
 
 /// Decodes a tenant name with its length before it.
-pub(crate) fn decode_name(cursor: &mut Cursor<'_>) -> Option<TenantName> {
+pub(crate) fn decode_name(cursor: &mut Cursor<'_>) -> Option<GroupName> {
     let bytes = usize::from(cursor.u16()?);
-    TenantName::new(std::str::from_utf8(cursor.take(bytes)?).ok()?).ok()
+    GroupName::new(std::str::from_utf8(cursor.take(bytes)?).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -231,7 +231,7 @@ mod tests {
                 let mut staged = WriteBatch::default();
                 let committed = Tenants::with_capacity(0, Partitioning::SINGLE);
                 for name in names {
-                    let name = TenantName::new(&name).expect("valid");
+                    let name = GroupName::new(&name).expect("valid");
                     staged.number_or_new(&committed, &name).expect("few");
                 }
                 for (partition, epoch, sequence, checksum) in records {

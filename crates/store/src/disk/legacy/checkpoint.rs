@@ -14,7 +14,7 @@ use crate::state::checkpoint::{decode_epoch, name, read_head};
 use crate::state::frames::{self, FrameReader};
 use crate::util::bytes::{Cursor, Format};
 use crate::{StoreError, TenantNumber};
-use headcount_model::{Partitioning, Position, TenantName};
+use headcount_model::{GroupName, Partitioning, Position};
 
 const FORMAT: Format = Format {
     version: 1,
@@ -67,7 +67,7 @@ pub(crate) struct Names<'a> {
     /// `None` if the store has no checkpoint.
     frames: Option<FrameReader>,
     /// The names of the frame that was read last, and the number of the first one.
-    names: Vec<TenantName>,
+    names: Vec<GroupName>,
     first: usize,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Names<'a> {
     }
 
     /// The name of a tenant, or `None` if no tenant has the number or its frame has passed.
-    pub(crate) fn get(&mut self, number: TenantNumber) -> Result<Option<&TenantName>, StoreError> {
+    pub(crate) fn get(&mut self, number: TenantNumber) -> Result<Option<&GroupName>, StoreError> {
         let (number, tenants) = (number.0 as usize, self.store.checkpoint_tenants as usize);
         let Some(frames) = self.frames.as_mut().filter(|_| number < tenants) else {
             let place = number.checked_sub(tenants);
@@ -116,7 +116,7 @@ impl<'a> Names<'a> {
 }
 
 /// Decodes a tenant with its count over all partitions.
-fn tenant(cursor: &mut Cursor<'_>, partitioning: Partitioning) -> Option<(TenantName, u64)> {
+fn tenant(cursor: &mut Cursor<'_>, partitioning: Partitioning) -> Option<(GroupName, u64)> {
     let name = decode_name(cursor)?;
     let mut sum = 0_u64;
     for _ in partitioning.all() {
@@ -134,8 +134,8 @@ mod tests {
 
     const TENANTS: u32 = 30_000;
 
-    fn tenant_name(number: u32) -> TenantName {
-        TenantName::new(&format!("tenant-{number}")).expect("valid")
+    fn tenant_name(number: u32) -> GroupName {
+        GroupName::new(&format!("tenant-{number}")).expect("valid")
     }
 
     /// Writes a checkpoint of several frames, with one item for each tenant.

@@ -6,7 +6,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod run;
 
 use crate::Key;
-use headcount_model::{Position, TenantName};
+use headcount_model::{GroupName, Position};
 
 /// What a former store has besides its runs.
 #[derive(Default)]
@@ -14,7 +14,7 @@ pub(crate) struct LegacyState {
     /// The number of tenants in the checkpoint, which have the lowest numbers.
     pub checkpoint_tenants: u32,
     /// The tenants that the journal adds, in order of their numbers.
-    pub journal_tenants: Vec<TenantName>,
+    pub journal_tenants: Vec<GroupName>,
     /// The keys of the journal, ascending.
     pub keys: Vec<Key>,
     pub items: u64,

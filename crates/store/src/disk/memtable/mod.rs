@@ -14,7 +14,7 @@ use crate::state::tenants::Tenants;
 use crate::util::hash::{fold, random};
 use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::{KEY_BYTES, Key};
-use headcount_model::{ItemHash, Partitioning, TenantName};
+use headcount_model::{GroupName, ItemHash, Partitioning};
 use sorting::sort_keys;
 
 /// Bytes per slot of the index, which has seven keys for eight slots.
@@ -64,7 +64,7 @@ impl Memtable {
     }
 
     /// Whether it has this item of a tenant.
-    pub(crate) fn contains(&self, tenant: &TenantName, hash: &ItemHash) -> bool {
+    pub(crate) fn contains(&self, tenant: &GroupName, hash: &ItemHash) -> bool {
         let number = self.tenants.number(tenant.as_str());
         number.is_some_and(|number| self.keys.contains(&Key::new(number, hash)))
     }
@@ -75,7 +75,7 @@ impl Memtable {
     }
 
     /// Adds an item of a tenant. Returns whether it was absent.
-    pub(crate) fn insert(&mut self, tenant: &TenantName, hash: &ItemHash) -> bool {
+    pub(crate) fn insert(&mut self, tenant: &GroupName, hash: &ItemHash) -> bool {
         let tenants = &mut self.tenants;
         let known = tenants.number(tenant.as_str());
         let number = known.unwrap_or_else(|| tenants.add(tenant.clone()));

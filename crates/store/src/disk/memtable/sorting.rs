@@ -7,16 +7,16 @@
 use crate::Key;
 use crate::disk::run::block::{DecodedKeys, number};
 use crate::disk::run::name_heads::{common_prefix, head};
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// Sorts keys. Their numbers are places in `tenants`, which may repeat a name.
-pub(crate) fn sort_keys(tenants: &[TenantName], keys: &[Key]) -> DecodedKeys {
+pub(crate) fn sort_keys(tenants: &[GroupName], keys: &[Key]) -> DecodedKeys {
     // For each tenant the number of its keys, then the place of its next one.
     let mut places = vec![0_u32; tenants.len()];
     for key in keys {
         places[key.tenant().0 as usize] += 1;
     }
-    let mut ends: Vec<(TenantName, usize)> = Vec::with_capacity(tenants.len());
+    let mut ends: Vec<(GroupName, usize)> = Vec::with_capacity(tenants.len());
     let mut end = 0;
     for at in ascending(tenants) {
         let count = std::mem::replace(&mut places[at], end);
@@ -37,7 +37,7 @@ pub(crate) fn sort_keys(tenants: &[TenantName], keys: &[Key]) -> DecodedKeys {
 }
 
 /// The places of the tenants, in the order of their names.
-fn ascending(tenants: &[TenantName]) -> impl Iterator<Item = usize> {
+fn ascending(tenants: &[GroupName]) -> impl Iterator<Item = usize> {
     let skipped = common_prefix(tenants).len();
     let heads = tenants.iter().map(|name| head(name.as_str(), skipped));
     let mut order: Vec<(u64, usize)> = heads.zip(0..).collect();

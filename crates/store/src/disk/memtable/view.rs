@@ -10,8 +10,8 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::SharedMemtable;
-use crate::{Key, TenantCounts};
-use headcount_model::{TenantName, TenantRange};
+use crate::{GroupCounts, Key};
+use headcount_model::{GroupName, TenantRange};
 
 /// Names or keys that are read under one lock: a few milliseconds at worst.
 const SLICE: usize = 1 << 14;
@@ -39,6 +39,34 @@ impl MemtableView {
         self.tenants > SLICE
     }
 
+    /// Whether it may have sightings.
+    pub(crate) fn has_sightings(&self) -> bool {
+        self.memtable.read().tenants.has_sightings()
+    }
+
+    /// At least as many as it has keys of a tenant.
+    pub(crate) fn count_max(&self, tenant: &GroupName) -> u64 {
+        let tenants = &self.memtable.read().tenants;
+        let number = tenants.number(tenant.as_str());
+        number.map_or(0, |number| tenants.counts_of(number).iter().sum())
+    }
+
+    /// Passes the keys to `take`.
+    pub(crate) fn each_key(&self, mut take: impl FnMut(&Key)) {
+        for slice in slices(0..self.keys) {
+            let memtable = self.memtable.read();
+            memtable.keys.as_slice()[slice].iter().for_each(&mut take);
+        }
+    }
+
+    /// Passes the names of the tenants to `take`, by number.
+    pub(crate) fn each_name(&self, mut take: impl FnMut(&GroupName)) {
+        for slice in slices(0..self.tenants) {
+            let memtable = self.memtable.read();
+            memtable.tenants.names()[slice].iter().for_each(&mut take);
+        }
+    }
+
     /// Copies the keys.
     pub(crate) fn keys(&self) -> Vec<Key> {
         let mut keys = Vec::with_capacity(self.keys);
@@ -49,7 +77,7 @@ impl MemtableView {
     }
 
     /// Copies the names of the tenants, by number.
-    pub(crate) fn names(&self) -> Vec<TenantName> {
+    pub(crate) fn names(&self) -> Vec<GroupName> {
         let mut names = Vec::with_capacity(self.tenants);
         for slice in slices(0..self.tenants) {
             names.extend_from_slice(&self.memtable.read().tenants.names()[slice]);
@@ -58,7 +86,7 @@ impl MemtableView {
     }
 
     /// The first tenants from the beginning of `range` on, ascending.
-    pub(crate) fn list(&self, range: &TenantRange) -> Vec<TenantCounts> {
+    pub(crate) fn list(&self, range: &TenantRange) -> Vec<GroupCounts> {
         let mut least = BinaryHeap::new();
         // If names came in descending order, each would displace one before it. In this order
         // (van der Corput's), only those of a few slices do.
@@ -80,7 +108,7 @@ impl MemtableView {
             present.tenants.partitioning(),
         );
         let counted = |(name, number)| (name, present.tenants.counts_of(number).into());
-        let mut listed: Vec<TenantCounts> = least.into_iter().map(counted).collect();
+        let mut listed: Vec<GroupCounts> = least.into_iter().map(counted).collect();
         drop(present);
         // These counts include the keys of later commits.
         for slice in slices(later) {
@@ -119,7 +147,7 @@ mod tests {
         let add = |tenants: usize, id| {
             let hash = ItemHash::of_id(id);
             for tenant in 0..tenants {
-                let name = TenantName::new(&tenant.to_string()).expect("valid");
+                let name = GroupName::new(&tenant.to_string()).expect("valid");
                 memtable.write().insert(&name, &hash);
             }
         };

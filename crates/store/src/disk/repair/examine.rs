@@ -20,7 +20,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
 const DESCRIBED_MAX: usize = 100_000;
@@ -231,7 +231,7 @@ impl Examination {
 }
 
 /// Whether a part of a filter rules out one of these keys.
-fn denies(part: &FilterPart<'_>, tenant: &TenantName, hashes: &[ItemHash]) -> bool {
+fn denies(part: &FilterPart<'_>, tenant: &GroupName, hashes: &[ItemHash]) -> bool {
     let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
     let mut hashes = hashes.iter();
     hashes.any(|hash| part.denies(Fingerprint::of(of_tenant, hash)))
@@ -243,7 +243,7 @@ fn is_in_place(
     run: &Run,
     number: u64,
     keys: &DecodedKeys,
-    last: Option<&(TenantName, ItemHash)>,
+    last: Option<&(GroupName, ItemHash)>,
 ) -> bool {
     let first = keys.groups().next();
     let first = first.and_then(|(tenant, hashes)| Some((tenant, *hashes.first()?)));

@@ -31,7 +31,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
 use crate::state::epoch_file;
 use crate::{CommittedState, StoreError};
-use headcount_model::{EpochPosition, ItemHash, KEYS_FILE, Position, Sequences, TenantName};
+use headcount_model::{EpochPosition, GroupName, ItemHash, KEYS_FILE, Position, Sequences};
 
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 1 << 20;
@@ -114,7 +114,7 @@ pub(crate) fn salvage_files(
     let keys: u64 = manifest.runs.iter().map(|run| run.keys).sum();
     let mut salvaged = Salvaged {
         items_lost: keys.saturating_sub(copies.keys_read),
-        items_doubled: copies.keys_read - committed.items(),
+        items_doubled: copies.keys_read - committed.keys(),
         position_lost: None,
         damaged: of_journal.into_iter().collect(),
     };
@@ -144,13 +144,13 @@ pub(crate) fn salvage_files(
 struct Journaled {
     /// Their batches, and all earlier ones of their epochs.
     position: Position,
-    keys: BTreeMap<TenantName, Vec<ItemHash>>,
+    keys: BTreeMap<GroupName, Vec<ItemHash>>,
 }
 
 /// The runs of the new store.
 struct Copies {
     /// The keys of the journal, ascending.
-    journaled: BTreeMap<TenantName, Vec<ItemHash>>,
+    journaled: BTreeMap<GroupName, Vec<ItemHash>>,
     runs: Vec<Run>,
     lookups: Lookups,
     committed: CommittedState,
@@ -299,7 +299,7 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result
 pub(crate) fn read_intact(
     from: &dyn Files,
     run: u64,
-    mut take: impl FnMut(&TenantName, &[ItemHash]) -> Result<(), StoreError>,
+    mut take: impl FnMut(&GroupName, &[ItemHash]) -> Result<(), StoreError>,
 ) -> Result<Vec<Range<u64>>, StoreError> {
     let (mut damaged, mut next) = (Vec::new(), 0);
     if !from.has(&run::name(run))? {

@@ -14,7 +14,7 @@
 use std::cmp::Ordering;
 
 use crate::util::bytes::{Cursor, put_varint};
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName};
+use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash};
 
 /// Size of a block in bytes: one page of the page cache.
 pub(crate) const BLOCK_BYTES: usize = 4096;
@@ -35,7 +35,7 @@ pub(crate) struct BlockBuilder {
     bytes: Vec<u8>,
     groups: u16,
     /// The last group: its tenant, the offset of its number of hashes, and that number.
-    open: Option<(TenantName, usize, u16)>,
+    open: Option<(GroupName, usize, u16)>,
 }
 
 impl BlockBuilder {
@@ -55,7 +55,7 @@ impl BlockBuilder {
 
     /// Appends the next keys, which are of one tenant. Returns how many have room, which is at
     /// least one in an empty block.
-    pub(crate) fn push(&mut self, tenant: &TenantName, hashes: &[ItemHash]) -> usize {
+    pub(crate) fn push(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> usize {
         if self.open.as_ref().is_none_or(|(open, ..)| open != tenant) && !self.begin(tenant) {
             return 0;
         }
@@ -71,7 +71,7 @@ impl BlockBuilder {
     }
 
     /// Begins a group, if it has room for a hash.
-    fn begin(&mut self, tenant: &TenantName) -> bool {
+    fn begin(&mut self, tenant: &GroupName) -> bool {
         let before = self.open.as_ref().map_or("", |(open, ..)| open.as_str());
         let name = tenant.as_str().as_bytes();
         let shared = common(before.as_bytes(), name);
@@ -91,7 +91,7 @@ impl BlockBuilder {
     }
 
     /// Appends the finished block to `out` and starts the next one. Returns the last tenant.
-    pub(crate) fn finish(&mut self, run: u64, block: u64, out: &mut Vec<u8>) -> Option<TenantName> {
+    pub(crate) fn finish(&mut self, run: u64, block: u64, out: &mut Vec<u8>) -> Option<GroupName> {
         self.bytes[4..6].copy_from_slice(&self.groups.to_le_bytes());
         self.bytes.resize(BLOCK_BYTES, 0);
         let crc = checksum(run, block, &self.bytes[4..]);
@@ -176,7 +176,7 @@ pub(crate) struct Place {
 }
 
 /// Finds the place of a key. `None` if the bytes cannot be decoded.
-pub(crate) fn find(bytes: &[u8], tenant: &TenantName, hash: &ItemHash) -> Option<Place> {
+pub(crate) fn find(bytes: &[u8], tenant: &GroupName, hash: &ItemHash) -> Option<Place> {
     let (before, hashes) = hashes_of(bytes, tenant)?;
     let found = hashes.binary_search_by_key(&number(*hash), |other| number(ItemHash(*other)));
     Some(Place {
@@ -189,7 +189,7 @@ pub(crate) fn find(bytes: &[u8], tenant: &TenantName, hash: &ItemHash) -> Option
 /// bytes cannot be decoded.
 pub(crate) fn hashes_of<'b>(
     bytes: &'b [u8],
-    tenant: &TenantName,
+    tenant: &GroupName,
 ) -> Option<(u64, &'b [[u8; ITEM_HASH_BYTES]])> {
     let name = tenant.as_str().as_bytes();
     let mut groups = Groups::new(bytes)?;
@@ -204,6 +204,25 @@ pub(crate) fn hashes_of<'b>(
         }
     }
     Some((before, &[]))
+}
+
+/// Passes each group of a block to `take`: its name, the offset of its hashes, and these. `name` is
+/// a buffer. `None` if the bytes cannot be decoded.
+pub(crate) fn each_group(
+    bytes: &[u8],
+    name: &mut Vec<u8>,
+    mut take: impl FnMut(&[u8], usize, &[[u8; ITEM_HASH_BYTES]]),
+) -> Option<()> {
+    let mut groups = Groups::new(bytes)?;
+    name.clear();
+    while let Some(group) = groups.next()? {
+        (group.shared <= name.len()).then_some(())?;
+        name.truncate(group.shared);
+        name.extend_from_slice(group.rest);
+        let end = bytes.len() - groups.cursor.remaining();
+        take(name, end - size_of_val(group.hashes), group.hashes);
+    }
+    Some(())
 }
 
 /// Compares the name of a group with `name`, without the bytes that it shares with the name before.
@@ -225,7 +244,7 @@ fn compare(group: &Group<'_>, name: &[u8], matched: &mut usize) -> Ordering {
 #[derive(Debug, Default)]
 pub(crate) struct DecodedKeys {
     /// The tenant of each group, and the end of its hashes.
-    pub(crate) ends: Vec<(TenantName, usize)>,
+    pub(crate) ends: Vec<(GroupName, usize)>,
     pub(crate) hashes: Vec<ItemHash>,
 }
 
@@ -236,24 +255,24 @@ impl DecodedKeys {
     }
 
     /// The keys by tenant.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&TenantName, &[ItemHash])> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&GroupName, &[ItemHash])> {
         (0..self.ends.len()).map(|at| self.group(at))
     }
 
     /// The keys of the group at a place.
-    pub(crate) fn group(&self, at: usize) -> (&TenantName, &[ItemHash]) {
+    pub(crate) fn group(&self, at: usize) -> (&GroupName, &[ItemHash]) {
         let (tenant, end) = &self.ends[at];
         let first = at.checked_sub(1).map_or(0, |before| self.ends[before].1);
         (tenant, &self.hashes[first..*end])
     }
 
     /// The last key.
-    pub(crate) fn last(&self) -> Option<(TenantName, ItemHash)> {
+    pub(crate) fn last(&self) -> Option<(GroupName, ItemHash)> {
         Some((self.ends.last()?.0.clone(), *self.hashes.last()?))
     }
 
     /// Whether there are keys, which ascend and come after the `last` one of other keys.
-    pub(crate) fn follow(&self, last: Option<&(TenantName, ItemHash)>) -> bool {
+    pub(crate) fn follow(&self, last: Option<&(GroupName, ItemHash)>) -> bool {
         let first = self.ends.first().map(|(tenant, _)| tenant);
         let first = first.zip(self.hashes.first().copied());
         let ascending = |hashes: &[ItemHash]| hashes.is_sorted_by(|one, next| one < next);
@@ -270,7 +289,7 @@ impl DecodedKeys {
             (group.shared <= name.len()).then_some(())?;
             name.truncate(group.shared);
             name.extend_from_slice(group.rest);
-            let tenant = TenantName::new(str::from_utf8(&name).ok()?).ok()?;
+            let tenant = GroupName::new(str::from_utf8(&name).ok()?).ok()?;
             self.hashes
                 .extend(group.hashes.iter().copied().map(ItemHash));
             (!group.hashes.is_empty()).then_some(())?;
@@ -288,17 +307,17 @@ mod tests {
 
     use super::*;
 
-    type Keys = BTreeSet<(TenantName, ItemHash)>;
+    type Keys = BTreeSet<(GroupName, ItemHash)>;
 
-    fn key() -> impl Strategy<Value = (TenantName, ItemHash)> {
+    fn key() -> impl Strategy<Value = (GroupName, ItemHash)> {
         ("[ab]{1,5}|é{1,3}|a{200}", any::<[u8; ITEM_HASH_BYTES]>())
-            .prop_map(|(name, hash)| (TenantName::new(&name).expect("valid"), ItemHash(hash)))
+            .prop_map(|(name, hash)| (GroupName::new(&name).expect("valid"), ItemHash(hash)))
     }
 
     /// Builds a block with as many keys as have room.
     fn build(keys: &Keys) -> (Vec<u8>, Keys) {
         let mut builder = BlockBuilder::new();
-        let fits = |(tenant, hash): &&(TenantName, ItemHash)| builder.push(tenant, &[*hash]) == 1;
+        let fits = |(tenant, hash): &&(GroupName, ItemHash)| builder.push(tenant, &[*hash]) == 1;
         let taken = keys.iter().take_while(fits).cloned().collect();
         let mut bytes = Vec::new();
         builder.finish(3, 4, &mut bytes);

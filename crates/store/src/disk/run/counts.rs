@@ -10,11 +10,11 @@ use std::sync::Arc;
 use super::Run;
 use super::block::{self, DecodedKeys, Place};
 use crate::state::tenants::add_up;
-use crate::{StoreError, TenantCounts};
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, Partitioning, TenantName, TenantPartitioning};
+use crate::{GroupCounts, StoreError};
+use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, Partitioning, TenantPartitioning};
 
 /// The greatest hash.
-const LAST_HASH: ItemHash = ItemHash([u8::MAX; ITEM_HASH_BYTES]);
+pub(crate) const LAST_HASH: ItemHash = ItemHash([u8::MAX; ITEM_HASH_BYTES]);
 
 /// A block that was read.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Run {
     /// Adds the counts of a tenant to `sum`, which has one for each partition.
     pub(crate) fn add_counts(
         &self,
-        tenant: &TenantName,
+        tenant: &GroupName,
         partitioning: Partitioning,
         (sum, loaded): (&mut [u64], &mut LoadedBlock),
     ) -> Result<(), StoreError> {
@@ -75,9 +75,9 @@ impl Run {
     }
 
     /// The place of a key among all keys of the run.
-    fn place(
+    pub(crate) fn place(
         &self,
-        tenant: &TenantName,
+        tenant: &GroupName,
         hash: &ItemHash,
         loaded: &mut LoadedBlock,
     ) -> Result<Place, StoreError> {
@@ -154,7 +154,7 @@ impl RunTenants {
         Ok(true)
     }
 
-    fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+    fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
         if !self.load()? {
             return Ok(None);
         }
@@ -184,11 +184,11 @@ impl RunTenants {
 /// An ascending source of tenants.
 enum Source {
     Run(Box<RunTenants>),
-    Memory(std::vec::IntoIter<TenantCounts>),
+    Memory(std::vec::IntoIter<GroupCounts>),
 }
 
 impl Source {
-    fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+    fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
         match self {
             Self::Run(tenants) => tenants.next(),
             Self::Memory(tenants) => Ok(tenants.next()),
@@ -199,14 +199,14 @@ impl Source {
 /// The tenants of several parts of a store, ascending, with the sums of their counts.
 pub(crate) struct TenantsIter {
     sources: Vec<Source>,
-    heads: BinaryHeap<Reverse<(TenantCounts, usize)>>,
+    heads: BinaryHeap<Reverse<(GroupCounts, usize)>>,
 }
 
 impl TenantsIter {
     /// Merges `in_memory`, each ascending, with the tenants of `runs` for which `is_before` is
     /// false.
     pub(crate) fn new(
-        in_memory: Vec<Vec<TenantCounts>>,
+        in_memory: Vec<Vec<GroupCounts>>,
         runs: &[Arc<Run>],
         partitioning: Partitioning,
         is_before: impl Fn(&str) -> bool,
@@ -233,7 +233,7 @@ impl TenantsIter {
     }
 
     /// Returns the next tenant.
-    pub(crate) fn next(&mut self) -> Result<Option<TenantCounts>, StoreError> {
+    pub(crate) fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
         let Some(Reverse(((tenant, mut sums), at))) = self.heads.pop() else {
             return Ok(None);
         };

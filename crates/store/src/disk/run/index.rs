@@ -10,13 +10,15 @@
 //! Layout in the file, little-endian, for each block: length of the tenant's name in bytes (u16; 0
 //! if it is that of the block before), the name, the hash, the number of keys in the block (u16).
 
+use std::ops::Range;
+
 use super::block::number;
 use super::name_heads::NameHeads;
 use super::search::{Search, narrow};
 use crate::KEY_BYTES;
 use crate::state::tenants::long_name_bytes;
 use crate::util::bytes::Cursor;
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// Where a block begins.
 struct Begin {
@@ -31,7 +33,7 @@ struct Begin {
 #[derive(Default)]
 pub(crate) struct Index {
     /// The names at which blocks begin, ascending, each once.
-    tenants: Vec<TenantName>,
+    tenants: Vec<GroupName>,
     /// Their heads, except for that of the first name, which is too short for a common prefix.
     heads: NameHeads,
     /// The first block that begins at each of them.
@@ -45,21 +47,21 @@ pub(crate) struct Index {
 /// The shortest place between a key of the tenant `before`, which precedes a block, and the block's
 /// first key.
 pub(crate) fn between(
-    before: Option<&TenantName>,
-    tenant: &TenantName,
+    before: Option<&GroupName>,
+    tenant: &GroupName,
     hash: ItemHash,
-) -> (TenantName, ItemHash) {
+) -> (GroupName, ItemHash) {
     if before == Some(tenant) {
         return (tenant.clone(), hash);
     }
-    let before = before.map_or("", TenantName::as_str);
+    let before = before.map_or("", GroupName::as_str);
     let name = tenant.as_str();
     let both = name.bytes().zip(before.bytes());
     let differs_at = both.take_while(|(one, other)| one == other).count();
     // Names are cut at the end of a character.
     let mut ends = differs_at + 1..=name.len();
     let end = ends.find(|end| name.is_char_boundary(*end));
-    let short = end.and_then(|end| TenantName::new(&name[..end]).ok());
+    let short = end.and_then(|end| GroupName::new(&name[..end]).ok());
     match short {
         Some(short) => (short, ItemHash([0; _])),
         None => (tenant.clone(), hash),
@@ -68,7 +70,7 @@ pub(crate) fn between(
 
 impl Index {
     /// Adds a block that begins at this key.
-    pub(crate) fn push(&mut self, tenant: &TenantName, hash: ItemHash) {
+    pub(crate) fn push(&mut self, tenant: &GroupName, hash: ItemHash) {
         if self.tenants.last() != Some(tenant) {
             self.tenants.push(tenant.clone());
             self.firsts.push(self.begins.len() as u32);
@@ -107,15 +109,22 @@ impl Index {
         self.before(block + 1) - self.before(block)
     }
 
+    /// The number of different names at which these blocks begin.
+    pub(crate) fn names_of(&self, blocks: Range<u64>) -> u64 {
+        let begins = self.begins.get(blocks.start as usize..blocks.end as usize);
+        let ends = begins.and_then(|begins| begins.first().zip(begins.last()));
+        ends.map_or(0, |(first, last)| u64::from(last.tenant - first.tenant) + 1)
+    }
+
     /// Where a block begins.
-    pub(crate) fn begin(&self, block: u64) -> Option<(&TenantName, ItemHash)> {
+    pub(crate) fn begin(&self, block: u64) -> Option<(&GroupName, ItemHash)> {
         let begin = self.begins.get(block as usize)?;
         Some((self.tenants.get(begin.tenant as usize)?, begin.hash))
     }
 
     /// The number of the last block that begins at this key or before: no other block can contain
     /// the key.
-    pub(crate) fn block_of(&self, tenant: &TenantName, hash: &ItemHash) -> Option<u64> {
+    pub(crate) fn block_of(&self, tenant: &GroupName, hash: &ItemHash) -> Option<u64> {
         self.blocks_of(&mut [Search::new(tenant, *hash)]).next()?
     }
 
@@ -160,7 +169,7 @@ impl Index {
 
     /// Memory that the index takes, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        let tenants = self.tenants.len() * (size_of::<TenantName>() + 4) + self.long_names_bytes;
+        let tenants = self.tenants.len() * (size_of::<GroupName>() + 4) + self.long_names_bytes;
         (tenants + self.heads.bytes() + self.begins.len() * size_of::<Begin>()) as u64
     }
 
@@ -197,7 +206,7 @@ impl Index {
             let name = str::from_utf8(cursor.take(name)?).ok()?;
             let tenant = match (name, index.tenants.last()) {
                 ("", Some(last)) => last.clone(),
-                (name, _) => TenantName::new(name).ok()?,
+                (name, _) => GroupName::new(name).ok()?,
             };
             let hash = ItemHash(cursor.array()?);
             let last = index.begin(index.blocks().wrapping_sub(1));
@@ -220,9 +229,9 @@ mod tests {
     use super::*;
     use headcount_model::ITEM_HASH_BYTES;
 
-    fn key() -> impl Strategy<Value = (TenantName, ItemHash)> {
+    fn key() -> impl Strategy<Value = (GroupName, ItemHash)> {
         ("[ab]{1,3}", any::<[u8; ITEM_HASH_BYTES]>())
-            .prop_map(|(name, hash)| (TenantName::new(&name).expect("valid"), ItemHash(hash)))
+            .prop_map(|(name, hash)| (GroupName::new(&name).expect("valid"), ItemHash(hash)))
     }
 
     proptest! {
@@ -231,7 +240,7 @@ mod tests {
             keys in prop::collection::btree_set(("[aé€]{1,6}", any::<u8>()), 2),
         ) {
             let keys = keys.iter().map(|(name, byte)| {
-                (TenantName::new(name).expect("valid"), ItemHash([*byte; _]))
+                (GroupName::new(name).expect("valid"), ItemHash([*byte; _]))
             });
             let keys: Vec<_> = keys.collect();
             let (last, first) = (&keys[0], &keys[1]);

@@ -13,7 +13,7 @@ use super::search::Search;
 use super::{Run, block};
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use crate::{Key, StoreError};
-use headcount_model::TenantName;
+use headcount_model::GroupName;
 
 /// Number of keys that are searched in an index together: as many cache misses as a processor has
 /// outstanding.
@@ -22,12 +22,12 @@ const SEARCHED_AT_ONCE: usize = 32;
 /// A tenant whose keys are looked up. Their numbers are places in a list of such tenants.
 #[derive(Clone, Copy)]
 pub(crate) struct AskedTenant<'t> {
-    pub(crate) name: &'t TenantName,
+    pub(crate) name: &'t GroupName,
     hash: u64,
 }
 
 impl<'t> AskedTenant<'t> {
-    pub(crate) fn new(name: &'t TenantName) -> Self {
+    pub(crate) fn new(name: &'t GroupName) -> Self {
         let hash = name_hash(name.as_str(), STORED_SEEDS);
         Self { name, hash }
     }

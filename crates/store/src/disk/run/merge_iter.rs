@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::Run;
 use super::block::{BLOCK_BYTES, DecodedKeys, number};
 use crate::StoreError;
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// Number of blocks of a run per read.
 const BLOCKS_AHEAD: u64 = 16;
@@ -54,7 +54,7 @@ impl Source {
     }
 
     /// The next key.
-    fn peek(&mut self) -> Result<Option<(&TenantName, ItemHash)>, StoreError> {
+    fn peek(&mut self) -> Result<Option<(&GroupName, ItemHash)>, StoreError> {
         if self.at == self.keys.hashes.len() && !self.load()? {
             return Ok(None);
         }
@@ -112,10 +112,10 @@ fn hash_of(number: u128) -> ItemHash {
 pub(crate) struct MergeIter {
     sources: Vec<Source>,
     /// The next tenant of each source that has one, except those in `hashes`.
-    tenants: BinaryHeap<Reverse<(TenantName, usize)>>,
+    tenants: BinaryHeap<Reverse<(GroupName, usize)>>,
     /// The next hash of each source that has the present tenant.
     hashes: BinaryHeap<Reverse<(u128, usize)>>,
-    tenant: Option<TenantName>,
+    tenant: Option<GroupName>,
     last: Option<u128>,
     /// Whether sources may share keys. A shared key appears in the stream once.
     may_share: bool,
@@ -154,7 +154,7 @@ impl MergeIter {
     pub(crate) fn next(
         &mut self,
         hashes: &mut Vec<ItemHash>,
-    ) -> Result<Option<&TenantName>, StoreError> {
+    ) -> Result<Option<&GroupName>, StoreError> {
         hashes.clear();
         // The rest of a tenant may consist of repeated keys.
         while hashes.is_empty() {
@@ -179,7 +179,7 @@ impl MergeIter {
             if let Some((_, hash)) = self.sources[at].peek()? {
                 self.hashes.push(Reverse((number(hash), at)));
             }
-            let is_same = |head: &Reverse<(TenantName, usize)>| head.0.0 == tenant;
+            let is_same = |head: &Reverse<(GroupName, usize)>| head.0.0 == tenant;
             next = match self.tenants.peek().is_some_and(is_same) {
                 true => self.tenants.pop().map(|Reverse((_, at))| at),
                 false => None,
@@ -233,16 +233,16 @@ mod tests {
     use crate::disk::sim_disk::SimFiles;
     use crate::{Key, TenantNumber};
 
-    type Keys = Vec<(TenantName, ItemHash)>;
+    type Keys = Vec<(GroupName, ItemHash)>;
 
-    fn key(number: u32) -> (TenantName, ItemHash) {
-        let tenant = TenantName::new(&format!("t{}", number % 3)).expect("valid");
+    fn key(number: u32) -> (GroupName, ItemHash) {
+        let tenant = GroupName::new(&format!("t{}", number % 3)).expect("valid");
         (tenant, ItemHash::of_id(&number.to_string()))
     }
 
     fn source(keys: &[u32]) -> Source {
         let (tenants, hashes): (Vec<_>, Vec<_>) = keys.iter().map(|number| key(*number)).unzip();
-        let mut names: Vec<TenantName> = tenants.clone();
+        let mut names: Vec<GroupName> = tenants.clone();
         names.sort();
         names.dedup();
         let keys = tenants.iter().zip(&hashes).map(|(tenant, hash)| {

@@ -257,6 +257,12 @@ impl Run {
             .max(full_blocks * (BLOCK_BYTES / KEY_BYTES) as u64)
     }
 
+    /// Whether it has sightings, which come first.
+    pub(crate) fn has_sightings(&self) -> bool {
+        let first = self.index.begin(0);
+        first.is_some_and(|(name, _)| name.is_sightings())
+    }
+
     /// The number of blocks.
     pub(crate) fn blocks(&self) -> u64 {
         self.index.blocks()

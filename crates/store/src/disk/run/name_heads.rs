@@ -7,10 +7,10 @@
 
 use super::block::common;
 use super::search::{Search, narrow};
-use headcount_model::TenantName;
+use headcount_model::GroupName;
 
 /// The bytes with which all names begin.
-pub(crate) fn common_prefix(names: &[TenantName]) -> &[u8] {
+pub(crate) fn common_prefix(names: &[GroupName]) -> &[u8] {
     let names = names.iter().map(|name| name.as_str().as_bytes());
     let prefix = names.reduce(|prefix, name| &prefix[..common(prefix, name)]);
     prefix.unwrap_or_default()
@@ -37,7 +37,7 @@ pub(crate) struct NameHeads {
 }
 
 impl NameHeads {
-    pub(crate) fn of(names: &[TenantName]) -> Self {
+    pub(crate) fn of(names: &[GroupName]) -> Self {
         let prefix = common_prefix(names);
         let heads = names.iter().map(|name| head(name.as_str(), prefix.len()));
         let heads: Box<[u64]> = heads.collect();
@@ -51,7 +51,7 @@ impl NameHeads {
 
     /// Narrows each search to the first of `names`, whose heads these are, that is greater than its
     /// tenant.
-    pub(crate) fn search(&self, names: &[TenantName], searches: &mut [Search<'_>]) {
+    pub(crate) fn search(&self, names: &[GroupName], searches: &mut [Search<'_>]) {
         debug_assert_eq!(names.len(), self.heads.len());
         for search in &mut *searches {
             search.head = head(search.tenant.as_str(), self.prefix.len());
@@ -105,8 +105,8 @@ pub(crate) mod tests {
     use headcount_model::ItemHash;
 
     /// Names that often have a common prefix, the same head, or half of a character in common.
-    pub(in crate::disk) fn name() -> impl Strategy<Value = TenantName> {
-        "[aéè](-{7,9})?[aéè]{0,2}".prop_map(|name| TenantName::new(&name).expect("valid"))
+    pub(in crate::disk) fn name() -> impl Strategy<Value = GroupName> {
+        "[aéè](-{7,9})?[aéè]{0,2}".prop_map(|name| GroupName::new(&name).expect("valid"))
     }
 
     proptest! {

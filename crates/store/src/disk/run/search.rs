@@ -11,11 +11,11 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::block::number;
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// The search for one key.
 pub(crate) struct Search<'t> {
-    pub(crate) tenant: &'t TenantName,
+    pub(crate) tenant: &'t GroupName,
     /// The [head](super::name_heads) of its name.
     pub(crate) head: u64,
     /// The [`number`] of its hash.
@@ -25,7 +25,7 @@ pub(crate) struct Search<'t> {
 }
 
 impl<'t> Search<'t> {
-    pub(crate) fn new(tenant: &'t TenantName, hash: ItemHash) -> Self {
+    pub(crate) fn new(tenant: &'t GroupName, hash: ItemHash) -> Self {
         Self {
             tenant,
             head: 0,

@@ -13,7 +13,7 @@ use super::{FORMAT, Foot, Run, name};
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{GroupName, ItemHash};
 
 /// Size in bytes of the write buffer.
 const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
@@ -33,7 +33,7 @@ pub(crate) struct RunWriter {
     synced: u64,
     index: Index,
     /// The last tenant of the block before.
-    last_tenant: Option<TenantName>,
+    last_tenant: Option<GroupName>,
     filter: Arc<RunFilter>,
     /// The fingerprints of keys that are not in the filter yet.
     fingerprints: Vec<Fingerprint>,
@@ -68,7 +68,7 @@ impl RunWriter {
     /// Appends the next keys, which are of one tenant.
     pub(crate) fn push(
         &mut self,
-        tenant: &TenantName,
+        tenant: &GroupName,
         mut hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
         let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);

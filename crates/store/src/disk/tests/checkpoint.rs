@@ -44,7 +44,10 @@ fn committed() -> impl Strategy<Value = CommittedState> {
                 );
             }
             staged.set_complete(complete);
-            committed.apply(&staged);
+            committed.apply(
+                &staged,
+                &crate::state::tenants::Tenants::with_capacity(0, partitioning()),
+            );
             committed
         })
 }

@@ -11,6 +11,7 @@ use crate::apply;
 use crate::query::local::CommittedGuard;
 use headcount_model::{ItemHash, KeptGeneration, PartitionCounts, TenantName, TenantRange};
 use headcount_store::memory::{MemoryReader, MemoryStore};
+use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::{
     Reading, Snapshot, Store, StoreError, StoreReader, StoreStats, TenantCounts,
 };
@@ -65,6 +66,10 @@ impl StoreReader for Busy {
         range: &TenantRange,
     ) -> Reading<Vec<TenantCounts>> {
         self.reader.list(committed, range)
+    }
+
+    fn usage(&self, committed: &CommittedGuard<'_>, asked: &UsageOf) -> Reading<Scan> {
+        self.reader.usage(committed, asked)
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {

@@ -43,7 +43,7 @@ fn tenant() -> TenantName {
 
 fn batch(sequence: Sequence) -> Arc<Batch> {
     let items = TenantItems {
-        tenant: tenant(),
+        tenant: tenant().into(),
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     };
     let id = BatchId {

@@ -99,7 +99,7 @@ async fn the_other_content_of_a_sequence_reaches_every_counter() {
         world.wait(at, 1).await;
     }
     let other = TenantItems {
-        tenant: TenantName::new("t").expect("valid"),
+        tenant: TenantName::new("t").expect("valid").into(),
         hashes: [ItemHash::of_id("other")].into(),
     };
     let forked = Arc::new(Batch::new(batch(1, 1).id(), 0, vec![other]));

@@ -280,7 +280,7 @@ fn batch(epoch: u128, sequence: Sequence) -> Arc<Batch> {
         sequence,
     };
     let items = TenantItems {
-        tenant: TenantName::new("t").expect("valid"),
+        tenant: TenantName::new("t").expect("valid").into(),
         hashes: [ItemHash::of_id(&format!("{epoch}-{sequence}"))].into(),
     };
     Arc::new(Batch::new(id, 0, vec![items]))

@@ -137,6 +137,7 @@ impl World {
         let mut found = Vec::new();
         for items in reader.snapshot().ok()?.items {
             let TenantItems { tenant, hashes } = items.ok()?;
+            let tenant = tenant.into_tenant().expect("only ids");
             found.extend(hashes.into_iter().map(|hash| (tenant.clone(), hash)));
         }
         assert_eq!(found, expected.into_iter().collect::<Vec<_>>());

@@ -1,0 +1,72 @@
+//! Reads that may take a counter seconds.
+//!
+//! Invariant: while nothing fails, one counter scans. Hedged by its duration, a scan would run on
+//! all of them. So a cheap query finds a counter that covers the requirement, and the others are
+//! asked only if that one fails or stops answering.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::hedging::HEDGE_DELAY;
+use super::{ReadError, Reader, Selection};
+use crate::membership::floor::Floor;
+use crate::membership::member::Member;
+use crate::membership::members::MemberSet;
+use headcount_rpc::{Answers, CountsQuery, Query, QueryError, ReadRequirement, Replica};
+
+/// How often a counter that scans is asked whether it is alive, and how long it may take to answer.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Reader {
+    /// Gathers answers to a query that takes long. `deadline` limits the wait for a counter that
+    /// covers the requirement, not the work.
+    pub(super) async fn scan<Q: Query>(
+        &self,
+        members: &MemberSet,
+        query: &Q,
+        (requirement, floor): (&ReadRequirement, Option<&Floor>),
+        deadline: Instant,
+    ) -> Result<Selection<Q::Value>, ReadError>
+    where
+        dyn Replica: Answers<Q>,
+    {
+        let nobody = CountsQuery(Arc::new([]));
+        let probe = |member| self.ask::<CountsQuery>(member, &nobody, requirement, floor, deadline);
+        // It makes a counter that covers the requirement the preferred one.
+        self.hedged_query(members, (HEDGE_DELAY, deadline), probe)
+            .await?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let requirement = &ReadRequirement {
+            wait: requirement.wait.min(left),
+            ..requirement.clone()
+        };
+        let ask = |member| async move {
+            tokio::select! {
+                biased;
+                answer = self.ask(member, query, requirement, floor, deadline) => answer,
+                error = until_silent(member) => Err(error),
+            }
+        };
+        let times = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
+        let gathered = self.hedged_query(members, times, ask).await;
+        gathered.map_err(|error| match error {
+            ReadError::TooManyWaiting => ReadError::TooManyScans,
+            other => other,
+        })
+    }
+}
+
+/// Resolves when a counter does not answer any more.
+async fn until_silent(member: &Member) -> QueryError {
+    loop {
+        sleep(WATCH_INTERVAL).await;
+        match timeout(WATCH_TIMEOUT, member.replica.status()).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return error,
+            Err(_) => return QueryError::Unreachable("it fell silent during a scan".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! How a counter answers about usage: short scans at once, long ones a few at a time.
+//!
+//! Invariant: a scan ends when its query is dropped. A query that waits for its turn keeps no
+//! memtable and no file of the store.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::FutureExt;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use super::answer::CommittedGuard;
+use crate::LocalCounter;
+use headcount_rpc::{
+    Answer, Answering, Answers, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned, UsageQuery,
+};
+use headcount_store::StoreReader;
+use headcount_store::usage::{RunScan, Scan, UsageOf};
+
+/// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on one processor.
+const SIGHTINGS_MAX: u64 = 2_000_000_000;
+
+/// The most long scans that a process runs at a time, whatever its number of partitions.
+const RUNNING_MAX: usize = 2;
+
+/// The most long scans of one counter that run or wait for their turn. More are refused at once.
+pub(crate) const LONG_SCANS_MAX: usize = 16;
+
+static RUNNING: Semaphore = Semaphore::const_new(RUNNING_MAX);
+
+/// Ends a scan when it is dropped.
+struct Cancellation(Arc<AtomicBool>);
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl<R: StoreReader> Answers<UsageQuery> for LocalCounter<R> {
+    fn read<'a>(
+        &'a self,
+        query: &'a UsageQuery,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, UsageQuery> {
+        async move {
+            let scanned = timeout(
+                requirement.wait + SCAN_TIME_MAX,
+                self.usage(query, requirement),
+            );
+            let mut answer = scanned.await.map_err(|_| QueryError::Busy)??;
+            // The value is a sum over all partitions, so it covers all of them or none.
+            let covers = answer.coverage.has_batches();
+            let partitions = answer.coverage.partitions.iter_mut();
+            partitions.for_each(|(_, is_covered)| *is_covered = covers);
+            Ok(answer)
+        }
+        .boxed()
+    }
+}
+
+impl<R: StoreReader> LocalCounter<R> {
+    async fn usage(
+        &self,
+        query: &UsageQuery,
+        requirement: &ReadRequirement,
+    ) -> Result<Answer<Scanned>, QueryError> {
+        let asked = UsageOf {
+            tenants: query.tenants().to_vec(),
+            period: query.period().clone(),
+            measure: query.measure(),
+        };
+        let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
+        let (mut admitted, mut turn) = (None, None);
+        loop {
+            let Answer { coverage, value } = self.answer(requirement, begin).await?;
+            let value = match value {
+                Scan::Done(usage) => Scanned::Usage(usage),
+                Scan::Long { sightings, .. } if sightings > SIGHTINGS_MAX => Scanned::TooLarge {
+                    sightings,
+                    sightings_max: SIGHTINGS_MAX,
+                },
+                Scan::Long { run, .. } => {
+                    if admitted.is_none() {
+                        admitted = Some(self.scans.try_acquire().map_err(|_| QueryError::Busy)?);
+                    }
+                    match turn.or_else(|| RUNNING.try_acquire().ok()) {
+                        Some(turn) => scan(run, turn).await?,
+                        None => {
+                            drop(run);
+                            turn = Some(RUNNING.acquire().await.map_err(|_| QueryError::Busy)?);
+                            // An equal scan may have left its result meanwhile.
+                            continue;
+                        }
+                    }
+                }
+            };
+            return Ok(Answer { coverage, value });
+        }
+    }
+}
+
+/// Runs a scan, which keeps its turn until its threads have ended.
+async fn scan(run: RunScan, turn: SemaphorePermit<'static>) -> Result<Scanned, QueryError> {
+    let cancellation = Cancellation(Arc::default());
+    let is_cancelled = Arc::clone(&cancellation.0);
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "one scan; its caller gets a panic as an error"
+    )]
+    let found = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        run(&is_cancelled)
+    });
+    let found = found
+        .await
+        .map_err(|error| QueryError::Store(error.to_string()))?;
+    let found = found.map_err(|error| QueryError::Store(error.to_string()))?;
+    found.map(Scanned::Usage).ok_or(QueryError::Busy)
+}

@@ -1,0 +1,311 @@
+//! `GET /items/{tenant}/usage`, `GET /usage`.
+//!
+//! Invariant: the buckets and the total of a tenant are read at one moment in each partition. A
+//! page is exact only if its list of tenants and their usage both are.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::State;
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::counts::read_with;
+use super::tenants::{self, PageParams};
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PARAMS};
+use crate::response::Whole;
+use headcount_calendar::{Asked, Schedule, zone};
+use headcount_coordinator::{Read, ReadOptions};
+use headcount_model::{Measure, Partition, Usage};
+use headcount_rpc::{Scanned, UsageQuery};
+use headcount_runtime::clock::now_ms;
+
+/// The period of a read of usage.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `period` parses the parameters"
+)]
+struct PeriodParams {
+    /// The beginning: a date in `tz`, or an instant. It must be on a quarter-hour.
+    #[param(example = "2025-05-01")]
+    from: String,
+    /// The end, which is excluded; by default that of the present quarter-hour.
+    #[param(nullable = false, example = "2025-06-01")]
+    to: Option<String>,
+    /// The length of a bucket; without it, the period is one bucket. Boundary k is `from` plus k
+    /// steps: elapsed time for `15m` and `hour`, the calendar of `tz` for the others. The last
+    /// bucket ends at `to`. There may be 10,000 buckets.
+    #[param(inline, nullable = false)]
+    step: Option<StepParam>,
+    /// An IANA time zone; `UTC` by default.
+    #[param(nullable = false, example = "Europe/Berlin")]
+    tz: Option<String>,
+    /// `distinct` (default): the ids that were seen in a bucket. `new`: the ids whose earliest time
+    /// ever is in it.
+    #[param(inline, nullable = false)]
+    measure: Option<MeasureParam>,
+}
+
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+enum StepParam {
+    #[schema(rename = "15m")]
+    Quarter,
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+enum MeasureParam {
+    Distinct,
+    New,
+}
+
+/// A part of a period.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Bucket<'a> {
+    /// Its beginning, with the offset of the zone.
+    #[schema(format = DateTime)]
+    from: &'a str,
+    /// Its end, which is excluded.
+    #[schema(format = DateTime)]
+    to: &'a str,
+    /// The number of its ids.
+    count: u64,
+}
+
+/// The usage of a tenant.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({
+    "tenant": "asd",
+    "measure": "distinct",
+    "tz": "UTC",
+    "total": 3,
+    "buckets": [{"from": "2025-05-01T00:00:00Z", "to": "2025-06-01T00:00:00Z", "count": 3}],
+    "exact": true,
+}))]
+pub(crate) struct UsageAnswer<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// `distinct` or `new`.
+    measure: &'a str,
+    /// The time zone.
+    tz: &'a str,
+    /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
+    total: u64,
+    /// All buckets in order, also those without ids.
+    buckets: Vec<Bucket<'a>>,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose events are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: Vec<Partition>,
+}
+
+/// A tenant and its usage.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct TenantUsage<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// The ids of the whole period, each once.
+    total: u64,
+    /// All buckets in order, also those without ids.
+    buckets: Vec<Bucket<'a>>,
+}
+
+/// A page of tenants with their usage.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct UsagePage<'a> {
+    /// `distinct` or `new`.
+    measure: &'a str,
+    /// The time zone.
+    tz: &'a str,
+    /// The tenants, in ascending order of the bytes of their names.
+    tenants: Vec<TenantUsage<'a>>,
+    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    next_cursor: Option<String>,
+    /// Whether the page includes everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose events are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: BTreeSet<Partition>,
+}
+
+/// Returns how many ids a tenant has in a period, and in each of its buckets.
+///
+/// Only events count: items without a time are in no period.
+#[utoipa::path(
+    get,
+    path = "/items/{tenant}/usage",
+    tag = "counts",
+    params(
+        (
+            "tenant" = String,
+            Path,
+            description = "The tenant, percent-encoded.",
+            min_length = 1,
+            max_length = 256,
+            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+            example = "asd",
+        ),
+        PeriodParams,
+        super::ReadParams,
+    ),
+    responses(
+        (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_usage(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams(name): PathParams<String>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(USAGE_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let tenant = grant.tenant(&name)?;
+    let (schedule, measure) = period(&params)?;
+    let query = UsageQuery::of(tenant, schedule.period().clone(), measure);
+    let mut read = read(&app, &caller, &query, options).await?;
+    let usage = read
+        .value
+        .pop()
+        .unwrap_or_else(|| Usage::none(query.period()));
+    let boundaries = schedule.boundaries();
+    let answer = UsageAnswer {
+        tenant: &name,
+        measure: measure.as_str(),
+        tz: schedule.zone_name(),
+        total: usage.total,
+        buckets: buckets(&boundaries, &usage),
+        exact: read.exact,
+        missing_partitions: read.missing,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Returns the usage of all tenants in a period, in pages.
+///
+/// It has the tenants of `GET /tenants`, also those without events in the period. A page has at
+/// most 1,000 tenants and 100,000 buckets. Give `to`, so that all pages have the same period.
+#[utoipa::path(
+    get,
+    path = "/usage",
+    tag = "counts",
+    params(PeriodParams, PageParams, super::ReadParams),
+    responses(
+        (status = 200, description = "A page of tenants with their usage.", body = UsagePage),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_all_usage(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(ALL_USAGE_PARAMS)?;
+    let mut options = params.read_options(app.coordinator.partitioning())?;
+    let (schedule, measure) = period(&params)?;
+    let mut range = tenants::range(&params)?;
+    range.limit = range.limit.min(UsageQuery::tenants_max(schedule.period()));
+    let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
+    let names = page.tenants.into_iter().map(|(name, _)| name).collect();
+    let query = UsageQuery::new(names, schedule.period().clone(), measure);
+    let query = query.ok_or_else(|| Problem::no_counter("a counter listed tenants wrongly"))?;
+    let read = read(&app, &caller, &query, options).await?;
+    page.missing_partitions.extend(read.missing);
+    let boundaries = schedule.boundaries();
+    let each = query.tenants().iter().zip(&read.value);
+    let each = each.map(|(tenant, usage)| TenantUsage {
+        tenant: tenant.as_str(),
+        total: usage.total,
+        buckets: buckets(&boundaries, usage),
+    });
+    let answer = UsagePage {
+        measure: measure.as_str(),
+        tz: schedule.zone_name(),
+        tenants: each.collect(),
+        next_cursor: page.next_cursor,
+        exact: page.exact && read.exact,
+        missing_partitions: page.missing_partitions,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Parses the parameters of [`PeriodParams`].
+fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
+    let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
+    let measure = match params.one("measure")? {
+        None | Some("distinct") => Measure::Distinct,
+        Some("new") => Measure::New,
+        Some(_) => {
+            return Err(Problem::invalid_parameter(
+                "measure must be distinct or new.",
+            ));
+        }
+    };
+    // A URL turns the + of Etc/GMT+5 into a space.
+    let name = params.one("tz")?.unwrap_or("UTC").replace("GMT ", "GMT+");
+    let zone = zone(&name).map_err(|error| Problem::invalid_parameter(format!("tz {error}.")))?;
+    let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
+    let step = params.one("step")?.map(str::parse).transpose();
+    let asked = Asked {
+        from: params.one("from")?.ok_or_else(missing)?,
+        to: params.one("to")?,
+        step: step.map_err(|error| invalid(&error))?,
+        zone: &zone,
+    };
+    let schedule = Schedule::new(asked, (now_ms() / 1000) as i64);
+    Ok((schedule.map_err(|error| invalid(&error))?, measure))
+}
+
+async fn read(
+    app: &App,
+    caller: &Caller,
+    query: &UsageQuery,
+    options: ReadOptions,
+) -> Result<Read<Vec<Usage>>, Problem> {
+    let read = read_with(app, caller, query, options).await?;
+    match read.value {
+        Scanned::Usage(value) => Ok(Read {
+            value,
+            exact: read.exact,
+            missing: read.missing,
+        }),
+        Scanned::TooLarge {
+            sightings,
+            sightings_max,
+        } => Err(Problem::scan_too_large(format!(
+            "A counter would read about {sightings} events, and may read {sightings_max}. Ask for \
+             a shorter period or a smaller page. measure=new reads all events before to; if \
+             these are too many, the service needs more partitions."
+        ))),
+    }
+}
+
+fn buckets<'a>(boundaries: &'a [String], usage: &Usage) -> Vec<Bucket<'a>> {
+    let each = boundaries.array_windows().zip(&usage.buckets);
+    each.map(|([from, to], &count)| Bucket { from, to, count })
+        .collect()
+}

@@ -1,0 +1,233 @@
+//! The name of a group of keys: the ids of a tenant, or its sightings in one quarter-hour.
+//!
+//! Invariant: a group has one name, and no tenant has the name of another kind of group. Sightings
+//! sort before all ids, by tenant and then by time.
+//!
+//! | group | name |
+//! |---|---|
+//! | ids | the tenant's name, which has no control characters |
+//! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
+//!
+//! The number has four digits of base 64, the most significant first; a digit is its value plus
+//! 0x30. So every name is UTF-8. The kind stands first, so that a page of tenants crosses no
+//! sightings (docs/adr/0025-sightings.md).
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::fmt;
+
+use smol_str::{SmolStr, SmolStrBuilder};
+
+use super::{CheckedTenant, NameError, Quarter, TenantName};
+
+const SIGHTINGS: char = '\x10';
+/// Less than every character of a tenant's name.
+const SEPARATOR: char = '\x01';
+const DIGITS: usize = 4;
+const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
+const ZERO: u8 = b'0';
+
+/// The name of a group; cheap to clone. Names of up to 23 bytes are stored inline, without an
+/// allocation, because every item has one.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct GroupName(SmolStr);
+
+impl GroupName {
+    /// Reads a name, as [`Self::as_str`] returned it.
+    ///
+    /// # Errors
+    /// The first rule that `text` breaks.
+    pub fn new(text: &str) -> Result<Self, NameError> {
+        let tenant = split(text).map_or(text, |(tenant, _)| tenant);
+        CheckedTenant::new(tenant).map(|_| Self(SmolStr::new(text)))
+    }
+
+    /// The group of a tenant's sightings in a quarter-hour.
+    #[must_use]
+    pub fn of_sightings(tenant: CheckedTenant<'_>, quarter: Quarter) -> Self {
+        let mut name = SmolStrBuilder::new();
+        name.push(SIGHTINGS);
+        name.push_str(tenant.as_str());
+        name.push(SEPARATOR);
+        for place in (0..DIGITS).rev() {
+            let digit = quarter.number() >> (place * DIGIT_BITS) & ((1 << DIGIT_BITS) - 1);
+            name.push(char::from(ZERO + digit as u8));
+        }
+        Self(name.finish())
+    }
+
+    /// The name as it is stored.
+    #[inline]
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether the group has sightings, not ids.
+    #[inline]
+    #[must_use]
+    pub fn is_sightings(&self) -> bool {
+        is_sightings(&self.0)
+    }
+
+    /// The quarter-hour of a group of sightings.
+    #[inline]
+    #[must_use]
+    pub fn quarter(&self) -> Option<Quarter> {
+        split(&self.0).map(|(_, quarter)| quarter)
+    }
+
+    /// The tenant whose keys these are.
+    #[inline]
+    #[must_use]
+    pub fn tenant(&self) -> CheckedTenant<'_> {
+        CheckedTenant(tenant_of(&self.0))
+    }
+
+    /// The tenant, if this is the group of its ids.
+    #[must_use]
+    pub fn into_tenant(self) -> Option<TenantName> {
+        (!self.is_sightings()).then_some(TenantName(self))
+    }
+}
+
+/// Whether the name of a group is that of sightings.
+#[inline]
+#[must_use]
+pub fn is_sightings(name: &str) -> bool {
+    name.as_bytes().first() == Some(&(SIGHTINGS as u8))
+}
+
+/// The tenant in the name of a group.
+#[inline]
+pub(crate) fn tenant_of(name: &str) -> &str {
+    split(name).map_or(name, |(tenant, _)| tenant)
+}
+
+#[inline]
+fn split(name: &str) -> Option<(&str, Quarter)> {
+    let (tenant, quarter) = split_sightings(name.as_bytes())?;
+    Some((name.get(1..=tenant.len())?, quarter))
+}
+
+/// The tenant and the quarter-hour in the bytes of a name of sightings. The tenant is not checked.
+#[inline]
+#[must_use]
+pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {
+    let rest = name.strip_prefix(&[SIGHTINGS as u8])?;
+    let (tenant, digits) = rest.split_last_chunk::<DIGITS>()?;
+    let number = digits.iter().try_fold(0, |number, digit| {
+        let digit = u32::from(digit.wrapping_sub(ZERO));
+        (digit >> DIGIT_BITS == 0).then_some(number << DIGIT_BITS | digit)
+    })?;
+    let tenant = tenant.strip_suffix(&[SEPARATOR as u8])?;
+    Some((tenant, Quarter::new(number)?))
+}
+
+impl From<CheckedTenant<'_>> for GroupName {
+    #[inline]
+    fn from(checked: CheckedTenant<'_>) -> Self {
+        Self(SmolStr::new(checked.0))
+    }
+}
+
+impl From<TenantName> for GroupName {
+    #[inline]
+    fn from(tenant: TenantName) -> Self {
+        tenant.0
+    }
+}
+
+impl Ord for GroupName {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_str().cmp(other.as_str())
+    }
+}
+
+impl PartialOrd for GroupName {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Borrow<str> for GroupName {
+    #[inline]
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.to_string(), f)
+    }
+}
+
+impl fmt::Display for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.tenant().as_str())?;
+        match self.quarter() {
+            Some(quarter) => write!(f, " (events at Unix time {})", quarter.start_seconds()),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn sighted() -> impl Strategy<Value = (TenantName, Quarter)> {
+        let quarter = prop_oneof![0..70_u32, 0..=Quarter::LAST.number()];
+        ("[ 0aé]{1,3}", quarter).prop_map(|(tenant, quarter)| {
+            let tenant = TenantName::new(&tenant).expect("valid");
+            (tenant, Quarter::new(quarter).expect("valid"))
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn sightings_sort_by_tenant_and_time_before_all_ids(one in sighted(), other in sighted()) {
+            let name = one.0.sightings(one.1);
+            prop_assert_eq!(name.cmp(&other.0.sightings(other.1)), one.cmp(&other));
+            prop_assert!(name < *other.0);
+        }
+
+        #[test]
+        fn a_name_reads_back_with_its_tenant_and_time((tenant, quarter) in sighted()) {
+            let name = GroupName::new(tenant.sightings(quarter).as_str()).expect("valid");
+            prop_assert_eq!(name.tenant().as_str(), tenant.as_str());
+            prop_assert_eq!(name.quarter(), Some(quarter));
+            prop_assert!(TenantName::new(name.as_str()).is_err());
+            prop_assert_eq!(name.into_tenant(), None);
+        }
+    }
+
+    #[test]
+    fn the_name_of_sightings_never_changes() {
+        let tenant = TenantName::new("asd").expect("valid");
+        let name = tenant.sightings(Quarter::nearest(1_746_100_800));
+        assert_eq!(name.as_str(), "\x10asd\x017IZ@");
+    }
+
+    #[test]
+    fn other_names_with_control_characters_are_refused() {
+        let names = [
+            "\x10",
+            "\x10a",
+            "\x10\x010000",
+            "\x10a\x01000",
+            "\x10a\x01000p",
+            "\x10a\x01b\x010000",
+            "\x10.\x010000",
+            "\x11a\x010000",
+        ];
+        for name in names {
+            assert!(GroupName::new(name).is_err(), "{name:?}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! A quarter-hour of UTC: the resolution at which the time of an event is kept.
+//!
+//! Invariant: the offset of every zone since 1980 is a whole number of quarter-hours, with few
+//! exceptions, so days and months of any zone are unions of these.
+
+use serde::{Deserialize, Serialize};
+
+/// Length of a [`Quarter`], in seconds.
+pub const QUARTER_SECONDS: i64 = 15 * 60;
+
+/// A quarter-hour, by its number since the Unix epoch. The last one is in the year 2448.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "u32")]
+pub struct Quarter(u32);
+
+impl Quarter {
+    /// Number of bits of a quarter-hour's number.
+    pub(crate) const BITS: u32 = 24;
+    /// The quarter-hour that begins at the Unix epoch.
+    pub const FIRST: Self = Self(0);
+    /// The last quarter-hour.
+    pub const LAST: Self = Self((1 << Self::BITS) - 1);
+
+    /// The quarter-hour with this number; `None` after the last.
+    #[inline]
+    #[must_use]
+    pub fn new(number: u32) -> Option<Self> {
+        (number <= Self::LAST.0).then_some(Self(number))
+    }
+
+    /// The quarter-hour that contains this Unix time, or the nearest one that exists.
+    #[inline]
+    #[must_use]
+    pub fn nearest(seconds: i64) -> Self {
+        let number = seconds.div_euclid(QUARTER_SECONDS);
+        Self(number.clamp(0, i64::from(Self::LAST.0)) as u32)
+    }
+
+    /// Its number since the Unix epoch.
+    #[inline]
+    #[must_use]
+    pub fn number(self) -> u32 {
+        self.0
+    }
+
+    /// The Unix time at which it begins, in seconds.
+    #[must_use]
+    pub fn start_seconds(self) -> i64 {
+        i64::from(self.0) * QUARTER_SECONDS
+    }
+}
+
+impl TryFrom<u32> for Quarter {
+    type Error = &'static str;
+
+    fn try_from(number: u32) -> Result<Self, Self::Error> {
+        Self::new(number).ok_or("a quarter-hour is after the last one")
+    }
+}

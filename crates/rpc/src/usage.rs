@@ -1,0 +1,126 @@
+//! The query for usage, and its answer.
+//!
+//! Invariant: a query that exists is within the limits, and its answer has a count for each tenant
+//! and bucket. It has boundaries only: counters know neither zones nor clocks.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Answer, Query};
+use headcount_model::{Measure, Period, TenantName, Usage};
+
+/// Maximum number of buckets of all tenants of one query for usage.
+pub const USAGE_CELLS_MAX: usize = 100_000;
+
+/// Maximum number of tenants of one query for usage.
+pub const USAGE_TENANTS_MAX: usize = 1_000;
+
+/// How long a counter may take for the usage, in addition to the time that it may wait.
+pub const SCAN_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Requests the usage of several tenants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Unchecked")]
+pub struct UsageQuery {
+    tenants: Vec<TenantName>,
+    period: Period,
+    measure: Measure,
+}
+
+#[derive(Deserialize)]
+struct Unchecked {
+    tenants: Vec<TenantName>,
+    period: Period,
+    measure: Measure,
+}
+
+impl TryFrom<Unchecked> for UsageQuery {
+    type Error = &'static str;
+
+    fn try_from(it: Unchecked) -> Result<Self, Self::Error> {
+        Self::new(it.tenants, it.period, it.measure).ok_or("tenants are too many, or do not ascend")
+    }
+}
+
+impl UsageQuery {
+    /// Makes a query; `None` unless `tenants` ascend and are at most [`Self::tenants_max`].
+    #[must_use]
+    pub fn new(tenants: Vec<TenantName>, period: Period, measure: Measure) -> Option<Self> {
+        let ascend = tenants.is_sorted_by(|one, next| one < next);
+        (ascend && tenants.len() <= Self::tenants_max(&period)).then_some(Self {
+            tenants,
+            period,
+            measure,
+        })
+    }
+
+    /// The query for one tenant.
+    #[must_use]
+    pub fn of(tenant: TenantName, period: Period, measure: Measure) -> Self {
+        Self {
+            tenants: vec![tenant],
+            period,
+            measure,
+        }
+    }
+
+    /// The most tenants that a query with this period may name: at least ten.
+    #[must_use]
+    pub fn tenants_max(period: &Period) -> usize {
+        (USAGE_CELLS_MAX / period.buckets()).min(USAGE_TENANTS_MAX)
+    }
+
+    /// The answer of a counter without sightings.
+    #[must_use]
+    pub fn nothing(&self) -> Scanned {
+        Scanned::Usage(vec![Usage::none(&self.period); self.tenants.len()])
+    }
+
+    /// The tenants, ascending.
+    #[must_use]
+    pub fn tenants(&self) -> &[TenantName] {
+        &self.tenants
+    }
+
+    /// The buckets.
+    #[must_use]
+    pub fn period(&self) -> &Period {
+        &self.period
+    }
+
+    /// Which ids they count.
+    #[must_use]
+    pub fn measure(&self) -> Measure {
+        self.measure
+    }
+}
+
+/// What a counter answers about usage, over all its partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scanned {
+    /// The usage of each requested tenant, in order.
+    Usage(Vec<Usage>),
+    /// It would have to read more sightings than it may.
+    TooLarge {
+        /// About how many it would read.
+        sightings: u64,
+        /// How many it may read.
+        sightings_max: u64,
+    },
+}
+
+impl Query for UsageQuery {
+    type Value = Scanned;
+
+    const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
+
+    fn fits(&self, answer: &Answer<Scanned>) -> bool {
+        let Scanned::Usage(each) = &answer.value else {
+            return true;
+        };
+        let is_whole = |usage: &Usage| usage.buckets.len() == self.period.buckets();
+        each.len() == self.tenants.len() && each.iter().all(is_whole)
+    }
+}

@@ -1,0 +1,78 @@
+//! The sightings in a memtable, which has them in the order of their arrival.
+//!
+//! Invariant: a pass over the keys serves all groups at once.
+
+use std::ops::Range;
+
+use super::slice::Slice;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::block::number;
+use crate::usage::UsageOf;
+use headcount_model::{ItemHash, split_sightings};
+
+/// Where the sightings of a group count: the place of the tenant among those asked for, and the
+/// number of boundaries that their time has [passed](headcount_model::Period::passed).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cell {
+    pub(super) tenant: u16,
+    pub(super) passed: u16,
+}
+
+/// The cell of groups that are not asked for.
+const NOWHERE: Cell = Cell {
+    tenant: u16::MAX,
+    passed: 0,
+};
+
+/// A memtable at one commit, with the cell of each of its groups.
+pub(super) struct InMemory {
+    pub(super) view: MemtableView,
+    /// Empty if no group is asked for.
+    cells: Vec<Cell>,
+}
+
+impl InMemory {
+    pub(super) fn new(view: MemtableView, asked: &UsageOf) -> Self {
+        let read = asked.period.read_by(asked.measure);
+        let names = Vec::from_iter(asked.tenants.iter().map(|it| it.as_str().as_bytes()));
+        let cell = |name: &[u8]| {
+            let (tenant, quarter) = split_sightings(name)?;
+            // For a page, this spares nearly all names the search.
+            (read.contains(&quarter) && (*names.first()?..=*names.last()?).contains(&tenant))
+                .then_some(())?;
+            Some(Cell {
+                tenant: u16::try_from(names.binary_search(&tenant).ok()?).ok()?,
+                passed: asked.period.passed(quarter) as u16,
+            })
+        };
+        let mut cells = Vec::new();
+        if view.has_sightings() {
+            view.each_name(|name| cells.push(cell(name.as_str().as_bytes()).unwrap_or(NOWHERE)));
+        }
+        if cells.iter().all(|cell| *cell == NOWHERE) {
+            cells = Vec::new();
+        }
+        Self { view, cells }
+    }
+
+    /// Passes the sightings of some of the tenants in a slice to `take`.
+    pub(super) fn each(
+        &self,
+        tenants: Range<usize>,
+        Slice(slice): &Slice,
+        mut take: impl FnMut(Cell, ItemHash),
+    ) {
+        if self.cells.is_empty() {
+            return;
+        }
+        self.view.each_key(|key| {
+            let hash = key.hash();
+            if number(hash).wrapping_sub(slice.start) < slice.end - slice.start {
+                let cell = self.cells[key.tenant().0 as usize];
+                if tenants.contains(&usize::from(cell.tenant)) {
+                    take(cell, hash);
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,253 @@
+//! The plan of a scan: what is known already, and the jobs that read the rest.
+//!
+//! Invariant: each sighting of a tenant whose usage is not known belongs to one job. Estimates
+//! decide how fast a scan is, never what it finds.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::cache::UsageCache;
+use super::cursor::blocks_between;
+use super::in_memory::InMemory;
+use super::slice::Slice;
+use super::table::IDS_MAX;
+use crate::StoreError;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::Run;
+use crate::disk::run::block::number;
+use crate::disk::run::counts::{LAST_HASH, LoadedBlock};
+use crate::usage::UsageOf;
+use headcount_model::{GroupName, ItemHash, TenantName, Usage};
+
+/// How a scan divides its work. Tests make it small.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sizes {
+    /// Sightings of a tenant from which its result is cached. Fewer take under a millisecond.
+    pub(crate) cached_min: u64,
+    /// Ids of a slice whose table fits into the cache of a processor's core.
+    pub(crate) ids_near: u64,
+    /// The most ids that a slice is planned with.
+    pub(crate) ids_max: u64,
+    /// The most sightings that a job is planned to copy from the memtables, 16 bytes each.
+    pub(crate) in_memory_max: u64,
+    /// The most sightings of a job of several tenants.
+    pub(crate) shared_max: u64,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self {
+            cached_min: 1 << 15,
+            ids_near: 1 << 16,
+            ids_max: IDS_MAX,
+            in_memory_max: 1 << 17,
+            shared_max: 1 << 19,
+        }
+    }
+}
+
+/// The sightings of some tenants in one slice.
+#[derive(Debug, Clone)]
+pub(super) struct Job {
+    pub(super) tenants: Range<usize>,
+    pub(super) slice: Slice,
+}
+
+/// What there is to read of one tenant.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Extent {
+    /// At least as many as it has sightings.
+    sightings: u64,
+    in_memory: u64,
+    /// Its blocks, and the groups at which they begin.
+    blocks: u64,
+    groups: u64,
+    /// About where its hashes are.
+    span: Range<u128>,
+    /// The number of ids to expect in a slice.
+    pub(super) ids: u64,
+}
+
+impl Extent {
+    fn include(&mut self, hash: ItemHash) {
+        let hash = number(hash);
+        self.span = match self.span.is_empty() {
+            true => hash..hash + 1,
+            false => self.span.start.min(hash)..self.span.end.max(hash + 1),
+        };
+    }
+
+    /// Into how many slices its `ids` are divided. Every slice reads at least a block of each
+    /// group, so small groups get only as many as memory requires.
+    fn slices(&self, sizes: &Sizes) -> u64 {
+        let worthwhile = self.blocks / self.groups.max(1) / 2;
+        let for_speed = self.ids.div_ceil(sizes.ids_near).min(worthwhile);
+        let for_table = self.ids.div_ceil(sizes.ids_max);
+        let for_copies = self.in_memory.div_ceil(sizes.in_memory_max);
+        for_speed.max(for_table).max(for_copies).max(1)
+    }
+}
+
+/// See the module documentation.
+pub(crate) struct Plan {
+    pub(super) asked: UsageOf,
+    pub(super) sizes: Sizes,
+    /// Those with sightings.
+    pub(super) runs: Vec<Arc<Run>>,
+    pub(super) memtables: Vec<InMemory>,
+    /// By tenant; `None` where the usage is known.
+    pub(super) extents: Vec<Option<Extent>>,
+    /// By tenant: what is known, and zeros for the others.
+    pub(super) known: Vec<Usage>,
+    pub(super) jobs: Vec<Job>,
+}
+
+impl Plan {
+    /// Plans a scan of one commit. It reads two blocks of each run for a large tenant, and none for
+    /// the others.
+    pub(crate) fn new(
+        asked: UsageOf,
+        (runs, memtables): (&[Arc<Run>], Vec<MemtableView>),
+        cache: &Mutex<UsageCache>,
+        sizes: Sizes,
+    ) -> Result<Self, StoreError> {
+        let memtables = memtables.into_iter().map(|it| InMemory::new(it, &asked));
+        let mut plan = Self {
+            sizes,
+            runs: runs
+                .iter()
+                .filter(|it| it.has_sightings())
+                .cloned()
+                .collect(),
+            memtables: memtables.collect(),
+            extents: Vec::new(),
+            known: vec![Usage::none(&asked.period); asked.tenants.len()],
+            jobs: Vec::new(),
+            asked,
+        };
+        let mut shared = (0, 0);
+        for (at, mut extent) in plan.extents_in_memory().into_iter().enumerate() {
+            let tenant = &plan.asked.tenants[at];
+            let names = plan.names(tenant);
+            plan.add_runs(&names, &mut extent);
+            let mut known = (extent.sightings == 0).then(|| Usage::none(&plan.asked.period));
+            if extent.sightings >= sizes.cached_min {
+                extent.sightings = extent.in_memory + plan.in_runs(&names)?;
+                known = cache.lock().get(tenant, &plan.asked, extent.sightings);
+                extent.ids = plan.ids(tenant, runs, &mut extent).min(extent.sightings);
+            }
+            match known {
+                Some(usage) => {
+                    plan.known[at] = usage;
+                    plan.extents.push(None);
+                }
+                None => plan.add_jobs(extent, &mut shared),
+            }
+        }
+        Ok(plan)
+    }
+
+    /// About how many sightings the jobs read.
+    pub(crate) fn sightings(&self) -> u64 {
+        self.extents.iter().flatten().map(|it| it.sightings).sum()
+    }
+
+    /// The groups of a tenant that are read.
+    pub(super) fn names(&self, tenant: &TenantName) -> Range<GroupName> {
+        let read = self.asked.period.read_by(self.asked.measure);
+        tenant.sightings(read.start)..tenant.sightings(read.end)
+    }
+
+    /// Keeps the results that took long.
+    pub(crate) fn remember(&self, found: &[Usage], cache: &Mutex<UsageCache>) {
+        for ((tenant, extent), usage) in self.asked.tenants.iter().zip(&self.extents).zip(found) {
+            if extent.is_some() && usage.sightings >= self.sizes.cached_min {
+                cache.lock().put(tenant, &self.asked, usage.clone());
+            }
+        }
+    }
+
+    fn extents_in_memory(&self) -> Vec<Extent> {
+        let mut extents = vec![Extent::default(); self.asked.tenants.len()];
+        for memtable in &self.memtables {
+            memtable.each(0..extents.len(), &Slice::ALL, |cell, hash| {
+                let extent = &mut extents[usize::from(cell.tenant)];
+                extent.in_memory += 1;
+                // The first ones show the span as well as all of them.
+                if extent.in_memory <= 1 << 10 {
+                    extent.include(hash);
+                }
+            });
+        }
+        extents
+    }
+
+    /// Adds what the indexes tell about some groups.
+    fn add_runs(&self, names: &Range<GroupName>, extent: &mut Extent) {
+        extent.sightings = extent.in_memory;
+        for run in &self.runs {
+            let blocks = blocks_between(run, names);
+            extent.sightings += run.index.before(blocks.end) - run.index.before(blocks.start);
+            extent.blocks += blocks.end - blocks.start;
+            extent.groups += run.index.names_of(blocks);
+        }
+        extent.ids = extent.sightings;
+    }
+
+    /// The exact number of keys that the runs have in some groups.
+    fn in_runs(&self, names: &Range<GroupName>) -> Result<u64, StoreError> {
+        let (mut sum, mut loaded) = (0, LoadedBlock::default());
+        for run in &self.runs {
+            let mut before = |name| run.place(name, &ItemHash([0; _]), &mut loaded);
+            let (start, end) = (before(&names.start)?.before, before(&names.end)?.before);
+            sum += end.saturating_sub(start);
+        }
+        Ok(sum)
+    }
+
+    /// At least as many as a tenant has ids. Also notes where they are.
+    fn ids(&self, tenant: &TenantName, runs: &[Arc<Run>], extent: &mut Extent) -> u64 {
+        let mut ids = self
+            .memtables
+            .iter()
+            .map(|it| it.view.count_max(tenant))
+            .sum();
+        for index in runs.iter().map(|run| &run.index) {
+            let Some(last) = index.block_of(tenant, &LAST_HASH) else {
+                continue;
+            };
+            let first = index.block_of(tenant, &ItemHash([0; _])).unwrap_or(0);
+            ids += index.before(last + 1) - index.before(first);
+            let inner = [first + 1, last].into_iter().filter(|_| first < last);
+            for (_, hash) in inner.filter_map(|block| index.begin(block)) {
+                extent.include(hash);
+            }
+        }
+        ids
+    }
+
+    /// Adds the jobs of the next tenant. Small tenants share one, and thereby a pass over the
+    /// memtables. `shared` is what the last job has of theirs, and in all.
+    fn add_jobs(&mut self, mut extent: Extent, shared: &mut (u64, u64)) {
+        let (at, slices) = (self.extents.len(), extent.slices(&self.sizes));
+        *shared = (shared.0 + extent.in_memory, shared.1 + extent.sightings);
+        let fits = shared.0 <= self.sizes.in_memory_max && shared.1 <= self.sizes.shared_max;
+        match self.jobs.last_mut() {
+            Some(last) if slices == 1 && fits && last.slice == Slice::ALL => {
+                last.tenants.end = at + 1;
+            }
+            _ => {
+                *shared = (extent.in_memory, extent.sightings);
+                let slices = Slice::divide(&extent.span, slices);
+                self.jobs.extend(slices.map(|slice| Job {
+                    tenants: at..at + 1,
+                    slice,
+                }));
+            }
+        }
+        extent.ids = extent.ids.div_ceil(slices);
+        self.extents.push(Some(extent));
+    }
+}

@@ -1,0 +1,45 @@
+//! A slice of the hash space.
+//!
+//! Invariant: the slices of a division, and the halves of a slice, have each hash once.
+
+use std::ops::Range;
+
+use crate::disk::run::block::number;
+use headcount_model::{ITEM_HASH_BYTES, ItemHash};
+
+/// Hashes, as [numbers](number).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Slice(pub(super) Range<u128>);
+
+impl Slice {
+    pub(super) const ALL: Self = Self(0..1 << (8 * ITEM_HASH_BYTES));
+
+    /// Divides all hashes into `count` slices that have equal parts of `span`. A partition has only
+    /// a span of each tenant's hashes.
+    pub(super) fn divide(span: &Range<u128>, count: u64) -> impl Iterator<Item = Self> {
+        let (start, count) = (span.start, u128::from(count));
+        let width = span.end.saturating_sub(start) / count;
+        let boundary = move |at: u128| match at {
+            0 => Self::ALL.0.start,
+            _ if at == count => Self::ALL.0.end,
+            _ => start + at * width,
+        };
+        (0..count).map(move |at| Self(boundary(at)..boundary(at + 1)))
+    }
+
+    /// Its halves, unless it is a single hash.
+    pub(super) fn halves(&self) -> Option<[Self; 2]> {
+        let Range { start, end } = self.0;
+        let middle = start.midpoint(end);
+        (start < middle).then_some([Self(start..middle), Self(middle..end)])
+    }
+
+    /// The places of its hashes among ascending ones.
+    pub(super) fn within(&self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> Range<usize> {
+        let before = |end: u128| hashes.partition_point(|hash| number(ItemHash(*hash)) < end);
+        match *self == Self::ALL {
+            true => 0..hashes.len(),
+            false => before(self.0.start)..before(self.0.end),
+        }
+    }
+}

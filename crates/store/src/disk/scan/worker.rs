@@ -1,0 +1,203 @@
+//! Runs the jobs of a scan, on several threads.
+//!
+//! Invariant: a slice counts only once it was read to its end. One that overflows its memory is
+//! read again in halves.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+use parking_lot::Mutex;
+
+use super::cursor::{Cursor, Wanted};
+use super::in_memory::Cell;
+use super::plan::{Job, Plan};
+use super::slice::Slice;
+use super::table::{IdTable, Tally};
+use crate::StoreError;
+use headcount_model::{ITEM_HASH_BYTES, ItemHash, Measure, Usage};
+
+/// The most threads of one scan. Each has up to 14 MB: the table, copies from the memtables, and
+/// some blocks of each run.
+pub(crate) const THREADS_MAX: usize = 4;
+
+impl Plan {
+    /// Runs the jobs, on `threads` threads of their own or, with 0, on this one. Returns `None` if
+    /// `is_cancelled` was set before the end.
+    pub(crate) fn run(
+        &self,
+        threads: usize,
+        is_cancelled: &AtomicBool,
+    ) -> Result<Option<Vec<Usage>>, StoreError> {
+        let (next, found) = (AtomicUsize::new(0), Mutex::new(self.known.clone()));
+        let work = || {
+            let mut worker = Worker::new(self, &found, is_cancelled);
+            while let Some(job) = self.jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let done = worker.run(job.clone());
+                done.inspect_err(|_| next.store(self.jobs.len(), Ordering::Relaxed))?;
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let start = |_| {
+                let thread = thread::Builder::new().name("scan".to_owned());
+                let work = || {
+                    give_way();
+                    work()
+                };
+                thread.spawn_scoped(scope, work).ok()
+            };
+            let started = Vec::from_iter((0..threads.min(self.jobs.len())).filter_map(start));
+            for thread in started {
+                thread
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            }
+            // Nothing is left, unless no thread was started.
+            work()
+        })?;
+        Ok((!is_cancelled.load(Ordering::Relaxed)).then(|| found.into_inner()))
+    }
+}
+
+/// Lets posts and counts have three quarters of a processor that they share with this thread. With
+/// less, a commit would wait long for a scan that was interrupted in a memtable.
+fn give_way() {
+    // Elsewhere, the priority is that of the whole process.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(5);
+}
+
+struct Worker<'w> {
+    plan: &'w Plan,
+    found: &'w Mutex<Vec<Usage>>,
+    is_cancelled: &'w AtomicBool,
+    table: IdTable,
+    cursors: Vec<Cursor>,
+    /// The sightings of the present job that are in the memtables, ascending by cell.
+    copies: Vec<(Cell, ItemHash)>,
+}
+
+impl<'w> Worker<'w> {
+    fn new(plan: &'w Plan, found: &'w Mutex<Vec<Usage>>, is_cancelled: &'w AtomicBool) -> Self {
+        Self {
+            plan,
+            found,
+            is_cancelled,
+            table: IdTable::new(),
+            cursors: plan.runs.iter().map(|_| Cursor::default()).collect(),
+            copies: Vec::new(),
+        }
+    }
+
+    fn run(&mut self, job: Job) -> Result<(), StoreError> {
+        let mut left = vec![(job, false)];
+        while let Some((Job { tenants, slice }, is_half)) = left.pop() {
+            if self.is_cancelled.load(Ordering::Relaxed) {
+                break;
+            }
+            let halves = slice.halves();
+            let is_copied = self.copy(tenants.clone(), &slice, halves.is_some());
+            for at in tenants {
+                let Some(extent) = &self.plan.extents[at] else {
+                    continue;
+                };
+                self.table.reset(if is_half {
+                    self.plan.sizes.ids_max
+                } else {
+                    extent.ids
+                });
+                if is_copied && let Some(usage) = self.read(at, &slice)? {
+                    self.found.lock()[at].add(&usage);
+                    continue;
+                }
+                // A single hash neither overflows the table nor is its copy refused.
+                for slice in halves.iter().flatten().cloned() {
+                    let tenants = at..at + 1;
+                    left.push((Job { tenants, slice }, true));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the sightings of a job from the memtables. Returns `false` if they are far more than
+    /// was planned, and `may_refuse`.
+    fn copy(&mut self, tenants: std::ops::Range<usize>, slice: &Slice, may_refuse: bool) -> bool {
+        let (copies, extents) = (&mut self.copies, &self.plan.extents);
+        let copies_max = match may_refuse {
+            true => 2 * self.plan.sizes.in_memory_max as usize,
+            false => usize::MAX,
+        };
+        copies.clear();
+        for memtable in &self.plan.memtables {
+            memtable.each(tenants.clone(), slice, |cell, hash| {
+                if copies.len() < copies_max && extents[usize::from(cell.tenant)].is_some() {
+                    copies.push((cell, hash));
+                }
+            });
+        }
+        copies.sort_unstable_by_key(|(cell, _)| *cell);
+        copies.len() < copies_max
+    }
+
+    /// Reads a slice of the tenant at a place. Returns `None` if the table overflows, or the scan
+    /// is cancelled.
+    fn read(&mut self, at: usize, slice: &Slice) -> Result<Option<Usage>, StoreError> {
+        let Plan { asked, runs, .. } = self.plan;
+        let names = &self.plan.names(&asked.tenants[at]);
+        let wanted = Wanted { names, slice };
+        for (cursor, run) in self.cursors.iter_mut().zip(runs) {
+            cursor.rewind(run, &wanted);
+        }
+        let before = |end| {
+            self.copies
+                .partition_point(|(cell, _)| usize::from(cell.tenant) < end)
+        };
+        let mut copies = &self.copies[before(at)..before(at + 1)];
+        let mut usage = Usage::none(&asked.period);
+        loop {
+            let mut next = copies.first().map(|(cell, _)| usize::from(cell.passed));
+            for (cursor, run) in self.cursors.iter_mut().zip(runs) {
+                let passed = cursor.peek(run, &wanted)?.map(|it| asked.period.passed(it));
+                next = next.into_iter().chain(passed).min();
+            }
+            let Some(passed) = next else {
+                return Ok(Some(usage));
+            };
+            let mut tally = Tally::default();
+            let mut note = |hashes: &[[u8; ITEM_HASH_BYTES]]| {
+                usage.sightings += hashes.len() as u64;
+                self.table.note(hashes, passed, &mut tally)
+                    && !self.is_cancelled.load(Ordering::Relaxed)
+            };
+            let end = asked.period.boundaries()[passed];
+            for (cursor, run) in self.cursors.iter_mut().zip(runs) {
+                while cursor
+                    .peek(run, &wanted)?
+                    .is_some_and(|quarter| quarter < end)
+                {
+                    if !note(cursor.take()) {
+                        return Ok(None);
+                    }
+                }
+            }
+            let now = copies.partition_point(|(cell, _)| usize::from(cell.passed) == passed);
+            if !copies[..now].iter().all(|(_, hash)| note(&[hash.0])) {
+                return Ok(None);
+            }
+            copies = &copies[now..];
+            add(&mut usage, passed, tally, asked.measure);
+        }
+    }
+}
+
+/// Adds the ids between two boundaries. Those before the first are only kept from being new.
+fn add(usage: &mut Usage, passed: usize, tally: Tally, measure: Measure) {
+    if let Some(bucket) = passed.checked_sub(1) {
+        usage.total += tally.first;
+        usage.buckets[bucket] = match measure {
+            Measure::Distinct => tally.seen,
+            Measure::New => tally.first,
+        };
+    }
+}

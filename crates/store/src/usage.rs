@@ -1,0 +1,52 @@
+//! What a reader is asked about usage, and the scan that answers it.
+//!
+//! Invariant: a scan belongs to the commit in which it was begun, however late it runs.
+
+use std::sync::atomic::AtomicBool;
+
+use crate::StoreError;
+use headcount_model::{Measure, Period, TenantName, Usage};
+
+/// The most tenants of one scan.
+pub const SCANNED_TENANTS_MAX: usize = u16::MAX as usize;
+
+/// The usage that is asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsageOf {
+    /// The tenants: ascending, each once, at most [`SCANNED_TENANTS_MAX`].
+    pub tenants: Vec<TenantName>,
+    /// The buckets.
+    pub period: Period,
+    /// Which ids they count.
+    pub measure: Measure,
+}
+
+/// Reads sightings. It ends early, without a result, once its flag is set.
+pub type RunScan = Box<dyn FnOnce(&AtomicBool) -> Result<Option<Vec<Usage>>, StoreError> + Send>;
+
+/// The usage of each tenant in order, or the work that it takes.
+pub enum Scan {
+    /// There was little to read, or the answer was known.
+    Done(Vec<Usage>),
+    /// There is much to read. Until it is run or dropped, the scan keeps the memtables and the
+    /// files of its commit.
+    Long {
+        /// About how many sightings it reads.
+        sightings: u64,
+        /// The scan.
+        run: RunScan,
+    },
+}
+
+impl Scan {
+    /// Returns the usage, however long that takes.
+    ///
+    /// # Errors
+    /// When the disk cannot be read.
+    pub fn finish(self) -> Result<Vec<Usage>, StoreError> {
+        match self {
+            Self::Done(usage) => Ok(usage),
+            Self::Long { run, .. } => Ok(run(&AtomicBool::new(false))?.unwrap_or_default()),
+        }
+    }
+}
