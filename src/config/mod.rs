@@ -264,6 +264,10 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "SIZE", default_value = "1MiB",
           value_parser = size("B", 1..=BODY_BYTES_CEILING))]
     pub batch_bytes_max: usize,
+    /// Take the items of POST /items as events of the present time, so that they have usage.
+    #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
+          default_missing_value = "true", action = ArgAction::Set)]
+    pub date_items: bool,
     /// Other origins whose pages may send requests, such as https://app.example; * allows any.
     #[arg(long, env, value_name = "ORIGIN,…", default_value = "", value_parser = values::origins)]
     pub cors_origins: List<String>,

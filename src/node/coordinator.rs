@@ -66,6 +66,7 @@ pub async fn coordinator(
         .collect();
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
+        .with_dated_items(config.api.date_items)
         .with_keys(keys)
         .with_caveat(amqp.queue_type.caveat())
         .with_refusal(move || health.error())

@@ -69,6 +69,7 @@ pub async fn serve(
     let secret = config.secret.cluster_secret_file;
     let backups = serve_backups(stores, secret, &config.store.dir.data_dir)?;
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
+        .with_dated_items(config.api.date_items)
         .with_backups(backups)
         .with_keys(keys);
     tracing::info!(%address, data_dir = %config.store.dir.data_dir.display(), "service ready");

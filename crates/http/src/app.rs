@@ -32,6 +32,8 @@ pub struct HttpLimits {
 pub struct App {
     pub(crate) coordinator: PartitionedCoordinator,
     pub(crate) limits: HttpLimits,
+    /// Whether items are taken as events of the present time.
+    pub(crate) dates_items: bool,
     pub(crate) bodies: Bodies,
     pub(crate) decompressors: Decompressors,
     /// Guards the endpoint with which operators accept losses, if there is one.
@@ -61,6 +63,7 @@ impl App {
         Self {
             coordinator: coordinator.into(),
             limits,
+            dates_items: false,
             bodies: Bodies::new(limits.bodies),
             decompressors: Decompressors::default(),
             keys: Keys::default(),
@@ -87,6 +90,15 @@ impl App {
     ) -> Self {
         Self {
             refusal: Box::new(refusal),
+            ..self
+        }
+    }
+
+    /// Sets whether `POST /items` takes its items as events of the present time.
+    #[must_use]
+    pub fn with_dated_items(self, dates_items: bool) -> Self {
+        Self {
+            dates_items,
             ..self
         }
     }

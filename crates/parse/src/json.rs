@@ -1,10 +1,11 @@
-//! Reads JSON in a single pass, and keeps only the two fields of each item.
+//! Reads JSON in a single pass, and keeps only those fields of each item that its shape has.
 //!
 //! Invariant: valid JSON is read to its end, and errors of items are recorded, not returned. Only
 //! invalid JSON is an error.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::marker::PhantomData;
 
 use serde::Deserialize;
 use serde::de::{
@@ -12,14 +13,18 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
-use crate::collector::Collector;
+use crate::collector::{Collector, Shape};
 
 /// One element of the body, before it is validated.
-pub(crate) enum RawItem<'a> {
-    Object { id: Field<'a>, tenant: Field<'a> },
+pub(crate) enum RawItem<Fields> {
+    Object(Fields),
     Other(&'static str),
 }
 
+/// An element that was read as the shape `S`.
+pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
+
+/// An id or a tenant, before it is validated.
 pub(crate) enum Field<'a> {
     Missing,
     Repeated,
@@ -35,7 +40,7 @@ pub(crate) enum Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    fn set(&mut self, value: Self) {
+    pub(crate) fn set(&mut self, value: Self) {
         *self = match self {
             Self::Missing => value,
             _ => Self::Repeated,
@@ -43,10 +48,28 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Reads the whole body: an item, or an array of items.
-pub(crate) struct BodySeed<'c, 'r>(pub &'c mut Collector<'r>);
+/// A field as JSON text, for one whose type matters.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Written<'a> {
+    #[default]
+    Missing,
+    Repeated,
+    Once(&'a RawValue),
+}
 
-impl<'de> DeserializeSeed<'de> for BodySeed<'_, '_> {
+impl<'a> Written<'a> {
+    pub(crate) fn set(&mut self, value: &'a RawValue) {
+        *self = match self {
+            Self::Missing => Self::Once(value),
+            _ => Self::Repeated,
+        };
+    }
+}
+
+/// Reads the whole body: an item, or an array of items.
+pub(crate) struct BodySeed<'c, 'r, S>(pub &'c mut Collector<'r, S>);
+
+impl<'de, S: Shape> DeserializeSeed<'de> for BodySeed<'_, '_, S> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -75,14 +98,14 @@ macro_rules! other_values {
     };
 }
 
-impl BodySeed<'_, '_> {
-    fn single<E>(self, item: &RawItem<'_>) -> Result<(), E> {
+impl<S: Shape> BodySeed<'_, '_, S> {
+    fn single<E>(self, item: &Raw<'_, S>) -> Result<(), E> {
         self.0.take(0, None, item);
         Ok(())
     }
 }
 
-impl<'de> Visitor<'de> for BodySeed<'_, '_> {
+impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -91,7 +114,7 @@ impl<'de> Visitor<'de> for BodySeed<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let mut index = 0;
-        while let Some(item) = array.next_element_seed(ItemSeed::<false>)? {
+        while let Some(item) = array.next_element_seed(ItemSeed::<S, false>(PhantomData))? {
             self.0.take(index, Some(index), &item);
             if self.0.is_stopped() {
                 return Err(A::Error::custom(STOPPED));
@@ -102,7 +125,7 @@ impl<'de> Visitor<'de> for BodySeed<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
-        let item = ItemSeed::<false>.visit_map(object)?;
+        let item = ItemSeed::<S, false>(PhantomData).visit_map(object)?;
         self.single(&item)
     }
 
@@ -118,97 +141,75 @@ const STOPPED: &str = "no more is read";
 
 /// Reads one item. If `UNPAIRED`, names of fields may have half of a surrogate pair; such names are
 /// unknown fields.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ItemSeed<const UNPAIRED: bool>;
+pub(crate) struct ItemSeed<S, const UNPAIRED: bool>(pub PhantomData<S>);
 
-impl<'de, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<UNPAIRED> {
-    type Value = RawItem<'de>;
+impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<S, UNPAIRED> {
+    type Value = Raw<'de, S>;
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<RawItem<'de>, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
         json.deserialize_any(self)
     }
 }
 
-impl<'de, const UNPAIRED: bool> Visitor<'de> for ItemSeed<UNPAIRED> {
-    type Value = RawItem<'de>;
+impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<S, UNPAIRED> {
+    type Value = Raw<'de, S>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an item")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<RawItem<'de>, A::Error> {
-        let mut id = Field::Missing;
-        let mut tenant = Field::Missing;
-        while let Some(name) = object.next_key_seed(NameSeed::<UNPAIRED>)? {
-            match name {
-                Name::Id => id.set(field(object.next_value()?)),
-                Name::Tenant => tenant.set(field(object.next_value()?)),
-                Name::Unknown => {
-                    object.next_value::<IgnoredAny>()?;
-                }
-            }
-        }
-        Ok(RawItem::Object { id, tenant })
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Self::Value, A::Error> {
+        S::read::<A, UNPAIRED>(object).map(RawItem::Object)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<RawItem<'de>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
         while array.next_element::<IgnoredAny>()?.is_some() {}
         Ok(RawItem::Other("an array"))
     }
 
-    fn visit_str<E>(self, _: &str) -> Result<RawItem<'de>, E> {
+    fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
         Ok(RawItem::Other("a string"))
     }
 
     other_values!(|_, found| Ok(RawItem::Other(found)));
 }
 
-/// The name of a field.
-enum Name {
-    Id,
-    Tenant,
-    Unknown,
+/// The name of a field, among those of a shape.
+pub(crate) trait FieldName: Sized {
+    /// Tells which field has this name; `None` for one that is ignored.
+    fn of(name: &str) -> Option<Self>;
 }
 
-struct NameSeed<const UNPAIRED: bool>;
+/// Reads the name of a field.
+pub(crate) struct NameSeed<N, const UNPAIRED: bool>(pub PhantomData<N>);
 
-impl<'de, const UNPAIRED: bool> DeserializeSeed<'de> for NameSeed<UNPAIRED> {
-    type Value = Name;
+impl<'de, N: FieldName, const UNPAIRED: bool> DeserializeSeed<'de> for NameSeed<N, UNPAIRED> {
+    type Value = Option<N>;
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Name, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Option<N>, D::Error> {
         if UNPAIRED {
             let name = <&RawValue>::deserialize(json)?;
             let name = serde_json::from_str::<Cow<'_, str>>(name.get());
-            return Ok(name.map_or(Name::Unknown, |name| Name::of(&name)));
+            return Ok(name.ok().and_then(|name| N::of(&name)));
         }
         json.deserialize_str(self)
     }
 }
 
-impl<const UNPAIRED: bool> Visitor<'_> for NameSeed<UNPAIRED> {
-    type Value = Name;
+impl<N: FieldName, const UNPAIRED: bool> Visitor<'_> for NameSeed<N, UNPAIRED> {
+    type Value = Option<N>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a field's name")
     }
 
-    fn visit_str<E>(self, name: &str) -> Result<Name, E> {
-        Ok(Name::of(name))
-    }
-}
-
-impl Name {
-    fn of(name: &str) -> Self {
-        match name {
-            "id" => Self::Id,
-            "tenant" => Self::Tenant,
-            _ => Self::Unknown,
-        }
+    fn visit_str<E>(self, name: &str) -> Result<Option<N>, E> {
+        Ok(N::of(name))
     }
 }
 
 /// Converts a value of any type into a field, which keeps only strings and integers.
-fn field(value: &RawValue) -> Field<'_> {
+pub(crate) fn field(value: &RawValue) -> Field<'_> {
     let text = value.get();
     let found = match text.as_bytes().first() {
         Some(b'"') => {
@@ -242,32 +243,32 @@ fn number(text: &str) -> Field<'_> {
 /// Reads a body again that has half of a surrogate pair where [`BodySeed`] requires Unicode text:
 /// in the name of a field, or in place of an item. Each element is read twice, the first time only
 /// to check its syntax.
-pub(crate) fn read_unpaired(
+pub(crate) fn read_unpaired<S: Shape>(
     text: &str,
-    collector: &mut Collector<'_>,
+    collector: &mut Collector<'_, S>,
 ) -> Result<(), serde_json::Error> {
     let mut json = serde_json::Deserializer::from_str(text);
     if text.trim_start().starts_with('[') {
         json.deserialize_seq(ElementsSeed(collector))?;
     } else {
-        let item = unpaired_item(<&RawValue>::deserialize(&mut json)?)?;
+        let item = unpaired_item::<S>(<&RawValue>::deserialize(&mut json)?)?;
         collector.take(0, None, &item);
     }
     json.end()
 }
 
 /// Reads an item from `json`, which has valid JSON syntax.
-pub(crate) fn unpaired_item(json: &RawValue) -> Result<RawItem<'_>, serde_json::Error> {
+pub(crate) fn unpaired_item<S: Shape>(json: &RawValue) -> Result<Raw<'_, S>, serde_json::Error> {
     match json.get().starts_with('"') {
         true => Ok(RawItem::Other("a string")),
-        false => ItemSeed::<true>.deserialize(json),
+        false => ItemSeed::<S, true>(PhantomData).deserialize(json),
     }
 }
 
 /// Reads the elements of an array one by one.
-struct ElementsSeed<'c, 'r>(&'c mut Collector<'r>);
+struct ElementsSeed<'c, 'r, S>(&'c mut Collector<'r, S>);
 
-impl<'de> Visitor<'de> for ElementsSeed<'_, '_> {
+impl<'de, S: Shape> Visitor<'de> for ElementsSeed<'_, '_, S> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -277,7 +278,7 @@ impl<'de> Visitor<'de> for ElementsSeed<'_, '_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let mut index = 0;
         while let Some(element) = array.next_element::<&RawValue>()? {
-            let item = unpaired_item(element).map_err(A::Error::custom)?;
+            let item = unpaired_item::<S>(element).map_err(A::Error::custom)?;
             self.0.take(index, Some(index), &item);
             if self.0.is_stopped() {
                 return Err(A::Error::custom(STOPPED));

@@ -1,25 +1,38 @@
-//! Parses request bodies into items: JSON (one item or an array) and NDJSON (one item per line).
+//! Parses request bodies into items and events: JSON (one or an array), NDJSON (one per line), and
+//! CloudEvents.
 //!
 //! Invariant: parsing is all or nothing, unless invalid items are left out: it returns either all
 //! items of the body, which are valid, or an error that names what is wrong and where in the whole
 //! body. No input causes a panic. Allocations are bounded by the size of the body, except for the
 //! errors of items that are left out, for which room is requested first.
 
+mod cloud_event;
 mod collector;
+mod event;
+mod faults;
+mod item;
 mod json;
 #[cfg(test)]
 mod number_tests;
+mod sightings;
 #[cfg(test)]
 mod tests;
+
+use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeSeed;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::collector::Collector;
-use crate::json::{BodySeed, ItemSeed, RawItem, read_unpaired, unpaired_item};
-use headcount_model::{BYTE_ORDER_MARK, GroupedItems};
+use crate::cloud_event::CloudEventShape;
+use crate::collector::{Collector, Shape};
+use crate::event::EventShape;
+use crate::item::ItemShape;
+use crate::json::{BodySeed, ItemSeed, Raw, read_unpaired, unpaired_item};
+use headcount_model::{BYTE_ORDER_MARK, GroupedItems, Quarter};
+
+pub use crate::cloud_event::binary::{is_attribute_header, parse_binary};
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
@@ -31,6 +44,19 @@ pub enum Format {
     Json,
     /// One item per line, without brackets and commas.
     Ndjson,
+}
+
+/// What a body has whose items get a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dated {
+    /// Items. All get the present time; a field `time` is ignored.
+    Items(Format),
+    /// Events: items that may have a field `time`.
+    Events(Format),
+    /// One CloudEvent in its JSON format.
+    CloudEvent,
+    /// An array of CloudEvents.
+    CloudEventBatch,
 }
 
 /// How a body with invalid items is handled.
@@ -79,7 +105,7 @@ pub enum ParseError {
 /// A body's items.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Items {
-    /// The valid items by tenant.
+    /// The valid items by tenant, and events also by quarter-hour.
     pub tenants: GroupedItems,
     /// The number of these items, including duplicates.
     pub count: usize,
@@ -117,7 +143,45 @@ pub fn parse(
     items_max: usize,
     invalid: Invalid<'_>,
 ) -> Result<Items, ParseError> {
-    let mut collector = Collector::new(items_max, invalid);
+    let collector = Collector::new(ItemShape::new(None), items_max, invalid);
+    read(format, body, collector)
+}
+
+/// Parses a body as [`parse`] does, into events. `now` is the present Unix time in seconds: the
+/// time of events that have none.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_dated(
+    dated: Dated,
+    now: i64,
+    body: &[u8],
+    items_max: usize,
+    invalid: Invalid<'_>,
+) -> Result<Items, ParseError> {
+    match dated {
+        Dated::Items(format) => {
+            let shape = ItemShape::new(Some(Quarter::nearest(now)));
+            read(format, body, Collector::new(shape, items_max, invalid))
+        }
+        Dated::Events(format) => {
+            let shape = EventShape::new(now);
+            read(format, body, Collector::new(shape, items_max, invalid))
+        }
+        Dated::CloudEvent | Dated::CloudEventBatch => {
+            cloud_event::check_mode(dated == Dated::CloudEventBatch, body)?;
+            let collector = Collector::new(CloudEventShape::new(now), items_max, invalid);
+            read(Format::Json, body, collector)
+        }
+    }
+}
+
+/// Reads a whole body. Each shape has its own copy of the code, so items do not pay for events.
+fn read<S: Shape>(
+    format: Format,
+    body: &[u8],
+    mut collector: Collector<'_, S>,
+) -> Result<Items, ParseError> {
     let text = body
         .strip_prefix(BYTE_ORDER_MARK.as_bytes())
         .unwrap_or(body);
@@ -154,7 +218,11 @@ pub fn parse(
 }
 
 /// Reads a JSON body, after the first `skipped` bytes of it.
-fn read_json(text: &str, skipped: usize, collector: &mut Collector<'_>) -> Result<(), ParseError> {
+fn read_json<S: Shape>(
+    text: &str,
+    skipped: usize,
+    collector: &mut Collector<'_, S>,
+) -> Result<(), ParseError> {
     let mut json = serde_json::Deserializer::from_str(text);
     let seed = BodySeed(collector);
     let mut parsed = seed.deserialize(&mut json).and_then(|()| json.end());
@@ -180,21 +248,22 @@ fn read_json(text: &str, skipped: usize, collector: &mut Collector<'_>) -> Resul
 
 /// Reads the line with this index. `skipped` is the number of bytes of the body that were skipped
 /// before the first line.
-fn read_line(
+fn read_line<S: Shape>(
     index: usize,
     line: &str,
     skipped: usize,
-    collector: &mut Collector<'_>,
+    collector: &mut Collector<'_, S>,
 ) -> Result<(), ParseError> {
     if collector.is_stopped() || line.bytes().all(|byte| byte.is_ascii_whitespace()) {
         return Ok(());
     }
     let mut json = serde_json::Deserializer::from_str(line);
-    let parsed = ItemSeed::<false>.deserialize(&mut json).and_then(|item| {
+    let seed = ItemSeed::<S, false>(PhantomData);
+    let parsed = seed.deserialize(&mut json).and_then(|item| {
         json.end()?;
         Ok(item)
     });
-    let error = match parsed.or_else(|error| unpaired_line(line).ok_or(error)) {
+    let error = match parsed.or_else(|error| unpaired_line::<S>(line).ok_or(error)) {
         Ok(item) => {
             collector.take(index, None, &item);
             return Ok(());
@@ -216,11 +285,11 @@ fn read_line(
 
 /// Returns the item of a line in which a string has half of a surrogate pair, if the line is
 /// otherwise JSON.
-fn unpaired_line(line: &str) -> Option<RawItem<'_>> {
+fn unpaired_line<S: Shape>(line: &str) -> Option<Raw<'_, S>> {
     let json: Option<&RawValue> = may_be_unpaired(line)
         .then(|| serde_json::from_str(line).ok())
         .flatten();
-    json.and_then(|json| unpaired_item(json).ok())
+    json.and_then(|json| unpaired_item::<S>(json).ok())
 }
 
 /// Whether half of a surrogate pair may be the only reason why `json` could not be read.
@@ -229,10 +298,10 @@ fn may_be_unpaired(json: &str) -> bool {
 }
 
 /// Reads lines, and leaves out those that are not UTF-8.
-fn read_bytes(
+fn read_bytes<S: Shape>(
     text: &[u8],
     skipped: usize,
-    collector: &mut Collector<'_>,
+    collector: &mut Collector<'_, S>,
 ) -> Result<(), ParseError> {
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
         match std::str::from_utf8(line) {

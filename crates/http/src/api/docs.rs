@@ -35,7 +35,7 @@ use crate::response::JSON;
     modifiers(&KeyScheme),
     security((), ("key" = [])),
     tags(
-        (name = "items", description = "Post items, and look up an item"),
+        (name = "items", description = "Post items and events, and look up an item"),
         (name = "counts", description = "Counts of tenants"),
         (name = "operation", description = "State of the service"),
     ),
@@ -111,9 +111,11 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        COUNT_PARAMS, COUNTS_PARAMS, ITEM_PARAMS, POST_PARAMS, READY_PARAMS, TENANTS_PARAMS,
+        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ITEM_PARAMS, POST_PARAMS, READY_PARAMS,
+        TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -130,9 +132,9 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 10);
+        assert_eq!(paths.len(), 13);
         assert!(
-            [ITEMS_ROUTE, counts::COUNT_ROUTE]
+            [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
                 .all(|route| paths.contains_key(*route))
         );
@@ -152,7 +154,9 @@ mod tests {
                 .filter_map(|parameter| parameter["name"].as_str())
                 .collect();
             let taken = match path.as_str() {
-                "/items" => POST_PARAMS,
+                "/items" | "/events" => POST_PARAMS,
+                "/items/{tenant}/usage" => USAGE_PARAMS,
+                "/usage" => ALL_USAGE_PARAMS,
                 "/items/{tenant}/count" => COUNT_PARAMS,
                 "/items/{tenant}/ids/{id}" => ITEM_PARAMS,
                 "/counts" => COUNTS_PARAMS,

@@ -32,11 +32,11 @@ pub(crate) enum ItemOrItems {
     Many(Vec<Item>),
 }
 
-fn id() -> Schema {
+pub(super) fn id() -> Schema {
     name("Identifies the item within its tenant.", ITEM_ID_CHARS_MAX)
 }
 
-fn tenant() -> Schema {
+pub(super) fn tenant() -> Schema {
     name("The tenant that the item counts for.", TENANT_CHARS_MAX)
 }
 

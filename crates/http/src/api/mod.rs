@@ -5,12 +5,15 @@
 pub(crate) mod counters;
 pub(crate) mod counts;
 pub(crate) mod docs;
+pub(crate) mod event_schema;
+pub(crate) mod events;
 pub(crate) mod gauges;
 pub(crate) mod growth;
 pub(crate) mod health;
 pub(crate) mod item_schema;
 pub(crate) mod items;
 pub(crate) mod loss;
+pub(crate) mod post;
 pub(crate) mod tenants;
 pub(crate) mod usage;
 
@@ -63,8 +66,8 @@ pub(crate) enum KeyProblems {
     reason = "used only for the OpenAPI description; `options` parses the parameters"
 )]
 pub(crate) struct ReadParams {
-    /// The `token` of a response to `POST /items`. An exact answer includes the items of that
-    /// request.
+    /// The `token` of a response to `POST /items` or `POST /events`. An exact answer includes the
+    /// items of that request.
     #[param(nullable = false, min_length = 28, pattern = "^[A-Za-z0-9_-]+$")]
     after: Option<String>,
     /// What an answer must include to be exact. `session` (default): every item that this
@@ -95,6 +98,7 @@ pub(crate) enum ConsistencyParam {
 pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
     OpenApiRouter::with_openapi(docs::Description::openapi())
         .routes(routes!(items::post_items))
+        .routes(routes!(events::post_events))
         .routes(routes!(items::get_item))
         .routes(routes!(counts::get_count))
         .routes(routes!(counts::get_counts))

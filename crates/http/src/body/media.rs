@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 
 use crate::error::Problem;
 use crate::response::JSON;
-use headcount_parse::Format;
+use headcount_parse::{Dated, Format, is_attribute_header};
 
 /// Subtypes of `application` that clients use for NDJSON; none is registered.
 const LINES: [&str; 6] = [
@@ -17,6 +17,9 @@ const LINES: [&str; 6] = [
     "jsonlines",
     "x-jsonlines",
 ];
+
+/// What the media types of all formats of CloudEvents begin with.
+const CLOUD_EVENTS: &str = "application/cloudevents";
 
 /// The compression of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +57,50 @@ pub(crate) fn of(headers: &HeaderMap) -> Result<(Format, Option<Packing>), Probl
         false => None,
     };
     Ok((format, packing))
+}
+
+/// Where the events of a post are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EventMedia {
+    /// In the body, which may be compressed.
+    Body(Dated, Option<Packing>),
+    /// In the headers: one CloudEvent in binary mode, with a body of any type.
+    Headers,
+}
+
+/// Returns where the events of a post are. The content type decides first, because a CloudEvent in
+/// the body may repeat its attributes in headers (CloudEvents 1.0, HTTP binding, §3 and §3.2.3).
+pub(crate) fn of_events(headers: &HeaderMap) -> Result<EventMedia, Problem> {
+    let kind = headers.get(header::CONTENT_TYPE);
+    let dated = match kind.and_then(after_cloud_events) {
+        Some(rest) if rest.eq_ignore_ascii_case(b"+json") => Some(Dated::CloudEvent),
+        Some(rest) if rest.eq_ignore_ascii_case(b"-batch+json") => Some(Dated::CloudEventBatch),
+        Some(_) => {
+            return Err(Problem::unsupported_media_type(
+                "Send CloudEvents as application/cloudevents+json, as \
+                 application/cloudevents-batch+json, or in binary mode.",
+            ));
+        }
+        None if headers
+            .keys()
+            .any(|name| is_attribute_header(name.as_str())) =>
+        {
+            return Ok(EventMedia::Headers);
+        }
+        None => None,
+    };
+    let (format, packing) = of(headers)?;
+    let dated = dated.unwrap_or(Dated::Events(format));
+    Ok(EventMedia::Body(dated, packing))
+}
+
+/// What follows [`CLOUD_EVENTS`] in a media type that begins so, without its parameters.
+fn after_cloud_events(kind: &HeaderValue) -> Option<&[u8]> {
+    let name = kind.as_bytes().split(|byte| *byte == b';').next()?;
+    let (beginning, rest) = name.trim_ascii().split_at_checked(CLOUD_EVENTS.len())?;
+    beginning
+        .eq_ignore_ascii_case(CLOUD_EVENTS.as_bytes())
+        .then_some(rest)
 }
 
 /// Returns the format of the body. Without a content type, or with an empty one, it is JSON.

@@ -34,8 +34,9 @@ enum Needed {
 
 /// What the routes require, by method and path. A path that ends in `*` stands for all that begin
 /// like it. Nodes and operators show the cluster's secret to the internal routes.
-const ROUTES: [(&str, &str, Needed); 21] = [
+const ROUTES: [(&str, &str, Needed); 22] = [
     ("POST", "/items", Needed::One(Scope::Write)),
+    ("POST", "/events", Needed::One(Scope::Write)),
     ("GET", "/items/*", Needed::One(Scope::Read)),
     ("GET", "/counts", Needed::One(Scope::Read)),
     ("GET", "/usage", Needed::One(Scope::Read)),

@@ -27,7 +27,7 @@ pub(crate) const TIMEOUT_MS_MAX: u64 = 30_000;
 
 /// The parameters of `GET /readyz`.
 pub(crate) const READY_PARAMS: &[&str] = &["for"];
-/// The parameters of `POST /items`.
+/// The parameters of `POST /items` and `POST /events`.
 pub(crate) const POST_PARAMS: &[&str] = &["partial"];
 /// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
 pub(crate) const COUNT_PARAMS: &[&str] = &["after", "consistency", "timeout_ms"];

@@ -1,5 +1,5 @@
-//! The entry point of requests. The two most frequent requests, `POST /items` and the count of a
-//! tenant, take a fast path to their handlers; all others go through the router.
+//! The entry point of requests. The most frequent requests, posts and the count of a tenant, take a
+//! fast path to their handlers; all others go through the router.
 //!
 //! Invariant: a response does not depend on the path that its request took.
 //!
@@ -27,7 +27,8 @@ use super::error_log::{ErrorLog, RequestInfo, given_id};
 use super::methods;
 use super::request_metrics::{RequestMetrics, Series};
 use crate::api::health::PROBES;
-use crate::api::{counts, items};
+use crate::api::post::{self, Posted};
+use crate::api::{counts, events, items};
 use crate::app::App;
 use crate::connection::caller::{Audited, Caller};
 use crate::connection::drain_body;
@@ -58,7 +59,8 @@ struct Inner {
 /// The routes of the fast path.
 struct FastPath {
     app: Arc<App>,
-    posts: Series,
+    items: Series,
+    events: Series,
     counts: Series,
 }
 
@@ -71,7 +73,7 @@ const NOT_STORED: HeaderValue = HeaderValue::from_static("no-store");
 /// A request that takes the fast path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FastRoute<'r> {
-    PostItems,
+    Post(Posted),
     /// The count of a tenant, which is still percent-encoded.
     GetCount(&'r str),
 }
@@ -79,7 +81,11 @@ enum FastRoute<'r> {
 impl<'r> FastRoute<'r> {
     fn of(method: &Method, path: &'r str) -> Option<Self> {
         if method == Method::POST {
-            return (path == items::ITEMS_ROUTE).then_some(Self::PostItems);
+            return match path {
+                items::ITEMS_ROUTE => Some(Self::Post(Posted::Items)),
+                events::EVENTS_ROUTE => Some(Self::Post(Posted::Events)),
+                _ => None,
+            };
         }
         let tenant = path.strip_prefix("/items/")?.strip_suffix("/count")?;
         let one_segment = !tenant.is_empty() && !tenant.contains('/');
@@ -99,9 +105,13 @@ impl Routes {
         measures: Arc<RequestMetrics>,
         router: Router,
     ) -> Self {
-        let posts = Series::new(&measures, items::ITEMS_ROUTE, "POST");
-        let counts = Series::new(&measures, counts::COUNT_ROUTE, "GET");
-        Self::over(Some(FastPath { app, posts, counts }), router, measures)
+        let fast_path = FastPath {
+            app,
+            items: Series::new(&measures, items::ITEMS_ROUTE, "POST"),
+            events: Series::new(&measures, events::EVENTS_ROUTE, "POST"),
+            counts: Series::new(&measures, counts::COUNT_ROUTE, "GET"),
+        };
+        Self::over(Some(fast_path), router, measures)
     }
 
     fn over(fast_path: Option<FastPath>, router: Router, measures: Arc<RequestMetrics>) -> Self {
@@ -251,11 +261,11 @@ impl Routes {
         let started = Instant::now();
         let headers = std::mem::take(&mut parts.headers);
         let (series, answer) = match known {
-            FastRoute::PostItems => {
+            FastRoute::Post(posted) => {
                 let partial = match parts.uri.query() {
                     None => Ok(false),
                     Some(query) => {
-                        QueryParams::parse(query).and_then(|query| items::partial(&query))
+                        QueryParams::parse(query).and_then(|query| post::partial(&query))
                     }
                 };
                 // The path also refers to the buffer of the connection, which must be free for
@@ -263,14 +273,15 @@ impl Routes {
                 parts.uri = Uri::default();
                 let answer = match partial {
                     Ok(partial) => {
-                        items::post(&fast_path.app, &grant, partial, headers, to_read).await
+                        let asked = (posted, partial);
+                        post::post(&fast_path.app, &grant, asked, headers, to_read).await
                     }
                     Err(problem) => Err(problem),
                 };
                 if answer.is_ok() {
                     *body = None;
                 }
-                (&fast_path.posts, answer)
+                (fast_path.posts(posted), answer)
             }
             FastRoute::GetCount(tenant) => {
                 let query = parts.uri.query().unwrap_or_default();
@@ -354,6 +365,13 @@ fn audited(grant: &Grant, parts: &Parts, caller: &Caller) -> Option<Box<Audited>
 }
 
 impl FastPath {
+    fn posts(&self, posted: Posted) -> &Series {
+        match posted {
+            Posted::Items => &self.items,
+            Posted::Events => &self.events,
+        }
+    }
+
     async fn count(
         &self,
         by: (&Caller, &Grant),
@@ -482,7 +500,7 @@ pub(crate) mod tests {
     }
 
     /// Requests without a body, for the fast path, for the router only, and for no route.
-    const REQUESTS: [(&str, &str); 25] = [
+    const REQUESTS: [(&str, &str); 28] = [
         ("GET", "/items/a%2Fb/count"),
         ("GET", "/items/%C3%A9/count?consistency=strong"),
         ("GET", "/items/é/count"),
@@ -509,6 +527,9 @@ pub(crate) mod tests {
         ("PUT", "/items"),
         ("GET", "/items"),
         ("POST", "/items/"),
+        ("GET", "/events"),
+        ("OPTIONS", "/events"),
+        ("POST", "/events/"),
         ("DELETE", "/items/a/count"),
         ("OPTIONS", "/items/a/count"),
     ];
@@ -557,6 +578,9 @@ pub(crate) mod tests {
                 "/items?partial=true",
                 "/items?x=1",
                 "/items?partial=%",
+                "/events",
+                "/events?partial=true",
+                "/events?x=1",
             ] {
                 let [one, other] = [&past, &through];
                 let mut past = seen(one, "POST", path, headers, body).await;
@@ -631,7 +655,9 @@ pub(crate) mod tests {
     #[test]
     fn only_posts_and_counts_go_past_the_router() {
         let known = |method, path| FastRoute::of(&method, path);
-        assert_eq!(known(Method::POST, "/items"), Some(FastRoute::PostItems));
+        for (path, posted) in [("/items", Posted::Items), ("/events", Posted::Events)] {
+            assert_eq!(known(Method::POST, path), Some(FastRoute::Post(posted)));
+        }
         assert_eq!(
             known(Method::GET, "/items/a%2Fb/count"),
             Some(FastRoute::GetCount("a%2Fb"))

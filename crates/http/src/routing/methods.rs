@@ -14,8 +14,10 @@ use crate::response::Whole;
 
 /// All methods of the service.
 const METHODS: &str = "GET, HEAD, POST, OPTIONS";
-/// The headers that a page may send.
-const HEADERS: &str = "authorization, content-encoding, content-type, x-request-id";
+/// The headers that a page may send; the last are the attributes of a CloudEvent.
+const HEADERS: &str = "authorization, content-encoding, content-type, x-request-id, \
+                       ce-dataschema, ce-id, ce-source, ce-specversion, ce-subject, ce-time, \
+                       ce-type";
 /// The response headers that a page may read, in addition to the default ones.
 const SHOWN: &str = "retry-after, x-request-id";
 /// How long a browser may cache a preflight response, in seconds.

@@ -1,0 +1,76 @@
+//! `POST /events`.
+//!
+//! Invariant: an event is an item with a time. Its post has the promises and limits of any other.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+
+use super::event_schema::{CloudEvent, Event, EventOrEvents};
+use super::items::PostProblems;
+use super::post::{Accepted, Posted, partial, post};
+use crate::app::App;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::QueryParams;
+use crate::response::Whole;
+
+/// The route of posts of events.
+pub(crate) const EVENTS_ROUTE: &str = "/events";
+
+/// Counts events: items with a time, for usage by period.
+///
+/// Everything said of `POST /items` holds here, and each event is also in the count of its tenant.
+/// An event without `time` gets the time of the coordinator's clock, so its retry may fall into a
+/// later period.
+///
+/// CloudEvents 1.0 are taken in structured, batched and binary mode. In binary mode the attributes
+/// are the headers `ce-specversion`, `ce-type`, `ce-source`, `ce-id`, `ce-subject` and `ce-time`,
+/// percent-encoded; the body may then have any type, and is ignored.
+#[utoipa::path(
+    post,
+    path = EVENTS_ROUTE,
+    tag = "items",
+    params(
+        (
+            "partial" = Option<bool>,
+            Query,
+            description = "If `true`, the valid events of the body are accepted, and `errors` in \
+                the response lists all others, as for `POST /items`.",
+        ),
+    ),
+    request_body(
+        description = "One event, an array of events or, in NDJSON, one event per line; or \
+            CloudEvents.",
+        content(
+            (EventOrEvents = "application/json"),
+            (
+                Vec<Event> = "application/x-ndjson",
+                example = "{\"id\":\"5\",\"tenant\":\"asd\",\"time\":1746100800}\n",
+            ),
+            (CloudEvent = "application/cloudevents+json"),
+            (Vec<CloudEvent> = "application/cloudevents-batch+json"),
+        ),
+    ),
+    responses(
+        (
+            status = 200,
+            description = "All events are accepted and durable; with `partial`, all valid events.",
+            body = Accepted,
+        ),
+        PostProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn post_events(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    query: QueryParams,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Whole, Problem> {
+    let asked = (Posted::Events, partial(&query)?);
+    post(&app, &grant, asked, headers, body).await
+}

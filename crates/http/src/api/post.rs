@@ -1,0 +1,261 @@
+//! What `POST /items` and `POST /events` share: from the body to the answer.
+//!
+//! Invariant: a post is answered with 200 only if its accepted items are durable.
+
+use std::fmt::Display;
+
+use axum::body::HttpBody;
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::app::App;
+use crate::body::decompress::unpack;
+use crate::body::media::{self, EventMedia, Packing};
+use crate::body::memory_budget::{BodyPermit, Client};
+use crate::body::sniff;
+use crate::error::{Problem, to_json};
+use crate::request::grant::{Grant, unauthorized};
+use crate::request::params::{POST_PARAMS, QueryParams};
+use crate::response::{Whole, whole};
+use headcount_model::Token;
+use headcount_parse::{Dated, Format, Invalid, ItemError, Items, parse, parse_binary, parse_dated};
+use headcount_runtime::clock::now_ms;
+
+/// Maximum size of a body that is parsed on the thread that received it, in bytes. A longer one
+/// would block other requests on that thread for more than about a millisecond.
+const PARSE_INLINE_BYTES_MAX: usize = 64 * 1024;
+
+/// The response to a post.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({
+    "accepted": 1,
+    "new": 1,
+    "token": "AQ8vWw0sYI8tqJd3uQx8a1kAAAEAAAAAAAAAk2c1Ow",
+}))]
+pub(crate) struct Accepted {
+    /// The number of items in the request or, with `partial`, of valid items. Duplicates are
+    /// included: they are a success like other items.
+    accepted: usize,
+    /// The number of items that were counted for the first time. If concurrent requests contain the
+    /// same new id, only one of them reports it as new. Absent with RabbitMQ, where the number is
+    /// not known when the response is sent, and for an API key that may not read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    new: Option<u64>,
+    /// Pass it as `after` to a read on any coordinator, and an exact answer includes these items.
+    /// Absent only if `partial` was set and no item was accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = String, required = false, nullable = false)]
+    token: Option<Token>,
+    /// Only with `partial`: the errors of all items that were not accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    errors: Option<Vec<ItemError>>,
+}
+
+/// The route that a post was sent to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Posted {
+    Items,
+    Events,
+}
+
+/// What a body has.
+#[derive(Clone, Copy)]
+enum Content {
+    Items(Format),
+    Dated(Dated),
+}
+
+/// How a body is parsed.
+#[derive(Clone, Copy)]
+struct ParseOptions {
+    content: Content,
+    packing: Option<Packing>,
+    partial: bool,
+    items_max: usize,
+}
+
+/// Whether the valid items of a body count without the others.
+pub(crate) fn partial(query: &QueryParams) -> Result<bool, Problem> {
+    query.only(POST_PARAMS)?;
+    query.flag("partial")
+}
+
+/// Handles a post, from the fast path or the router.
+pub(crate) async fn post<B>(
+    app: &App,
+    grant: &Grant,
+    (posted, partial): (Posted, bool),
+    mut headers: HeaderMap,
+    body: B,
+) -> Result<Whole, Problem>
+where
+    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+{
+    // A key that is over its limit must not cost the parsing of a body.
+    grant.take_items(0)?;
+    let asked = (grant.client(), posted, partial);
+    let (items, permit) = receive_items(app, asked, &mut headers, body).await?;
+    // The key may have been revoked while the body arrived.
+    if !grant.is_valid(&app.keys) {
+        return Err(unauthorized());
+    }
+    grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
+    grant.take_items(items.count)?;
+    // The coordinator has its own limit for what waits.
+    let held = (!items.left_out.is_empty()).then_some(permit);
+    let written = app.coordinator.write(items.tenants).await;
+    let receipt = written.inspect_err(|error| {
+        if error.is_rejection() {
+            grant.give_back(items.count);
+        }
+    })?;
+    let answer = Accepted {
+        accepted: items.count,
+        // It tells whether ids were counted before.
+        new: receipt.new.filter(|_| grant.may_read()),
+        token: (!partial || items.count > 0).then_some(receipt.token),
+        errors: partial.then_some(items.left_out),
+    };
+    let json = match held {
+        Some(permit) => permit.hold(to_json(&answer)),
+        None => to_json(&answer),
+    };
+    Ok(whole(headers, json))
+}
+
+/// Receives and parses a body. The returned [`BodyPermit`] is held until the items wait under the
+/// coordinator's own limit and, if there are errors to report, until the response is sent.
+///
+/// Headers and body refer to the buffer of the connection, which cannot be reused before they are
+/// dropped. So they are dropped before the items wait.
+async fn receive_items<B>(
+    app: &App,
+    (client, posted, partial): (Client, Posted, bool),
+    headers: &mut HeaderMap,
+    body: B,
+) -> Result<(Items, BodyPermit), Problem>
+where
+    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+{
+    let declared = declared(posted, app.dates_items, headers)?;
+    let (body, mut permit) = app.bodies.receive(client, body).await?;
+    let Some((content, packing)) = declared else {
+        let event = of_headers(headers, partial, &mut permit);
+        headers.clear();
+        return Ok((event?, permit));
+    };
+    let options = ParseOptions {
+        content,
+        packing,
+        partial,
+        items_max: app.limits.items_max,
+    };
+    headers.clear();
+    if options.packing.is_none() && body.len() <= PARSE_INLINE_BYTES_MAX {
+        return Ok((options.parse(&body, &mut permit)?, permit));
+    }
+    let limits = app.limits.bodies;
+    let unpacker = match options.packing {
+        Some(_) if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
+        // Boxed because it is rare: unboxed, it would enlarge the future of every request.
+        Some(_) => Some(Box::pin(app.decompressors.permit(client, limits)).await?),
+        None => None,
+    };
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "one body; its request awaits it and handles a panic"
+    )]
+    let parsed = tokio::task::spawn_blocking(move || {
+        // The closure owns the permit: if the client disconnects, the permit is held as long as the
+        // body is.
+        let items = match options.packing {
+            None => options.parse(&body, &mut permit),
+            Some(packing) => {
+                let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
+                drop((unpacker, body));
+                unpacked.and_then(|body| options.parse(&body, &mut permit))
+            }
+        };
+        items.map(|items| (items, permit))
+    })
+    .await;
+    parsed.unwrap_or_else(|_| {
+        Err(Problem::not_ready(
+            "The node is shutting down. No items were accepted. Resend the request.",
+        ))
+    })
+}
+
+/// What the headers say of the body; `None` if they have the event themselves.
+fn declared(
+    posted: Posted,
+    dates_items: bool,
+    headers: &HeaderMap,
+) -> Result<Option<(Content, Option<Packing>)>, Problem> {
+    Ok(match posted {
+        Posted::Items => match media::of(headers)? {
+            (format, packing) if dates_items => {
+                Some((Content::Dated(Dated::Items(format)), packing))
+            }
+            (format, packing) => Some((Content::Items(format), packing)),
+        },
+        Posted::Events => match media::of_events(headers)? {
+            EventMedia::Body(dated, packing) => Some((Content::Dated(dated), packing)),
+            EventMedia::Headers => None,
+        },
+    })
+}
+
+impl ParseOptions {
+    fn parse(self, body: &[u8], permit: &mut BodyPermit) -> Result<Items, Problem> {
+        let mut has_room = |bytes| permit.take(bytes);
+        let invalid = invalid(self.partial, &mut has_room);
+        let parsed = match self.content {
+            Content::Items(format) => parse(format, body, self.items_max, invalid),
+            Content::Dated(dated) => parse_dated(dated, now(), body, self.items_max, invalid),
+        };
+        match (parsed, self.content) {
+            (Ok(items), _) if items.left_out.is_empty() => Ok(items),
+            (
+                faulty,
+                Content::Items(format)
+                | Content::Dated(Dated::Items(format) | Dated::Events(format)),
+            ) => sniff::explain(faulty, format, body),
+            // The hints lead to formats that CloudEvents do not have.
+            (faulty, Content::Dated(Dated::CloudEvent | Dated::CloudEventBatch)) => Ok(faulty?),
+        }
+    }
+}
+
+/// Reads a CloudEvent in binary mode. Its body is its data, which does not count.
+fn of_headers(
+    headers: &HeaderMap,
+    partial: bool,
+    permit: &mut BodyPermit,
+) -> Result<Items, Problem> {
+    let mut has_room = |bytes| permit.take(bytes);
+    let mut headers = headers
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_bytes()));
+    Ok(parse_binary(
+        &mut headers,
+        now(),
+        invalid(partial, &mut has_room),
+    )?)
+}
+
+fn invalid(partial: bool, has_room: &mut dyn FnMut(usize) -> bool) -> Invalid<'_> {
+    match partial {
+        true => Invalid::IsLeftOut(has_room),
+        false => Invalid::RefusesAll,
+    }
+}
+
+/// The Unix time, in seconds.
+fn now() -> i64 {
+    (now_ms() / 1_000).cast_signed()
+}

@@ -1,0 +1,77 @@
+//! A CloudEvent in binary mode: its attributes are the headers `ce-*` (HTTP binding, §3.1.3).
+//!
+//! Invariant: a value is unquoted, and then percent-decoded once. One whose meaning is not certain
+//! is an error, since another reading would be another id or tenant.
+
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode_str;
+
+use super::{Attribute, Attributes, CloudEventShape, Fault, Name};
+use crate::collector::Collector;
+use crate::json::{FieldName, RawItem};
+use crate::{Invalid, Items, ParseError};
+use headcount_model::is_percent_encoded;
+
+fn name_of(header: &str) -> Option<Name> {
+    header.strip_prefix("ce-").and_then(Name::of)
+}
+
+/// Whether [`parse_binary`] reads the header with this name, which is in lower case.
+#[must_use]
+pub fn is_attribute_header(name: &str) -> bool {
+    name_of(name).is_some()
+}
+
+/// Parses the CloudEvent in the headers of a request, whose names are in lower case. `now` is the
+/// present Unix time in seconds. Errors point at attributes as if the event were in JSON.
+///
+/// # Errors
+/// [`ParseError::Invalid`] and [`ParseError::NoRoom`].
+pub fn parse_binary(
+    headers: &mut dyn Iterator<Item = (&str, &[u8])>,
+    now: i64,
+    invalid: Invalid<'_>,
+) -> Result<Items, ParseError> {
+    let mut attributes = Attributes::default();
+    for (name, value) in headers {
+        if let Some(name) = name_of(name) {
+            attributes.set(name, decoded(value));
+        }
+    }
+    let mut collector = Collector::new(CloudEventShape::new(now), 1, invalid);
+    collector.take(0, None, &RawItem::Object(attributes));
+    collector.finish()
+}
+
+fn decoded(value: &[u8]) -> Attribute<'_> {
+    let text = std::str::from_utf8(value.trim_ascii()).map_err(|_| Fault::NotUtf8)?;
+    match text.contains('"') {
+        true => Ok(Cow::Owned(percent_decoded(&unquoted(text)?)?.into_owned())),
+        false => percent_decoded(text),
+    }
+}
+
+fn percent_decoded(text: &str) -> Attribute<'_> {
+    match is_percent_encoded(text) {
+        true => (percent_decode_str(text).decode_utf8()).map_err(|_| Fault::NotUtf8),
+        false => Err(Fault::Percent),
+    }
+}
+
+/// Removes quotation marks, and the backslashes of escapes between them (RFC 9110 §5.6.4).
+fn unquoted(text: &str) -> Result<String, Fault> {
+    let (mut plain, mut is_quoted) = (String::new(), false);
+    let mut chars = text.chars();
+    while let Some(next) = chars.next() {
+        match next {
+            '"' => is_quoted = !is_quoted,
+            '\\' if is_quoted => plain.extend(chars.next()),
+            _ => plain.push(next),
+        }
+    }
+    match is_quoted {
+        true => Err(Fault::Quote),
+        false => Ok(plain),
+    }
+}

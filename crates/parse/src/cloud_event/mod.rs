@@ -1,0 +1,249 @@
+//! The shape of a CloudEvent 1.0 (<https://github.com/cloudevents/spec>). Its tenant is `subject`;
+//! its id is `source`, a space, and `id`.
+//!
+//! Invariant: two CloudEvents have the same id only if `source` and `id` are the same, in whichever
+//! mode they arrive. That is why a `source` must not have a space, as no URI has.
+
+pub(crate) mod binary;
+
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
+use serde::de::{IgnoredAny, MapAccess};
+use serde_json::value::RawValue;
+use thiserror::Error;
+
+use crate::collector::Shape;
+use crate::event::{NOT_SUMMED, seconds_of_text};
+use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
+use crate::json::{Field, FieldName, NameSeed, field};
+use crate::sightings::Sightings;
+use crate::{ItemError, ParseError};
+use headcount_calendar::{TimeError, event_quarter};
+use headcount_model::{
+    BYTE_ORDER_MARK, CheckedTenant, ITEM_ID_CHARS_MAX, NameError, Quarter, TenantItems,
+    check_item_id,
+};
+
+/// The attributes that are read. All others are ignored, and so is the data.
+#[derive(Debug, Clone, Copy)]
+enum Name {
+    Specversion,
+    Type,
+    Source,
+    Id,
+    Subject,
+    Time,
+    Value,
+}
+
+impl FieldName for Name {
+    fn of(name: &str) -> Option<Self> {
+        match name {
+            "specversion" => Some(Self::Specversion),
+            "type" => Some(Self::Type),
+            "source" => Some(Self::Source),
+            "id" => Some(Self::Id),
+            "subject" => Some(Self::Subject),
+            "time" => Some(Self::Time),
+            "value" => Some(Self::Value),
+            _ => None,
+        }
+    }
+}
+
+/// What is wrong with an attribute. The messages continue its name.
+#[derive(Debug, Clone, Copy, Error)]
+enum Fault {
+    #[error("{MISSING}")]
+    Missing,
+    #[error("{MISSING}: it names the tenant")]
+    NoTenant,
+    #[error("{REPEATED}")]
+    Repeated,
+    #[error("{UNPAIRED}")]
+    Unpaired,
+    #[error("must be a string, not {0}")]
+    NoString(&'static str),
+    #[error("has a % that begins no percent-encoding in its header: write it as %25")]
+    Percent,
+    #[error("has a quotation mark that is not closed in its header: write it as %22")]
+    Quote,
+    #[error("must be UTF-8, percent-encoded in its header")]
+    NotUtf8,
+    #[error("must be \"1.0\"")]
+    Version,
+    #[error("must not contain a space, because it is a URI reference")]
+    Space,
+    #[error("and source must together have at most {} characters", ITEM_ID_CHARS_MAX - 1)]
+    TooLong,
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(transparent)]
+    Time(#[from] TimeError),
+}
+
+/// The text of an attribute, or why it has none.
+type Attribute<'a> = Result<Cow<'a, str>, Fault>;
+
+/// The attributes of a CloudEvent, by [`Name`]; `None` for one that did not occur.
+#[derive(Default)]
+pub(crate) struct Attributes<'a>([Option<Attribute<'a>>; Name::Value as usize + 1]);
+
+impl<'a> Attributes<'a> {
+    fn set(&mut self, name: Name, value: Attribute<'a>) {
+        let kept = &mut self.0[name as usize];
+        *kept = Some(match kept {
+            None => value,
+            Some(_) => Err(Fault::Repeated),
+        });
+    }
+
+    fn text(&self, name: Name) -> Result<&str, Fault> {
+        let kept = self.0[name as usize].as_ref().ok_or(Fault::Missing)?;
+        kept.as_deref().map_err(|fault| *fault)
+    }
+
+    /// An attribute that must be a string of the specification's type system, and not empty.
+    fn required(&self, name: Name) -> Result<&str, Fault> {
+        match self.text(name)? {
+            "" => Err(NameError::Empty.into()),
+            text if text.chars().any(char::is_control) => Err(NameError::Control.into()),
+            text => Ok(text),
+        }
+    }
+
+    fn version(&self) -> Result<(), Fault> {
+        match self.text(Name::Specversion)? {
+            "1.0" => Ok(()),
+            _ => Err(Fault::Version),
+        }
+    }
+
+    fn source(&self) -> Result<&str, Fault> {
+        match self.required(Name::Source)? {
+            source if source.contains(' ') => Err(Fault::Space),
+            source => Ok(source),
+        }
+    }
+
+    fn tenant(&self) -> Result<CheckedTenant<'_>, Fault> {
+        match self.text(Name::Subject) {
+            Err(Fault::Missing) => Err(Fault::NoTenant),
+            text => Ok(CheckedTenant::new(text?)?),
+        }
+    }
+
+    fn quarter(&self, now: i64) -> Result<Quarter, Fault> {
+        match self.text(Name::Time) {
+            Err(Fault::Missing) => Ok(Quarter::nearest(now)),
+            text => Ok(event_quarter(seconds_of_text(text?)?, now)?),
+        }
+    }
+}
+
+/// Converts a JSON value. `null` means that the attribute is not set (JSON format, §2.2).
+fn attribute(json: &RawValue) -> Attribute<'_> {
+    match field(json) {
+        Field::Text(text) if json.get().starts_with('"') => Ok(text),
+        Field::Unpaired => Err(Fault::Unpaired),
+        Field::Other(_) if json.get() == "null" => Err(Fault::Missing),
+        Field::Other(found) => Err(Fault::NoString(found)),
+        _ => Err(Fault::NoString("a number")),
+    }
+}
+
+/// Checks that a body is an array if it is declared as a batch, and otherwise none. The parser
+/// reports all other kinds of bodies.
+pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> {
+    let text = body.strip_prefix(BYTE_ORDER_MARK.as_bytes());
+    let detail = match (is_batch, text.unwrap_or(body).trim_ascii_start().first()) {
+        (true, Some(b'{')) => {
+            "must be an array: send one CloudEvent with Content-Type: application/cloudevents+json"
+        }
+        (false, Some(b'[')) => {
+            "must be one CloudEvent: send an array with Content-Type: \
+             application/cloudevents-batch+json"
+        }
+        _ => return Ok(()),
+    };
+    Err(ParseError::Invalid(vec![ItemError {
+        index: 0,
+        pointer: String::new(),
+        detail: detail.to_owned(),
+    }]))
+}
+
+/// Reads CloudEvents, and keeps them.
+pub(crate) struct CloudEventShape {
+    /// The present Unix time, in seconds.
+    now: i64,
+    sightings: Sightings,
+    /// The id of the last event; its memory is used again.
+    id: String,
+}
+
+impl CloudEventShape {
+    pub(crate) fn new(now: i64) -> Self {
+        Self {
+            now,
+            sightings: Sightings::default(),
+            id: String::new(),
+        }
+    }
+
+    /// Makes the event's id. It obeys the rules of all ids, so that it can be looked up.
+    fn join(&mut self, source: &str, id: &str) -> Result<(), Fault> {
+        self.id.clear();
+        self.id.extend([source, " ", id]);
+        // Its parts broke none of the other rules.
+        check_item_id(&self.id).map_err(|_| Fault::TooLong)
+    }
+}
+
+impl Shape for CloudEventShape {
+    type Fields<'a> = Attributes<'a>;
+
+    const EXPECTED: &'static str = "a CloudEvent, which is an object";
+
+    fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        mut object: A,
+    ) -> Result<Attributes<'de>, A::Error> {
+        let mut attributes = Attributes::default();
+        while let Some(name) = object.next_key_seed(NameSeed::<_, UNPAIRED>(PhantomData))? {
+            match name {
+                Some(name) => attributes.set(name, attribute(object.next_value()?)),
+                None => {
+                    object.next_value::<IgnoredAny>()?;
+                }
+            }
+        }
+        Ok(attributes)
+    }
+
+    fn take(&mut self, event: &Attributes<'_>, place: Place, faults: &mut Faults<'_>) {
+        let version = faults.checked(place, "specversion", event.version());
+        let kind = faults.checked(place, "type", event.required(Name::Type));
+        let source = faults.checked(place, "source", event.source());
+        let id = event.required(Name::Id);
+        let id = id.and_then(|id| source.map(|source| self.join(source, id)).transpose());
+        let id = faults.checked(place, "id", id).flatten();
+        let tenant = faults.checked(place, "subject", event.tenant());
+        let quarter = faults.checked(place, "time", event.quarter(self.now));
+        if !matches!(event.text(Name::Value), Err(Fault::Missing)) {
+            return faults.of_field(place, "value", &NOT_SUMMED);
+        }
+        let is_kept = version.and(kind).and(id).is_some() && !faults.refuse_all();
+        if let (Some(tenant), Some(quarter), true) = (tenant, quarter, is_kept) {
+            self.sightings.add(tenant, quarter, &self.id);
+        }
+    }
+
+    fn clear(&mut self) {
+        self.sightings = Sightings::default();
+    }
+
+    fn into_groups(self) -> Vec<TenantItems> {
+        self.sightings.into_groups()
+    }
+}

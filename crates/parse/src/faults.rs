@@ -1,0 +1,160 @@
+//! The errors of the items of a body, each with its place.
+//!
+//! Invariant: their number is limited, or room is requested for each before it is kept.
+
+use std::fmt::Display;
+
+use crate::json::Field;
+use crate::{INVALID_ITEMS_MAX, Invalid, ItemError, ParseError};
+use headcount_model::NameError;
+
+/// Size of an error without its texts, in bytes: an estimate that is rather too large. The texts
+/// count twice, because they are kept once and written once.
+const FAULT_BYTES: usize = size_of::<ItemError>() + 64;
+
+/// What is wrong with a [`Field::Missing`].
+pub(crate) const MISSING: &str = "is missing";
+
+/// What is wrong with a [`Field::Repeated`].
+pub(crate) const REPEATED: &str = "occurs more than once";
+
+/// What is wrong with a [`Field::Unpaired`].
+pub(crate) const UNPAIRED: &str =
+    "must not contain one half of a surrogate pair (\\ud800 to \\udfff)";
+
+/// What is wrong with a [`Field::Inexact`].
+const INEXACT: &str = "must not be a number with a fraction or an exponent: write all digits of \
+                       the integer, or put it in quotes";
+
+/// Where an item is.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Place {
+    pub(crate) index: usize,
+    /// Its place in the array, if the body is one.
+    pub(crate) position: Option<usize>,
+}
+
+impl Place {
+    /// The place of an item that is in no array.
+    pub(crate) fn alone(index: usize) -> Self {
+        let position = None;
+        Self { index, position }
+    }
+}
+
+/// Collects errors.
+pub(crate) struct Faults<'r> {
+    errors: Vec<ItemError>,
+    invalid_items: usize,
+    invalid: Invalid<'r>,
+    lack_room: bool,
+}
+
+impl<'r> Faults<'r> {
+    pub(crate) fn new(invalid: Invalid<'r>) -> Self {
+        Self {
+            errors: Vec::new(),
+            invalid_items: 0,
+            invalid,
+            lack_room: false,
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.errors.clear();
+        self.invalid_items = 0;
+        self.lack_room = false;
+    }
+
+    /// Whether there was no room for an error.
+    pub(crate) fn lack_room(&self) -> bool {
+        self.lack_room
+    }
+
+    /// Whether invalid items are left out.
+    pub(crate) fn leave_out(&self) -> bool {
+        matches!(self.invalid, Invalid::IsLeftOut(_))
+    }
+
+    /// Whether the body is rejected already, so that its valid items need not be kept.
+    pub(crate) fn refuse_all(&self) -> bool {
+        !self.errors.is_empty() && !self.leave_out()
+    }
+
+    /// Returns the checked text of a field, or adds its error.
+    pub(crate) fn field<'i, T>(
+        &mut self,
+        place: Place,
+        name: &str,
+        field: &'i Field<'_>,
+        check: impl FnOnce(&'i str) -> Result<T, NameError>,
+    ) -> Option<T> {
+        match field {
+            Field::Text(text) => return self.checked(place, name, check(text)),
+            Field::Missing => self.of_field(place, name, &MISSING),
+            Field::Repeated => self.of_field(place, name, &REPEATED),
+            Field::Unpaired => self.of_field(place, name, &UNPAIRED),
+            Field::Inexact => self.of_field(place, name, &INEXACT),
+            Field::Other(found) => {
+                let why = format!("must be a string or an integer, not {found}");
+                self.of_field(place, name, &why);
+            }
+        }
+        None
+    }
+
+    /// Returns the value of a field, or adds its error.
+    pub(crate) fn checked<T>(
+        &mut self,
+        place: Place,
+        name: &str,
+        value: Result<T, impl Display>,
+    ) -> Option<T> {
+        value.map_err(|why| self.of_field(place, name, &why)).ok()
+    }
+
+    /// Adds the error of a field. `why` continues its name.
+    #[cold]
+    pub(crate) fn of_field(&mut self, place: Place, name: &str, why: &dyn Display) {
+        self.add(place, &format!("/{name}"), format!("{name} {why}"));
+    }
+
+    /// Adds an error at `pointer` within an item.
+    pub(crate) fn add(&mut self, place: Place, pointer: &str, detail: String) {
+        let Place { index, position } = place;
+        let pointer = match position {
+            Some(position) => format!("/{position}{pointer}"),
+            None => pointer.to_owned(),
+        };
+        // The errors of an item are consecutive.
+        if self.errors.last().is_none_or(|last| last.index != index) {
+            self.invalid_items += 1;
+        }
+        let is_named = match &mut self.invalid {
+            Invalid::RefusesAll => self.invalid_items <= INVALID_ITEMS_MAX,
+            Invalid::IsLeftOut(room) => {
+                let has_room = room(FAULT_BYTES + 2 * (pointer.len() + detail.len()));
+                self.lack_room |= !has_room;
+                has_room
+            }
+        };
+        if is_named {
+            self.errors.push(ItemError {
+                index,
+                pointer,
+                detail,
+            });
+        }
+    }
+
+    /// Returns the number of items that were left out, and their errors.
+    pub(crate) fn finish(self) -> Result<(usize, Vec<ItemError>), ParseError> {
+        if self.lack_room {
+            return Err(ParseError::NoRoom);
+        }
+        match self.refuse_all() {
+            true => Err(ParseError::Invalid(self.errors)),
+            false => Ok((self.invalid_items, self.errors)),
+        }
+    }
+}
