@@ -3,11 +3,14 @@
 //! Invariant: every test runs against every implementation. Parts that need a disk are skipped for
 //! stores without one.
 
-use headcount_model::{Generation, ItemHash, KeptGeneration, Partition, Verdict};
+use headcount_model::{
+    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Quarter, Verdict,
+};
+use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::verify::recount;
 use headcount_store::{Store, StoreReader};
 
-use super::harness::{Harness, batch, count, for_every_store, insert, items, list, tenant};
+use super::harness::{Harness, batch, count, for_every_store, hashes, insert, items, list, tenant};
 
 for_every_store!(
     repetitions_count_once,
@@ -26,6 +29,7 @@ for_every_store!(
     readers_and_writer_work_at_once,
     a_hash_of_another_partition_is_counted_where_it_belongs,
     the_tenants_with_most_new_items_are_named,
+    sightings_are_in_usage_and_in_nothing_else,
 );
 
 fn repetitions_count_once<H: Harness>() {
@@ -39,6 +43,56 @@ fn repetitions_count_once<H: Harness>() {
     assert_eq!(insert(&mut store, "a", &[1, 4, 5]).expect("inserted"), 1);
     store.commit().expect("committed");
     assert_eq!(count(&store.reader(), "a"), 5);
+}
+
+fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
+    let (mut harness, mut store) = H::make();
+    let quarter = |number| Quarter::new(number).expect("valid");
+    for (name, time, ids) in [
+        ("a", 7, 0..30),
+        ("a", 9, 20..50),
+        ("b", 8, 0..5),
+        ("a", 5, 25..26),
+    ] {
+        insert(&mut store, name, &Vec::from_iter(ids.clone())).expect("inserted");
+        let group = tenant(name).sightings(quarter(time));
+        store
+            .insert(Partition(0), &group, &hashes(ids))
+            .expect("inserted");
+        store.commit().expect("committed");
+    }
+    assert_eq!(store.reader().growth(9).new, 55);
+    let (Ok(store) | Err(store)) = harness.crash(store);
+    let reader = store.reader();
+    let usage = |measure| {
+        let asked = UsageOf {
+            tenants: ["a", "b", "c"].map(tenant).into(),
+            period: Period::new([6, 8, 10].map(quarter).into()).expect("valid"),
+            measure,
+        };
+        let begun = reader.usage(&reader.committed(), &asked);
+        let each = begun.finish().and_then(Scan::finish).expect("read");
+        Vec::from_iter(
+            each.iter()
+                .map(|it| (it.total, it.buckets[0], it.buckets[1])),
+        )
+    };
+    assert_eq!(
+        usage(Measure::Distinct),
+        [(50, 30, 30), (5, 0, 5), (0, 0, 0)]
+    );
+    assert_eq!(usage(Measure::New), [(49, 29, 20), (5, 0, 5), (0, 0, 0)]);
+    assert_eq!(count(&reader, "a"), 50);
+    assert_eq!(list(&reader, ("", None), 2).len(), 2);
+    let committed = reader.committed();
+    assert_eq!(
+        (
+            committed.tenants(),
+            committed.items(),
+            committed.sightings()
+        ),
+        (2, 55, 66)
+    );
 }
 
 fn the_tenants_with_most_new_items_are_named<H: Harness>() {

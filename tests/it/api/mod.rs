@@ -7,6 +7,7 @@ pub(crate) mod bodies;
 pub(crate) mod edge;
 pub(crate) mod limits;
 pub(crate) mod reads;
+pub(crate) mod usage;
 pub(crate) mod waiting;
 
 use reqwest::Method;

@@ -60,6 +60,8 @@ pub struct Tools {
     pub before: Option<Programs>,
     /// The scripts that run Redis and PostgreSQL.
     pub peers: PathBuf,
+    /// The Python that has ClickHouse and DuckDB, and the script that asks them.
+    pub usage: [PathBuf; 2],
     /// Directory for files of the measurements.
     pub scratch: PathBuf,
     /// Duration of each measurement of a rate.
@@ -76,6 +78,9 @@ impl Tools {
     /// # Errors
     /// Something is missing or fails, a count is wrong, or everything must stop.
     pub fn measure(&self, run: Run<'_>, url: &str, results: &Results) -> Result<Value, String> {
+        if let Some(options) = &run.work.usage {
+            return self.usage(run.contender, options);
+        }
         if run.work.connections == 0 {
             return self.engine(run);
         }
@@ -159,6 +164,17 @@ impl Tools {
             remove(&dir)?;
         }
         Ok(result)
+    }
+
+    /// Runs the script that posts events and asks for usage.
+    fn usage(&self, contender: &str, options: &str) -> Result<Value, String> {
+        let ([python, script], dir) = (&self.usage, self.dir("usage")?);
+        let mut command = process::command(python);
+        command.arg(script).arg(contender).current_dir(&dir);
+        command.arg("--program").arg(&self.present.headcount);
+        command.args(options.split_whitespace());
+        let result = result(self.start(command, &self.scratch), ENGINE_LIMIT, &self.stop)?;
+        remove(&dir).map(|()| result)
     }
 
     /// Runs the script of Redis or PostgreSQL.

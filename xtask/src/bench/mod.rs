@@ -56,7 +56,7 @@ pub struct Options {
     billion: bool,
     /// Measure only these rows of the table
     #[arg(long, value_name = "ROW,…", value_delimiter = ',',
-          value_parser = clap::value_parser!(u8).range(1..=20))]
+          value_parser = clap::value_parser!(u8).range(1..=21))]
     rows: Vec<u8>,
     /// Number of rounds, for works that do not have their own
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -110,6 +110,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         before: before.transpose()?,
         present: build(workspace, options)?,
         peers: workspace.root.join("benchmarks/compare/peers"),
+        usage: [
+            workspace.target.join("tools/sql-peers/bin/python"),
+            workspace.root.join("benchmarks/usage/usage.py"),
+        ],
         scratch: workspace.target.join("xtask/bench"),
         seconds: options.seconds,
         stop: stop_signal()?,

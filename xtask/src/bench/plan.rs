@@ -63,6 +63,7 @@ pub struct Work {
     #[serde(default)]
     pub turns: bool,
     pub half: Option<String>,
+    pub usage: Option<String>,
     pub contenders: BTreeMap<String, Vec<u8>>,
 }
 
@@ -137,6 +138,7 @@ impl Run<'_> {
     fn needs(&self) -> Option<&'static str> {
         match self.contender {
             _ if self.cluster.is_some() => Some("rabbitmq"),
+            _ if self.work.usage.is_some() => Some("sql-peers"),
             name if name.starts_with("redis") => Some("redis"),
             "postgres" => Some("postgresql"),
             _ => None,

@@ -166,7 +166,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 25] = [
+const COLUMNS: [(&str, &[&str]); 31] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -186,6 +186,12 @@ const COLUMNS: [(&str, &[&str]); 25] = [
     ("the same, not cached", &["reads/cold_page_us/p99"]),
     ("old duplicates/s", &["replayed/items_per_s"]),
     ("opened after s", &["open_seconds"]),
+    ("distinct by day, s", &["distinct_seconds"]),
+    ("new by day, s", &["new_seconds"]),
+    ("the month, s", &["month_seconds"]),
+    ("again, µs", &["again_us"]),
+    ("all tenants, s", &["invoice_seconds"]),
+    ("MB of scans", &["scan_bytes"]),
     ("resident MB", &["rss_max_bytes", "rss_bytes"]),
     ("disk B for each id", &["disk_bytes_per_id"]),
     ("rewrites of each id", &["rewritten_per_id"]),

@@ -10,6 +10,7 @@ mod listings;
 mod partitions;
 mod reads;
 mod repair;
+mod scans;
 mod scripted;
 
 use std::sync::Arc;

@@ -9,7 +9,8 @@
 //!
 //! A log-structured merge tree (O'Neil et al., 1996) without values, updates or deletions.
 //! Therefore a key is in exactly one place, places have no order among them, and a compaction never
-//! drops a key. A key is the name of a tenant and the hash of an item.
+//! drops a key. A key is the name of a tenant and the hash of an item. The sightings of events are
+//! keys too, under [names of their own](headcount_model::GroupName), which only `scan` tells apart.
 //!
 //! No list of tenants exists besides the keys, so neither memory nor the work of a flush grows with
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
@@ -82,7 +83,8 @@
 //! (`filters`, `budget`). A filter of half the size lets about one absent key in ten pass; a run
 //! without a filter lets every key pass. Each such key costs a block read, but never changes an
 //! answer. With at least 3.75 bytes of the budget per key, filters are never folded. With less, new
-//! items cost more reads, at most one per run. Small runs keep their filters longest.
+//! items cost more reads, at most one per run. Small runs keep their filters longest. The filters
+//! of large runs omit sightings (`head`).
 //!
 //! # Compaction
 //!

@@ -294,8 +294,9 @@ fn write(
     busy: &mut Vec<u64>,
 ) -> Result<Option<Run>, StoreError> {
     let keys = inputs.iter().map(|run| run.keys).sum();
-    let (files, filter) = (Arc::clone(&shared.files), shared.filters.make(keys));
-    let mut output = RunWriter::create(files, number, filter)?;
+    let sightings = inputs.iter().map(|run| run.sightings_min()).sum();
+    let filter = shared.filters.make_for(keys, sightings);
+    let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
     let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
     let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
     let mut unlooked = 0;

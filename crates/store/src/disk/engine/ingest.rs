@@ -127,7 +127,7 @@ impl DiskStore {
         committed: &mut CommittedState,
     ) -> Result<Option<Run>, StoreError> {
         let mut stream = ingest.stream(&self.shared)?;
-        let keys_max = ingest.keys_max();
+        let (keys_max, sightings) = (ingest.keys_max(), ingest.sightings_min());
         let mut run = None;
         let (mut buffer, mut hashes) = (KeyBuffer::default(), Vec::new());
         loop {
@@ -145,9 +145,9 @@ impl DiskStore {
                 let writer = match &mut run {
                     Some(writer) => writer,
                     None => {
-                        let filter = self.shared.filters.make(keys_max);
+                        let filter = self.shared.filters.make_for(keys_max, sightings);
                         let files = Arc::clone(&self.shared.files);
-                        run.insert(RunWriter::create(files, number, filter)?)
+                        run.insert(RunWriter::create_with(files, number, filter)?)
                     }
                 };
                 writer.push(tenant, &hashes)?;

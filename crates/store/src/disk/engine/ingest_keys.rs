@@ -156,6 +156,11 @@ impl IngestKeys {
         self.runs.iter().map(|run| run.keys).sum()
     }
 
+    /// How many of [these](Self::keys_max) are sightings, at least.
+    pub(crate) fn sightings_min(&self) -> u64 {
+        self.runs.iter().map(|run| run.sightings_min()).sum()
+    }
+
     /// Drops the runs, which removes their files, and their part of the statistics.
     pub(crate) fn forget(self, shared: &Shared) {
         let bytes = self.runs.iter().map(|run| run.disk_bytes()).sum();

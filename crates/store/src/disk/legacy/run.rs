@@ -18,7 +18,7 @@ use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
 const FORMAT: Format = Format {
     version: 2,
-    ..run::FORMAT
+    ..run::head::FORMAT
 };
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
 pub(in crate::disk) const FOOT_BYTES: usize = FOOT_MAGIC.len() + Foot::BYTES + 4;

@@ -15,6 +15,7 @@ use crate::disk::files::file_kind::last_segment;
 use crate::disk::files::manifest::Manifest;
 use crate::disk::run::block::DecodedKeys;
 use crate::disk::run::filter::{self, FilterPart, Fingerprint};
+use crate::disk::run::head::Filtered;
 use crate::disk::run::{self, Run};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint;
@@ -222,7 +223,7 @@ impl Examination {
             last = keys.last().or(last);
             if keys
                 .groups()
-                .any(|(tenant, hashes)| denies(part, tenant, hashes))
+                .any(|(tenant, hashes)| denies((run, part), tenant, hashes))
             {
                 self.note(run.wrong_block(number, DENIED));
             }
@@ -231,7 +232,10 @@ impl Examination {
 }
 
 /// Whether a part of a filter rules out one of these keys.
-fn denies(part: &FilterPart<'_>, tenant: &GroupName, hashes: &[ItemHash]) -> bool {
+fn denies((run, part): (&Run, &FilterPart<'_>), tenant: &GroupName, hashes: &[ItemHash]) -> bool {
+    if let (Filtered::Ids(latest), Some(quarter)) = (run.filtered, tenant.quarter()) {
+        return quarter > latest;
+    }
     let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
     let mut hashes = hashes.iter();
     hashes.any(|hash| part.denies(Fingerprint::of(of_tenant, hash)))

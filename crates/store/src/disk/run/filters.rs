@@ -15,8 +15,14 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::Run;
 use super::budget::{self, Share};
-use super::filter::{Filter, Fingerprint};
+use super::filter::{Filter, Fingerprint, full_bytes};
+use super::head::Filtered;
 use crate::StoreError;
+use headcount_model::Quarter;
+
+/// The sightings of one run take at most this part of the budget. With three runs in each tier,
+/// all of them take at most a third.
+const SIGHTINGS_PART: u64 = 12;
 
 /// See the module documentation.
 pub(crate) struct Filters {
@@ -28,7 +34,8 @@ pub(crate) struct Filters {
 
 /// The filter of a run that exists or is being written. It can shrink or be dropped at any time.
 pub(crate) struct RunFilter {
-    keys: u64,
+    /// The number of its keys.
+    pub(crate) keys: u64,
     is_built: AtomicBool,
     is_retired: AtomicBool,
     /// Its size while it is being read.
@@ -60,6 +67,16 @@ impl Filters {
         made.set((bytes > 0).then(|| Filter::new(bytes)));
         self.add(&made);
         made
+    }
+
+    /// Makes an empty filter for a new run of `keys` keys, of which at least `sightings` are such.
+    /// It is for these too if they take a small part of the budget.
+    pub(crate) fn make_for(&self, keys: u64, sightings: u64) -> (Arc<RunFilter>, Filtered) {
+        let bytes_max = *self.bytes_max.lock() / SIGHTINGS_PART;
+        match sightings == 0 || full_bytes(sightings) <= bytes_max {
+            true => (self.make(keys), Filtered::All),
+            false => (self.make(keys - sightings), Filtered::Ids(Quarter::FIRST)),
+        }
     }
 
     /// Reads the smallest filters of `runs`, up to `bytes_max` in all. [`Self::load`] must read the

@@ -9,11 +9,12 @@
 use smallvec::SmallVec;
 
 use super::filter::Fingerprint;
+use super::head::Filtered;
 use super::search::Search;
 use super::{Run, block};
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use crate::{Key, StoreError};
-use headcount_model::GroupName;
+use headcount_model::{GroupName, Quarter};
 
 /// Number of keys that are searched in an index together: as many cache misses as a processor has
 /// outstanding.
@@ -24,12 +25,18 @@ const SEARCHED_AT_ONCE: usize = 32;
 pub(crate) struct AskedTenant<'t> {
     pub(crate) name: &'t GroupName,
     hash: u64,
+    /// The time of a group of sightings.
+    quarter: Option<Quarter>,
 }
 
 impl<'t> AskedTenant<'t> {
     pub(crate) fn new(name: &'t GroupName) -> Self {
         let hash = name_hash(name.as_str(), STORED_SEEDS);
-        Self { name, hash }
+        Self {
+            name,
+            hash,
+            quarter: name.quarter(),
+        }
     }
 }
 
@@ -92,6 +99,14 @@ impl Lookups {
         match &*run.filter.read() {
             Some(filter) => filter.ask(&self.fingerprints, &mut self.passed),
             None => self.passed.extend(0..keys.len()),
+        }
+        if let Filtered::Ids(latest) = run.filtered
+            && tenants.iter().any(|tenant| tenant.quarter.is_some())
+        {
+            let quarter = |at: &usize| tenant_of(tenants, &keys[*at]).quarter;
+            self.passed.retain(|at| quarter(at).is_none());
+            let is_late = |at: &usize| quarter(at).is_some_and(|quarter| quarter <= latest);
+            self.passed.extend((0..keys.len()).filter(is_late));
         }
         for passed in self.passed.chunks(SEARCHED_AT_ONCE) {
             let keys = passed.iter().map(|at| &keys[*at]);

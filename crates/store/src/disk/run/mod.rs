@@ -3,8 +3,8 @@
 //! Invariant: the file of a run never changes once a manifest contains it. It is removed when it is
 //! obsolete and its last user has released it.
 //!
-//! Layout, little-endian: a header block ([`BLOCK_BYTES`]: magic `HCRN`, version u32, run u64,
-//! CRC-32 of these, zeros); the blocks (see [`block`]); their index (see [`index`]);
+//! Layout, little-endian: a header block ([`BLOCK_BYTES`]: see [`head`], then zeros);
+//! the blocks (see [`block`]); their index (see [`index`]);
 //! the filter's words (see [`filter`]; none if there was no room for it); the footer,
 //! [`FOOT_BYTES`]: magic `HCRF`, run u64, blocks u64, keys u64, index bytes u64, filter bytes u64,
 //! CRC-32 of the index, CRC-32 of the filter, CRC-32 of the preceding footer bytes.
@@ -14,6 +14,7 @@ pub(crate) mod budget;
 pub(crate) mod counts;
 pub(crate) mod filter;
 pub(crate) mod filters;
+pub(crate) mod head;
 pub(crate) mod index;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
@@ -25,21 +26,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::fs::vfs::{DiskFile, Files};
-use crate::util::bytes::{Cursor, Format, append_checksum, layout};
+use crate::util::bytes::{Cursor, append_checksum, layout};
 use crate::{KEY_BYTES, StoreError};
 use block::BLOCK_BYTES;
 use budget::Share;
 use filter::Filter;
 use filters::RunFilter;
+use head::Filtered;
+use headcount_model::is_sightings;
 use index::Index;
 
-/// Version 2: the bits of filters are fields of the fingerprint. Version 3: blocks have the names
-/// of tenants instead of their numbers.
-pub(crate) const FORMAT: Format = Format {
-    magic: b"HCRN",
-    version: 3,
-    what: "a run",
-};
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
 pub(crate) const FOOT_BYTES: u64 = (FOOT_MAGIC.len() + Foot::BYTES + 4) as u64;
 
@@ -63,6 +59,7 @@ pub(crate) struct Run {
     foot: Foot,
     pub(crate) index: Index,
     pub(crate) filter: Arc<RunFilter>,
+    pub(crate) filtered: Filtered,
     files: Arc<dyn Files>,
     obsolete: AtomicBool,
 }
@@ -120,7 +117,7 @@ impl Run {
         file: DiskFile,
         foot: Foot,
         index: Index,
-        filter: Arc<RunFilter>,
+        (filter, filtered): (Arc<RunFilter>, Filtered),
     ) -> Self {
         Self {
             number: foot.run,
@@ -129,6 +126,7 @@ impl Run {
             foot,
             index,
             filter,
+            filtered,
             files,
             obsolete: AtomicBool::new(false),
         }
@@ -141,7 +139,7 @@ impl Run {
         if len < BLOCK_BYTES as u64 + FOOT_BYTES {
             return Err(file.damaged(len, "the file is shorter than any run"));
         }
-        file.check_numbered_head(&FORMAT, number)?;
+        let filtered = Filtered::read(&file, number)?;
         let foot_at = len - FOOT_BYTES;
         let mut bytes = [0; FOOT_BYTES as usize];
         file.read_at(&mut bytes, foot_at)?;
@@ -162,14 +160,17 @@ impl Run {
         let index = Index::decode(&index)
             .filter(|index| (index.blocks(), index.keys()) == (foot.blocks, foot.keys))
             .ok_or_else(|| file.damaged(index_at, "the index has an invalid field"))?;
-        let filter = RunFilter::new(keys);
-        Ok(Self::new(files, file, foot, index, filter))
+        let filter = RunFilter::new(match filtered {
+            Filtered::All => keys,
+            Filtered::Ids(_) => keys - sightings_min(&index),
+        });
+        Ok(Self::new(files, file, foot, index, (filter, filtered)))
     }
 
     /// The share of the filter with the size that it has in the file.
     pub(crate) fn stored_share(&self) -> Share {
         Share {
-            keys: self.keys,
+            keys: self.filter.keys,
             bytes: self.foot.filter_bytes,
             is_fixed: false,
         }
@@ -263,6 +264,11 @@ impl Run {
         first.is_some_and(|(name, _)| name.is_sightings())
     }
 
+    /// The number of its sightings, less those of one block.
+    pub(crate) fn sightings_min(&self) -> u64 {
+        sightings_min(&self.index)
+    }
+
     /// The number of blocks.
     pub(crate) fn blocks(&self) -> u64 {
         self.index.blocks()
@@ -337,6 +343,10 @@ impl Drop for Run {
             }
         }
     }
+}
+
+fn sightings_min(index: &Index) -> u64 {
+    index.before(index.last_before(is_sightings))
 }
 
 /// The offset of a block.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use super::block::{BLOCK_BYTES, BlockBuilder};
 use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
+use super::head::Filtered;
 use super::index::{Index, between};
-use super::{FORMAT, Foot, Run, name};
+use super::{Foot, Run, name};
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
 use crate::util::hash::{STORED_SEEDS, name_hash};
@@ -35,6 +36,7 @@ pub(crate) struct RunWriter {
     /// The last tenant of the block before.
     last_tenant: Option<GroupName>,
     filter: Arc<RunFilter>,
+    filtered: Filtered,
     /// The fingerprints of keys that are not in the filter yet.
     fingerprints: Vec<Fingerprint>,
 }
@@ -46,9 +48,18 @@ impl RunWriter {
         number: u64,
         filter: Arc<RunFilter>,
     ) -> Result<Self, StoreError> {
+        Self::create_with(files, number, (filter, Filtered::All))
+    }
+
+    /// The same with a filter that may be only for ids.
+    pub(crate) fn create_with(
+        files: Arc<dyn Files>,
+        number: u64,
+        (filter, filtered): (Arc<RunFilter>, Filtered),
+    ) -> Result<Self, StoreError> {
         let file = files.create_file(&name(number))?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BLOCK_BYTES);
-        buffer.extend(FORMAT.numbered_head(number));
+        buffer.extend(filtered.encode(number));
         buffer.resize(BLOCK_BYTES, 0);
         Ok(Self {
             files,
@@ -61,6 +72,7 @@ impl RunWriter {
             index: Index::default(),
             last_tenant: None,
             filter,
+            filtered,
             fingerprints: Vec::with_capacity(FINGERPRINTS_AT_ONCE),
         })
     }
@@ -71,13 +83,9 @@ impl RunWriter {
         tenant: &GroupName,
         mut hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
-        let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
-        for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {
-            let fingerprints = hashes.iter().map(|hash| Fingerprint::of(of_tenant, hash));
-            self.fingerprints.extend(fingerprints);
-            if self.fingerprints.len() >= FINGERPRINTS_AT_ONCE {
-                self.add_to_filter();
-            }
+        match (&mut self.filtered, tenant.quarter()) {
+            (Filtered::Ids(latest), Some(quarter)) => *latest = quarter.max(*latest),
+            _ => self.push_to_filter(tenant, hashes),
         }
         while let Some(first) = hashes.first() {
             if self.block.is_empty() {
@@ -121,6 +129,9 @@ impl RunWriter {
         self.put(&foot.seal())?;
         self.flush()?;
         debug_assert_eq!(Some(self.written), foot.file_bytes());
+        if self.filtered != Filtered::All {
+            self.file.write_at(&self.filtered.encode(self.number), 0)?;
+        }
         self.file.sync()?;
         self.index.finish();
         Ok(Run::new(
@@ -128,7 +139,7 @@ impl RunWriter {
             self.file,
             foot,
             self.index,
-            self.filter,
+            (self.filter, self.filtered),
         ))
     }
 
@@ -145,6 +156,17 @@ impl RunWriter {
         };
         filter.end_building();
         Ok(written)
+    }
+
+    fn push_to_filter(&mut self, tenant: &GroupName, hashes: &[ItemHash]) {
+        let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
+        for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {
+            let fingerprints = hashes.iter().map(|hash| Fingerprint::of(of_tenant, hash));
+            self.fingerprints.extend(fingerprints);
+            if self.fingerprints.len() >= FINGERPRINTS_AT_ONCE {
+                self.add_to_filter();
+            }
+        }
     }
 
     fn add_to_filter(&mut self) {

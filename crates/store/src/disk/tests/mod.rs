@@ -15,3 +15,4 @@ mod memory;
 mod migrate;
 mod obsolete;
 mod salvage;
+mod usage;

@@ -21,6 +21,7 @@ use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
 
 mod busy_reader;
+mod long_scans;
 use busy_reader::Busy;
 
 const LONG: Duration = Duration::from_secs(3_600);

@@ -1,0 +1,295 @@
+"""Usage by time: one contender gets generated events, and answers the same questions as the others.
+
+Invariant: an answer that differs from the one that NumPy computes fails the run, and no timed
+answer comes from a cache of results. `cargo xtask bench` runs this; the last line is the result.
+"""
+
+import argparse
+import contextlib
+import http.client
+import json
+import socket
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+START = 1_748_736_000  # 2025-06-01T00:00:00Z
+DAY = 86_400
+DAYS = 30
+REPEATS = 3
+CONNECTIONS = 4
+BODY_EVENTS = 1_000
+
+Numbers = NDArray[np.int64]
+Figures = dict[str, float]
+# The ids of each day, if the question has days, and then those of the month.
+Answer = list[int]
+# A question, by the number of its repetition.
+Question = Callable[[int], Answer]
+
+
+@dataclass
+class Events:
+    """Events in the order of their times, which are spread evenly over a month."""
+
+    ids: Numbers
+    tenants: Numbers
+    times: Numbers
+
+    @staticmethod
+    def draw(count: int, ids: int, tenants: int) -> "Events":
+        """With `ids` 0, every event has an id of its own."""
+        places = np.arange(count, dtype=np.int64)
+        random = np.random.default_rng(1)
+        return Events(
+            ids=random.integers(ids, size=count) if ids else places,
+            tenants=random.permutation(tenants)[places % tenants],
+            times=START + places * (DAYS * DAY) // count,
+        )
+
+    def answers(self) -> dict[str, Answer]:
+        """The right answers for one tenant."""
+        seen = np.zeros(self.ids.max() + 1, dtype=bool)
+        distinct, new = [], []
+        ends = np.searchsorted(self.times, START + DAY * np.arange(1, DAYS))
+        for ids in np.split(self.ids, ends):
+            today = np.zeros_like(seen)
+            today[ids] = True
+            distinct.append(int(today.sum()))
+            new.append(int((today & ~seen).sum()))
+            seen |= today
+        total = [int(seen.sum())]
+        return {"distinct": distinct + total, "new": new + total, "month": total}
+
+    def bodies(self, is_dated: bool) -> Iterator[bytes]:
+        """NDJSON. Its lines have one length, so that NumPy can write them."""
+        line = b'{"id":"user-000000000","tenant":"t000000"'
+        line += b',"time":"2025-06-01T00:00:00Z"}\n' if is_dated else b"}\n"
+        for first in range(0, len(self.ids), 100 * BODY_EVENTS):
+            part = slice(first, first + 100 * BODY_EVENTS)
+            lines = np.tile(np.frombuffer(line, dtype=np.uint8), (len(self.ids[part]), 1))
+            fields = [(self.ids[part], 20, 9), (self.tenants[part], 39, 6)]
+            if is_dated:
+                at = self.times[part] - START
+                clock = [at // DAY + 1, at // 3600 % 24, at // 60 % 60, at % 60]
+                fields += [(it, 59 + 3 * place, 2) for place, it in enumerate(clock)]
+            for numbers, last, digits in fields:
+                for digit in range(digits):
+                    lines[:, last - digit] = ord("0") + numbers // 10**digit % 10
+            for at_line in range(0, len(lines), BODY_EVENTS):
+                yield lines[at_line : at_line + BODY_EVENTS].tobytes()
+
+
+def seconds(work: Callable[[], object]) -> float:
+    began = time.perf_counter()
+    work()
+    return time.perf_counter() - began
+
+
+def expect(what: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise SystemExit(f"{what}: {found} instead of {expected}")
+
+
+def ask_all(questions: dict[str, Question], events: Events) -> Figures:
+    """The median time of each question."""
+    answers = events.answers()
+
+    def ask(name: str, repetition: int) -> None:
+        expect(name, questions[name](repetition), answers[name])
+
+    return {
+        f"{name}_seconds": statistics.median(
+            seconds(partial(ask, name, repetition)) for repetition in range(REPEATS)
+        )
+        for name in questions
+    }
+
+
+class Headcount:
+    """A running `headcount serve`."""
+
+    def __init__(self, port: int, pid: int) -> None:
+        self.port, self.proc = port, Path(f"/proc/{pid}")
+
+    def request(self, method: str, path: str, bodies: list[bytes]) -> Any:
+        """Sends each body over one connection, and returns the last answer."""
+        answer = b""
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
+            for body in bodies:
+                connection.request(method, path, body, {"Content-Type": "application/x-ndjson"})
+                response = connection.getresponse()
+                answer = response.read()
+                expect(answer[:300].decode(), response.status, 200)
+        return json.loads(answer or "null")
+
+    def read(self, path: str) -> Any:
+        answer = self.request("GET", path, [b""])
+        expect("exact", answer["exact"], True)
+        return answer
+
+    def post(self, path: str, bodies: Iterator[bytes]) -> float:
+        """Returns the seconds that the posts took, without making their bodies."""
+        took = 0.0
+        with ThreadPoolExecutor(CONNECTIONS) as pool:
+            while some := [body for _, body in zip(range(4_000), bodies, strict=False)]:
+                shares = [some[at::CONNECTIONS] for at in range(CONNECTIONS)]
+                began = time.perf_counter()
+                list(pool.map(partial(self.request, "POST", path), shares))
+                took += time.perf_counter() - began
+        return took
+
+    def settle(self) -> None:
+        """Waits until its compactions have ended."""
+        before = -100
+        while (ticks := self.ticks()) > before + 2:
+            before = ticks
+            time.sleep(1)
+
+    def ticks(self) -> int:
+        return sum(map(int, (self.proc / "stat").read_text().split()[13:15]))
+
+    def memory_bytes(self, field: str) -> int:
+        return 1024 * int((self.proc / "status").read_text().split(field + ":")[1].split()[0])
+
+    def usage(self, more: str, repetition: int) -> Answer:
+        # Another end, after the last event, is another period to the cache.
+        period = f"from=2025-06-01&to=2025-07-01T0{repetition}:00:00Z"
+        answer = self.read(f"/items/t000000/usage?{period}{more}")
+        days = [bucket["count"] for bucket in answer["buckets"][:DAYS]] if more else []
+        return [*days, answer["total"]]
+
+    def ask(self, events: Events) -> Figures:
+        questions: dict[str, Question] = {
+            "distinct": partial(self.usage, "&step=day"),
+            "new": partial(self.usage, "&step=day&measure=new"),
+            "month": partial(self.usage, ""),
+        }
+        (self.proc / "clear_refs").write_text("5")
+        before = self.memory_bytes("VmRSS")
+        figures = ask_all(questions, events)
+        figures["scan_bytes"] = self.memory_bytes("VmHWM") - before
+        figures["again_us"] = 1e6 * seconds(partial(questions["distinct"], 0))
+        return figures
+
+    def invoice(self, events: Events) -> Figures:
+        totals: list[int] = []
+
+        def read_pages() -> None:
+            path = "/usage?from=2025-06-01&to=2025-07-01&measure=new&limit=1000&cursor="
+            cursor = ""
+            while cursor is not None:
+                page = self.read(path + cursor)
+                totals.extend(tenant["total"] for tenant in page["tenants"])
+                cursor = page.get("next_cursor")
+
+        took = seconds(read_pages)
+        expect("all totals are right", totals == np.bincount(events.tenants).tolist(), True)
+        return {"invoice_seconds": took}
+
+
+@contextlib.contextmanager
+def serve(program: str) -> Iterator[Headcount]:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    flags = ["--listen", f"127.0.0.1:{port}", "--data-dir", "data", "--log", "warn"]
+    with subprocess.Popen([program, "serve", *flags], stdout=subprocess.DEVNULL) as server:
+        try:
+            health = [program, "health", "--ready", "--url", f"http://127.0.0.1:{port}"]
+            while subprocess.run(health, capture_output=True, check=False).returncode:
+                expect("the status of the server", server.poll(), None)
+            yield Headcount(port, server.pid)
+        finally:
+            server.terminate()
+
+
+def headcount(events: Events, options: argparse.Namespace) -> Figures:
+    is_dated = options.contender != "items"
+    with serve(options.program) as service:
+        took = service.post("/events" if is_dated else "/items", events.bodies(is_dated))
+        figures = {"items_per_s": len(events.ids) / took}
+        service.settle()
+        if is_dated:
+            figures |= service.ask(events) if options.tenants == 1 else service.invoice(events)
+    runs = sum(run.stat().st_size for run in Path("data").glob("run-*"))
+    return figures | {"disk_bytes_per_id": runs / len(events.ids)}
+
+
+def in_sql(run: Callable[[str], list[list[int]]], distinct: str, events: Events) -> Figures:
+    """Asks a database with a table `events`, in which `distinct` counts the ids."""
+    month = f"tenant = 't' and time >= {START} and time < {START + DAYS * DAY}"
+    day = f"cast(floor((time - {START}) / {DAY}) as integer)"
+    firsts = "select min(time) as time from events where tenant = 't' group by id"
+
+    def by_day(count: str, source: str, _: int) -> Answer:
+        rows = run(f"select {count}, {day} as day from {source} group by rollup(day)")
+        # The total is the greatest count; its day is null in one database and 0 in the other.
+        total = max(rows, key=lambda row: row[0])
+        rows.remove(total)
+        days = {row[1]: row[0] for row in rows}
+        return [*(days.get(it, 0) for it in range(DAYS)), total[0]]
+
+    questions: dict[str, Question] = {
+        "distinct": partial(by_day, distinct, f"events where {month}"),
+        "new": partial(by_day, "count(*)", f"({firsts})"),
+        "month": lambda _: run(f"select {distinct} from events where {month}")[0],
+    }
+    return ask_all(questions, events)
+
+
+def clickhouse(events: Events) -> Figures:
+    from chdb.session import Session
+
+    np.column_stack([events.times, events.ids]).astype("<u4").tofile("events.bin")
+    session = Session("data")
+    columns = "tenant LowCardinality(String), time UInt32, id UInt64"
+    session.query(f"create table events ({columns}) engine MergeTree order by (tenant, time)")
+    source = "file('events.bin', RowBinary, 'time UInt32, id UInt32')"
+    session.query(f"insert into events select 't', time, id from {source}")
+    session.query("optimize table events final")
+
+    def run(sql: str) -> list[list[int]]:
+        lines = str(session.query(sql, "CSV")).split()
+        return [[int(field) for field in line.split(",")] for line in lines]
+
+    return in_sql(run, "uniqExact(id)", events)
+
+
+def duck(events: Events) -> Figures:
+    import duckdb
+
+    database = duckdb.connect("data.duckdb")
+    database.register("drawn", {"time": events.times, "id": events.ids})
+    database.execute("create table events as select 't' as tenant, time, id from drawn")
+    database.execute("checkpoint; set enable_progress_bar = false")
+
+    def run(sql: str) -> list[list[int]]:
+        return [list(row) for row in database.execute(sql).fetchall()]
+
+    return in_sql(run, "count(distinct id)", events)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Runs in an empty directory.")
+    parser.add_argument("contender", choices=["headcount", "items", "clickhouse", "duckdb"])
+    parser.add_argument("--program", default="headcount")
+    parser.add_argument("--events", type=int, default=30_000_000)
+    parser.add_argument("--ids", type=int, default=0, help="by default, each id is new")
+    parser.add_argument("--tenants", type=int, default=1, help="several need new ids")
+    options = parser.parse_args()
+    events = Events.draw(options.events, options.ids, options.tenants)
+    peer = {"clickhouse": clickhouse, "duckdb": duck}.get(options.contender)
+    print(json.dumps(peer(events) if peer else headcount(events, options)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,61 @@
+//! Tests of reads of usage, which take a counter longer than the timeout of the read.
+//!
+//! Invariant: see [`reads`](super::reads).
+
+use super::scripted::SCAN_TIME;
+use super::*;
+use headcount_model::{Measure, Period, Quarter};
+use headcount_rpc::{Scanned, UsageQuery};
+
+async fn total(world: &World) -> Result<(u64, bool), ReadError> {
+    let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
+    let query = UsageQuery::of(tenant(), period, Measure::Distinct);
+    let options = ReadOptions {
+        consistency: Consistency::Session,
+        after: None,
+        timeout: Duration::from_millis(100),
+    };
+    let read = world.coordinator.read(&query, &options).await?;
+    match read.value {
+        Scanned::Usage(each) => Ok((each[0].total, read.exact)),
+        refused => panic!("{refused:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_counter_that_covers_the_read_scans() {
+    let world = World::new(3);
+    world.start().await;
+    world.reach(&[2]);
+    world.post(1).await;
+    assert_eq!(total(&world).await, Ok((1, true)));
+    assert_eq!(world.asked(), [0, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_counter_scans_soon_after_the_first_falls_silent() {
+    let world = World::new(2);
+    world.start().await;
+    world.post(1).await;
+    let began = Instant::now();
+    let fall_silent = async {
+        tokio::time::sleep(SCAN_TIME / 10).await;
+        world.counters[0].set(Mode::Silent);
+    };
+    assert_eq!(tokio::join!(total(&world), fall_silent).0, Ok((1, true)));
+    assert_eq!(world.asked(), [1, 1]);
+    assert!(began.elapsed() < SCAN_TIME * 3 / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact() {
+    let world = World::new(3);
+    world.start().await;
+    world.reach(&[1]);
+    world.post(1).await;
+    world.reach(&[]);
+    world.post(2).await;
+    assert_eq!(total(&world).await, Ok((1, false)));
+    world.counters.iter().for_each(|it| it.set(Mode::Gone));
+    assert_eq!(total(&world).await, Err(ReadError::NoCounter));
+}

@@ -1,0 +1,102 @@
+//! Tests of scans that run until they are cancelled.
+//!
+//! Invariant: there is one test, because the turns of scans belong to the whole process.
+
+use std::sync::atomic::AtomicBool;
+
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use super::*;
+use headcount_model::{KeptGeneration, Measure, Period, Quarter};
+use headcount_rpc::{Scanned, UsageQuery};
+use headcount_store::usage::{Scan, UsageOf};
+use headcount_store::{Snapshot, StoreError, StoreStats, TenantCounts};
+
+/// A reader whose scans tell when they begin (`true`) and end. The sightings of `new` are countless.
+#[derive(Clone)]
+struct Endless(MemoryReader, UnboundedSender<bool>);
+
+impl StoreReader for Endless {
+    fn usage(&self, _: &CommittedGuard<'_>, asked: &UsageOf) -> Reading<Scan> {
+        let tell = self.1.clone();
+        let run = Box::new(move |is_cancelled: &AtomicBool| {
+            let _ = tell.send(true);
+            while !is_cancelled.load(Ordering::Relaxed) {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let _ = tell.send(false);
+            Ok(None)
+        });
+        let sightings = if asked.measure == Measure::New {
+            u64::MAX
+        } else {
+            1
+        };
+        Reading::Known(Scan::Long { sightings, run })
+    }
+
+    fn committed(&self) -> CommittedGuard<'_> {
+        self.0.committed()
+    }
+
+    fn look_up(&self, at: &CommittedGuard<'_>, of: &TenantName, hash: &ItemHash) -> Reading<bool> {
+        self.0.look_up(at, of, hash)
+    }
+
+    fn counts(&self, at: &CommittedGuard<'_>, of: &[TenantName]) -> Reading<Vec<PartitionCounts>> {
+        self.0.counts(at, of)
+    }
+
+    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> Reading<Vec<TenantCounts>> {
+        self.0.list(at, range)
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, StoreError> {
+        self.0.snapshot()
+    }
+
+    fn generation(&self) -> Option<KeptGeneration> {
+        self.0.generation()
+    }
+
+    fn stats(&self) -> StoreStats {
+        self.0.stats()
+    }
+}
+
+#[tokio::test]
+async fn long_scans_take_turns_are_limited_and_end_with_their_query() {
+    let ((log, counter), (tell, mut told)) = (start(true), unbounded_channel());
+    let counter = counter.clone().reading(Endless(counter.reader, tell));
+    let scan = |measure| {
+        let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
+        let (query, counter) = (UsageQuery::of(tenant(), period, measure), counter.clone());
+        async move { counter.read(&query, &ReadRequirement::default()).await }.boxed()
+    };
+    let mut admitted = Vec::from_iter((0..LONG_SCANS_MAX).map(|_| scan(Measure::Distinct)));
+    assert!(admitted.iter_mut().all(|it| it.now_or_never().is_none()));
+    assert_eq!(
+        (told.recv().await, told.recv().await),
+        (Some(true), Some(true))
+    );
+
+    assert_eq!(
+        scan(Measure::Distinct).now_or_never(),
+        Some(Err(QueryError::Busy))
+    );
+    let refused = scan(Measure::New)
+        .now_or_never()
+        .expect("at once")
+        .expect("answers");
+    assert!(matches!(refused.value, Scanned::TooLarge { .. }));
+    log.append(batch(1)).await.expect("appended");
+    let counted = contains(&counter, 1, required(1, LONG)).await;
+    assert!(counted.expect("answers").value.counted);
+
+    drop(admitted.remove(0));
+    assert_eq!(told.recv().await, Some(false), "no third scan had begun");
+    tokio::select! {
+        told = told.recv() => assert_eq!(told, Some(true), "the next one has its turn"),
+        answer = &mut admitted[1] => panic!("{answer:?}"),
+    }
+}

@@ -1,0 +1,245 @@
+//! Scans against a naive model, wherever the sightings are and however the work is divided.
+//!
+//! Invariant: the model has a set of events, and knows nothing of slices, blocks or order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use proptest::prelude::*;
+
+use crate::disk::engine::usage::ScannedCommit;
+use crate::disk::run::head::Filtered;
+use crate::disk::scan::plan::Sizes;
+use crate::disk::sim_disk::SimFiles;
+use crate::disk::{DiskOptions, DiskStore};
+use crate::usage::{Scan, UsageOf};
+use crate::util::hash::fold;
+use crate::{Store, StoreReader, StoreShape};
+use headcount_model::{
+    ItemHash, Measure, Partition, Partitioning, Period, Quarter, TenantName, Usage,
+};
+
+/// Each begins with the one before, and the last is too long to be inline.
+const TENANTS: [&str; 3] = ["a", "a ", "a tenant with a very long name"];
+
+/// Memtables of 1,792 keys.
+const MEMORY_BYTES: usize = 256 << 10;
+
+fn open(files: &SimFiles) -> DiskStore {
+    let options = DiskOptions {
+        memory_bytes_max: MEMORY_BYTES,
+        journal_ahead_bytes: 4096,
+        ..DiskOptions::default()
+    };
+    let partitioning = Partitioning::SINGLE;
+    let (files, shape) = (Arc::new(files.clone()), StoreShape { partitioning });
+    DiskStore::open_files(files, None, shape, options).expect("the store opens")
+}
+
+fn tenant(at: usize) -> TenantName {
+    TenantName::new(TENANTS[at]).expect("valid")
+}
+
+fn quarter(number: u32) -> Quarter {
+    Quarter::new(number).expect("valid")
+}
+
+/// A hash whose first `common` bytes are those of all others, as in a partition or by malice.
+fn hash(id: u32, common: usize) -> ItemHash {
+    let mixed = fold(u64::from(id) + 1, 0x9e37_79b9_7f4a_7c15);
+    let mut hash = ItemHash([0x80; _]);
+    hash.0[common..8].copy_from_slice(&mixed.to_le_bytes()[common..]);
+    hash.0[8..].copy_from_slice(&id.to_le_bytes());
+    hash
+}
+
+/// Commits events. Returns the number of new sightings.
+fn post(store: &mut DiskStore, (at, time, ids): (usize, u32, Range<u32>), common: usize) -> u64 {
+    let hashes = Vec::from_iter(ids.map(|id| hash(id, common)));
+    let mut insert = |group| {
+        store
+            .insert(Partition(0), &group, &hashes)
+            .expect("inserts")
+    };
+    insert(tenant(at).into());
+    let new = insert(tenant(at).sightings(quarter(time)));
+    store.commit().expect("commits");
+    new
+}
+
+fn asked(tenants: &[usize], boundaries: &[u32], measure: Measure) -> UsageOf {
+    UsageOf {
+        tenants: tenants.iter().copied().map(tenant).collect(),
+        period: Period::new(boundaries.iter().copied().map(quarter).collect()).expect("valid"),
+        measure,
+    }
+}
+
+fn begin(store: &DiskStore, asked: &UsageOf, sizes: Sizes) -> Scan {
+    let begun = ScannedCommit::of(&store.shared).begin(asked.clone(), sizes);
+    begun.expect("intact")
+}
+
+/// The times of each id of each tenant.
+#[derive(Default)]
+struct Model([BTreeMap<u32, BTreeSet<u32>>; TENANTS.len()]);
+
+impl Model {
+    fn post(&mut self, (at, time, ids): (usize, u32, Range<u32>)) -> u64 {
+        let is_new = |id: &u32| self.0[at].entry(*id).or_default().insert(time);
+        ids.filter(is_new).count() as u64
+    }
+
+    fn usage(&self, at: usize, boundaries: &[u32], measure: Measure) -> Usage {
+        let count = |from: u32, to: u32| {
+            let counts = |times: &&BTreeSet<u32>| match measure {
+                Measure::Distinct => times.range(from..to).next().is_some(),
+                Measure::New => times.first().is_some_and(|it| (from..to).contains(it)),
+            };
+            self.0[at].values().filter(counts).count() as u64
+        };
+        let (from, to) = (boundaries[0], boundaries[boundaries.len() - 1]);
+        let read = if measure == Measure::New { 0 } else { from }..to;
+        let times = self.0[at].values().flatten();
+        Usage {
+            total: count(from, to),
+            buckets: boundaries
+                .windows(2)
+                .map(|it| count(it[0], it[1]))
+                .collect(),
+            sightings: times.filter(|time| read.contains(time)).count() as u64,
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Post((usize, u32, Range<u32>)),
+    Flush,
+    Reopen,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    // Groups of several blocks, and several groups in a block; times around a carry of the digits.
+    let ids = (0..1_500_u32, prop_oneof![1..5_u32, 1..1_500_u32]);
+    let post = (0..TENANTS.len(), 60..68_u32, ids);
+    prop_oneof![
+        8 => post.prop_map(|(at, time, (id, count))| Step::Post((at, time, id..id + count))),
+        1 => Just(Step::Flush),
+        1 => Just(Step::Reopen),
+    ]
+}
+
+fn sizes() -> impl Strategy<Value = Sizes> {
+    let size = || prop_oneof![60..600_u64, Just(1 << 16)];
+    let small = [size(), size(), size(), size(), size()].prop_map(|[a, b, c, d, e]| Sizes {
+        cached_min: a,
+        ids_near: b,
+        ids_max: c,
+        in_memory_max: d,
+        shared_max: e,
+    });
+    prop_oneof![4 => small, 1 => Just(Sizes::default())]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_scan_finds_what_the_model_has_at_its_commit(
+        steps in prop::collection::vec(step(), 1..30),
+        mut boundaries in prop::collection::vec(59..70_u32, 2..6),
+        tenants in prop::sample::subsequence(vec![0, 1, 2], 1..=3),
+        common in prop_oneof![3 => Just(0_usize), 1 => 0..3_usize],
+        sizes in sizes(),
+    ) {
+        boundaries.sort_unstable();
+        let (files, mut model) = (SimFiles::new(), Model::default());
+        let mut store = open(&files);
+        for step in steps {
+            let before = [Measure::Distinct, Measure::New].map(|measure| {
+                let expected = tenants.iter().map(|at| model.usage(*at, &boundaries, measure));
+                (ScannedCommit::of(&store.shared), measure, Vec::from_iter(expected))
+            });
+            match step {
+                Step::Post(events) => {
+                    prop_assert_eq!(post(&mut store, events.clone(), common), model.post(events));
+                }
+                Step::Flush => store.checkpoint().expect("flushes"),
+                Step::Reopen => {
+                    drop((before, store));
+                    store = open(&files);
+                    continue;
+                }
+            }
+            for (commit, measure, expected) in before {
+                let scan = commit.begin(asked(&tenants, &boundaries, measure), sizes);
+                prop_assert_eq!(scan.and_then(Scan::finish).expect("intact"), expected);
+            }
+        }
+        let (reader, ids) = (store.reader(), model.0.iter().flat_map(BTreeMap::values));
+        let committed = reader.committed();
+        prop_assert_eq!(committed.items(), ids.clone().count() as u64);
+        prop_assert_eq!(committed.sightings(), ids.flatten().count() as u64);
+    }
+}
+
+/// A store with 3,000 ids in each of 40 quarter-hours, and its model.
+fn long_history(files: &SimFiles) -> (DiskStore, Model) {
+    let (mut store, mut model) = (open(files), Model::default());
+    for time in 0..40 {
+        let events = (0, time, 100 * time..100 * time + 3_000);
+        assert_eq!(post(&mut store, events.clone(), 0), model.post(events));
+    }
+    store.settle().expect("settles");
+    (store, model)
+}
+
+#[test]
+fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
+    let (mut store, mut model) = long_history(&SimFiles::new());
+    let (boundaries, measure) = ([2, 10, 38], Measure::Distinct);
+    let asked = asked(&[0], &boundaries, measure);
+    let sizes = Sizes {
+        ids_near: 1_000,
+        ..Sizes::default()
+    };
+    let Scan::Long { run, sightings } = begin(&store, &asked, sizes) else {
+        panic!("it is long");
+    };
+    assert_eq!(sightings, 36 * 3_000);
+    assert_eq!(run(&AtomicBool::new(true)).expect("intact"), None);
+    // A cancelled scan leaves nothing; events outside the period, or known ones, change nothing.
+    for (time, id, is_long) in [(38, 1, true), (1, 0, false), (5, 501, false), (9, 0, true)] {
+        let events = (0, time, id..id + 1);
+        assert_eq!(post(&mut store, events.clone(), 0), model.post(events));
+        let scan = begin(&store, &asked, sizes);
+        assert_eq!(matches!(scan, Scan::Long { .. }), is_long, "at {time}");
+        let expected = [model.usage(0, &boundaries, measure)];
+        assert_eq!(scan.finish().expect("intact"), expected);
+    }
+}
+
+#[test]
+fn a_long_history_stays_out_of_the_filters_and_counts_once() {
+    let files = SimFiles::new();
+    let (mut store, _) = long_history(&files);
+    for _ in 0..2 {
+        let runs = store.shared.version().runs.clone();
+        let largest = runs.iter().max_by_key(|run| run.keys).expect("a run");
+        assert!(matches!(largest.filtered, Filtered::Ids(_)));
+        assert!(largest.filter.keys < largest.keys / 4);
+        drop(runs);
+        for time in 0..40 {
+            assert_eq!(
+                post(&mut store, (0, time, 100 * time..100 * time + 3_000), 0),
+                0
+            );
+        }
+        drop(store);
+        store = open(&files);
+    }
+    assert_eq!(post(&mut store, (0, 0, 2_999..3_001), 0), 1);
+}

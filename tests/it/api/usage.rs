@@ -1,0 +1,172 @@
+//! Reads of usage from the real program: calendars, both measures, pages, and bad parameters.
+//!
+//! Invariant: expected counts are written out, or come from a model that has only a list of events.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::node::{ApiResponse, Node, items};
+
+async fn post(node: &Node, events: Value) -> String {
+    let answer = ApiResponse::of(node.request(Method::POST, "/events").json(&events)).await;
+    assert_eq!(answer.status, 200, "{}", answer.text);
+    answer.json["token"].as_str().expect("a token").to_owned()
+}
+
+/// The total, and then the counts of the buckets.
+fn counts(usage: &Value) -> Vec<u64> {
+    let buckets = usage["buckets"].as_array().expect("buckets").iter();
+    let all = [&usage["total"]]
+        .into_iter()
+        .chain(buckets.map(|it| &it["count"]));
+    all.map(|count| count.as_u64().expect("a count")).collect()
+}
+
+async fn usage(node: &Node, tenant: &str, query: &str) -> Vec<u64> {
+    let answer = node.get(&format!("/items/{tenant}/usage?{query}")).await;
+    assert_eq!(answer.json["exact"], json!(true), "{}", answer.text);
+    counts(&answer.json)
+}
+
+#[tokio::test]
+async fn an_answer_has_its_buckets_in_the_zone_and_the_options_of_a_count() {
+    let node = Node::start(&[]);
+    node.post(&items("a", 0, 3)).await;
+    let token = post(
+        &node,
+        json!({"id": "1", "tenant": "a", "time": "2025-03-30T21:59:59Z"}),
+    )
+    .await;
+    let path = "/items/a/usage?from=2025-03-30&to=2025-04-01&step=day&tz=europe/budapest";
+    let mut expected = json!({
+        "tenant": "a", "measure": "distinct", "tz": "Europe/Budapest", "total": 1, "exact": true,
+        "buckets": [
+            {"from": "2025-03-30T00:00:00+01:00", "to": "2025-03-31T00:00:00+02:00", "count": 1},
+            {"from": "2025-03-31T00:00:00+02:00", "to": "2025-04-01T00:00:00+02:00", "count": 0},
+        ],
+    });
+    for options in ["", "&consistency=strong", &format!("&after={token}")] {
+        assert_eq!(node.get(&format!("{path}{options}")).await.json, expected);
+    }
+    expected["exact"] = json!(false);
+    assert_eq!(
+        node.get(&format!("{path}&consistency=eventual")).await.json,
+        expected
+    );
+    assert_eq!(node.count("a").await, 3);
+    assert_eq!(usage(&node, "unknown", "from=2025-01-01").await, [0, 0]);
+}
+
+#[tokio::test]
+async fn an_id_is_distinct_in_each_bucket_and_new_in_that_of_its_earliest_time() {
+    let node = Node::start(&[]);
+    let at = |time| json!({"id": "1", "tenant": "a", "time": time});
+    let months = "from=2025-01-01&to=2025-03-01&step=month";
+    let new = format!("{months}&measure=new");
+    post(&node, at("2025-02-01T00:00:05Z")).await;
+    assert_eq!(usage(&node, "a", &new).await, [1, 0, 1]);
+    post(&node, at("2025-01-31T23:59:58Z")).await;
+    assert_eq!(usage(&node, "a", months).await, [1, 1, 1]);
+    assert_eq!(usage(&node, "a", &new).await, [1, 1, 0]);
+    assert_eq!(
+        usage(&node, "a", "from=2025-02-01&measure=new").await,
+        [0, 0]
+    );
+    post(&node, json!({"id": "now", "tenant": "a"})).await;
+    assert_eq!(usage(&node, "a", "from=2025-03-01").await, [1, 1]);
+}
+
+#[tokio::test]
+async fn bad_periods_are_refused_with_their_remedy() {
+    let node = Node::start(&[]);
+    let cases = [
+        ("", "from is missing"),
+        ("from=03/04/2025", "like 2025-05-01"),
+        (
+            "from=2025-05-01T00:07:00Z",
+            "T00:00:00Z and 2025-05-01T00:15:00Z",
+        ),
+        ("from=2025-05-01&to=2025-05-01", "must be later"),
+        ("from=2025-05-01&step=1d", "15m, hour, day"),
+        ("from=2025-05-01&tz=Tokyo", "Asia/Tokyo"),
+        ("from=2025-05-01&measure=sum", "distinct or new"),
+        (
+            "from=2024-01-01&to=2025-01-01&step=15m",
+            "more than 10000 buckets",
+        ),
+        ("from=2025-05-01&from=2025-06-01", "repeated"),
+        ("from=2025-05-01&stpe=day", "step"),
+    ];
+    for (query, remedy) in cases {
+        for path in ["/items/a/usage", "/usage"] {
+            let answer = node.get(&format!("{path}?{query}")).await;
+            answer.assert_problem(400, "invalid-parameter");
+            assert!(answer.text.contains(remedy), "{}", answer.text);
+        }
+    }
+}
+
+/// Reads all pages of a query.
+async fn invoice(node: &Node, query: &str) -> (BTreeMap<String, Vec<u64>>, usize) {
+    let (mut all, mut cursor, mut pages) = (BTreeMap::new(), Some(String::new()), 0);
+    while let Some(after) = cursor {
+        let page = node.get(&format!("/usage?{query}&cursor={after}")).await;
+        assert_eq!(page.json["exact"], json!(true), "{}", page.text);
+        for usage in page.json["tenants"].as_array().expect("tenants") {
+            let tenant = usage["tenant"].as_str().expect("a name").to_owned();
+            assert_eq!(all.insert(tenant, counts(usage)), None);
+        }
+        cursor = page.json["next_cursor"].as_str().map(str::to_owned);
+        pages += 1;
+    }
+    (all, pages)
+}
+
+#[tokio::test]
+async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
+    const DAY: u64 = 86_400;
+    const MAY: u64 = 1_746_057_600;
+    let node = Node::start(&["--partitions", "3"]);
+    // Tenant, id and time, from a day before the period to a day after it.
+    let event = |at: u64| (at % 11, at * at % 499, MAY - DAY + at * 7_919 % (5 * DAY));
+    let events = Vec::from_iter((0..6_000).map(event));
+    for some in events.chunks(1_000) {
+        let json = |(of, id, time): &_| json!({"tenant": format!("t{of}"), "id": id, "time": time});
+        post(&node, some.iter().map(json).collect()).await;
+    }
+    node.post(&json!([{"tenant": "t-plain", "id": 1}, {"tenant": "u", "id": 1}]))
+        .await;
+    for measure in ["distinct", "new"] {
+        let count = |tenant, from, to| {
+            let ids = |from, to| {
+                let seen = events
+                    .iter()
+                    .filter(|it| it.0 == tenant && (from..to).contains(&it.2));
+                BTreeSet::from_iter(seen.map(|it| it.1))
+            };
+            let before = ids(0, if measure == "new" { from } else { 0 });
+            ids(from, to).difference(&before).count() as u64
+        };
+        let days = [(0, 3), (0, 1), (1, 2), (2, 3)];
+        let row = |of| {
+            days.map(|(from, to)| count(of, MAY + from * DAY, MAY + to * DAY))
+                .to_vec()
+        };
+        let mut expected = BTreeMap::from_iter((0..11).map(|of| (format!("t{of}"), row(of))));
+        expected.insert("t-plain".to_owned(), vec![0; 4]);
+        let query = format!("from=2025-05-01&to=2025-05-04&step=day&measure={measure}");
+        assert_eq!(usage(&node, "t3", &query).await, expected["t3"]);
+        assert_eq!(
+            invoice(&node, &format!("{query}&prefix=t&limit=5")).await,
+            (expected, 3)
+        );
+    }
+    let (all, pages) = invoice(&node, "from=2025-02-01&to=2025-05-10&step=15m").await;
+    assert_eq!(
+        (all.len(), pages),
+        (13, 2),
+        "a page has at most 100,000 buckets"
+    );
+}
