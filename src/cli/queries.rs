@@ -146,7 +146,7 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
     };
     let mut text = String::new();
     for difference in &report.differences {
-        let name = difference.tenant.as_str();
+        let name = &difference.tenant;
         let (stored, recounted) = (difference.stored, difference.recounted);
         let _ = writeln!(text, "{name}\tcount {stored}\trecounted {recounted}");
     }

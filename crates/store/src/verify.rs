@@ -26,7 +26,9 @@ pub struct Recount {
     pub tenants: u64,
     /// Number of items read.
     pub items: u64,
-    /// A checksum of the items, to compare stores: the sum of a hash of each. It depends neither on
+    /// Number of sightings read, which are not items.
+    pub sightings: u64,
+    /// A checksum of all keys, to compare stores: the sum of a hash of each. It depends neither on
     /// their order nor on how they are divided among partitions.
     pub checksum: u64,
     /// Number of items that belong to another partition than the store's.
@@ -53,7 +55,10 @@ impl Recount {
             name_hash(tenant, STORED_SEEDS),
             partitioning.of_tenant(tenant),
         );
-        self.items += items.hashes.len() as u64;
+        match items.tenant.is_sightings() {
+            true => self.sightings += items.hashes.len() as u64,
+            false => self.items += items.hashes.len() as u64,
+        }
         for hash in &items.hashes {
             let [a, b, c, d, rest @ ..] = hash.0;
             let head = u64::from(u32::from_le_bytes([a, b, c, d]));
@@ -111,7 +116,7 @@ pub fn recount_part(
             known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;
         }
-        report.tenants += 1;
+        report.tenants += u64::from(!tenant.is_sightings());
         if known != recounted {
             report.differences.push(Difference {
                 tenant,
@@ -170,4 +175,24 @@ pub fn finer_part(
         let bits = (f64::from(finer.count()) / f64::from(partitioning.count())).log2();
         (sampled as f64 * bits > CERTAINTY_BITS).then_some((partition?, finer))
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use headcount_model::{ItemHash, Quarter, TenantName};
+
+    use super::*;
+
+    #[test]
+    fn a_recount_keeps_sightings_apart_from_items() {
+        let name = TenantName::new("a").expect("valid");
+        let groups = [name.sightings(Quarter::LAST), name.into()];
+        let mut found = Recount::default();
+        for (tenant, ids) in groups.into_iter().zip([&["1"][..], &["1", "2"]]) {
+            let hashes = ids.iter().map(|id| ItemHash::of_id(id)).collect();
+            let whole = (Partition(0), Partitioning::SINGLE);
+            found.add(&TenantItems { tenant, hashes }, whole);
+        }
+        assert_eq!((found.items, found.sightings), (2, 1));
+    }
 }

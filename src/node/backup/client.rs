@@ -286,11 +286,12 @@ impl<'a> Run<'a> {
         }
         // The files of two stores have the same names, and nothing else in common.
         let summary = self.store(&source, &set::next_dir(&dir), progress).await?;
-        if summary.items < items_min {
+        // A label counts keys of all kinds.
+        let keys = summary.items + summary.sightings;
+        if keys < items_min {
             let why = format!(
-                "it has {items_min} items, but the service only {}; keep this backup, and use an \
-                 empty directory",
-                summary.items
+                "it has {items_min} items, but the service only {keys}; keep this backup, and use \
+                 an empty directory"
             );
             set::dir_to_write(set, part).map_err(failed)?;
             return Err(unusable(dir.display(), why));

@@ -55,6 +55,7 @@ impl Copied {
             counter: Vec::from_iter(self.stores.iter().map(|it| &*it.counter)).join(","),
             tenants: each(|it| it.tenants).max().unwrap_or_default(),
             items: each(|it| it.items).sum(),
+            sightings: each(|it| it.sightings).sum(),
             bytes: each(|it| it.bytes).sum(),
             received_bytes: each(|it| it.received_bytes).sum(),
         }

@@ -365,6 +365,7 @@ fn copy(
         counter: label.counter,
         tenants: before.tenants,
         items: before.items,
+        sightings: before.sightings,
         bytes,
         received_bytes: bytes,
     })

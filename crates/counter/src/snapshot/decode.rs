@@ -31,6 +31,8 @@ pub struct SnapshotDecoder {
     frame: u64,
     all: crc32fast::Hasher,
     preamble_read: bool,
+    /// Whether the version allows sightings.
+    is_dated: bool,
     stage: Stage,
     tenants: u64,
     items: u64,
@@ -167,7 +169,8 @@ impl SnapshotDecoder {
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
         match u32::from_le_bytes(fields.take()?) {
-            VERSION | VERSION_DATED => {}
+            VERSION => {}
+            VERSION_DATED => self.is_dated = true,
             version => return Err(SnapshotError::Version(version)),
         }
         self.all.update(preamble);
@@ -228,6 +231,9 @@ impl SnapshotDecoder {
     fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
         loop {
             let (tenant, hashes) = fields.take_tenant()?;
+            if tenant.is_sightings() && !self.is_dated {
+                return Err(SnapshotError::Malformed("version 1 has no sightings"));
+            }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
             let (first, greatest) = (hashes.first(), hashes.last().copied());
             let ascend = hashes.is_sorted_by(|one, next| one < next);

@@ -211,6 +211,7 @@ pub(super) fn check(
         counter: index.identity.counter.clone(),
         tenants: found.tenants,
         items: found.items,
+        sightings: found.sightings,
         bytes,
         received_bytes,
     })

@@ -102,7 +102,7 @@ pub struct BackupLabel {
     pub taken_at_ms: u64,
     /// The counter that it is of.
     pub counter: String,
-    /// Its items, which were not recounted for this.
+    /// Its items and sightings together, which were not recounted for this.
     pub items: u64,
     /// The origin of a store that is restored from it. Backups of earlier releases have none.
     pub origin: Option<headcount_model::Origin>,
@@ -120,6 +120,8 @@ pub struct BackupSummary {
     pub tenants: u64,
     /// Items, all of which were recounted.
     pub items: u64,
+    /// Sightings, which are not items.
+    pub sightings: u64,
     /// Bytes of its files.
     pub bytes: u64,
     /// Bytes of those files that were received for it.
