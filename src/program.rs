@@ -80,6 +80,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Count(args) => asked(cli::count(args).await, format),
         Command::Tenants(args) => asked(cli::tenants(&args).await, format),
         Command::Export(args) => asked(cli::export(&args).await, format),
+        Command::Usage(args) => asked(cli::usage(&args).await, format),
         Command::Health(args) => asked(cli::health(args).await, format),
         Command::Status(args) => asked(cli::status(&args).await, format),
         Command::Load(args) => match cli::load(&args).await {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use clap::{ArgAction, Args};
+use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 use thiserror::Error;
@@ -12,6 +13,7 @@ use thiserror::Error;
 use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::{KeyArgs, UrlArgs};
+use headcount_calendar::{TimeError, event_quarter, parse_time, parse_unix};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
@@ -34,6 +36,10 @@ pub struct AddArgs {
     /// Id of an item.
     #[arg(value_name = "ID", required = true, allow_negative_numbers = true)]
     pub ids: Vec<String>,
+    /// Time of the ids, which makes them events for `headcount usage`: like 2025-05-01T12:00:00Z, a
+    /// Unix time, or now.
+    #[arg(long, value_name = "TIME", value_parser = event_time)]
+    pub time: Option<i64>,
     /// How long to retry.
     #[command(flatten)]
     pub retry: RetryArgs,
@@ -46,6 +52,21 @@ pub struct AddArgs {
     // Clap's own -h would answer an id such as -hX3 with the help, and exit status 0.
     #[arg(short = 'h', conflicts_with_all = ["tenant", "ids"], hide = true)]
     short_help: bool,
+}
+
+/// Parses `--time` to Unix seconds. `now` is read once, so that a retry has the same time.
+fn event_time(text: &str) -> Result<i64, String> {
+    let now = Timestamp::now().as_second();
+    let seconds = match parse_time(text) {
+        _ if text == "now" => Ok(now),
+        Err(TimeError::Form) => parse_unix(text),
+        parsed => parsed,
+    };
+    let checked = seconds.and_then(|seconds| event_quarter(seconds, now).map(|_| seconds));
+    checked.map_err(|error| match error {
+        TimeError::Late => "it is more than a day ahead of this machine's clock".to_owned(),
+        _ => format!("it {error}"),
+    })
 }
 
 /// Why ids were not added.
@@ -127,11 +148,21 @@ async fn post(
     ids: &[String],
     args: &AddArgs,
 ) -> (Result<Option<u64>, ClientError>, bool) {
-    let line = |id| json!({"id": id, "tenant": tenant}).to_string() + "\n";
+    let line = |id| {
+        let mut item = json!({"id": id, "tenant": tenant});
+        if let Some(seconds) = args.time {
+            item["time"] = seconds.into();
+        }
+        item.to_string() + "\n"
+    };
     let body = Bytes::from(ids.iter().map(line).collect::<String>());
     let (mut retry, mut in_doubt) = (Retry::new(args.retry), false);
     loop {
-        let error = match client.try_post(body.clone(), false).await {
+        let posted = match args.time {
+            Some(_) => client.post_events(body.clone(), false).await,
+            None => client.try_post(body.clone(), false).await,
+        };
+        let error = match posted {
             Ok(posted) if posted.accepted == ids.len() as u64 => return (Ok(posted.new), in_doubt),
             Ok(posted) => {
                 in_doubt = true;

@@ -15,6 +15,7 @@ use super::operator_args::{
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
 use super::placement::PlacementCommand;
+use super::usage::UsageArgs;
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
@@ -77,6 +78,9 @@ pub enum Command {
 Count two ids:
   headcount add asd 5 6
 
+Count an id as seen now, for headcount usage:
+  headcount add asd 5 --time now
+
 Put -- before a tenant or id that may begin with a hyphen:
   headcount add -- asd -x7")]
     Add(AddArgs),
@@ -96,6 +100,17 @@ Export all tenants, or some:
   headcount export > counts.csv
   headcount export --prefix eu- --format ndjson")]
     Export(ExportArgs),
+    /// Print how many ids a tenant, or each tenant, has in a period.
+    ///
+    /// Only events count: items that were posted to /events, or loaded or added with a time. The
+    /// exit status is 0 only if the answer is complete, and as exact as asked for.
+    #[command(after_help = "\
+Active users on each day of this month:
+  headcount usage acme --step day --tz Europe/Berlin
+
+Billable events of all tenants in May:
+  headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv")]
+    Usage(UsageArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.
@@ -123,6 +138,9 @@ See how a file would be read:
 
 Count customers by country, without the rows that have none:
   headcount load sales/*.csv.gz --id-column CustomerID --tenant-column Country --null ''
+
+Load them with their times, for headcount usage:
+  headcount load logins.csv --time-column created_at --tz Europe/Berlin
 
 Count a list of ids for one tenant:
   headcount load ids.txt --no-header --tenant acme")]

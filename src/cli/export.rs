@@ -213,7 +213,7 @@ fn verdict(exact: bool, missing: BTreeSet<u16>, level: Option<&str>) -> Result<(
     }
 }
 
-fn progress_bar() -> ProgressBar {
+pub(super) fn progress_bar() -> ProgressBar {
     // Rows on a terminal are their own progress.
     if !std::io::stderr().is_terminal() || std::io::stdout().is_terminal() {
         return ProgressBar::hidden();

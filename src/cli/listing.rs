@@ -61,7 +61,7 @@ impl Layout {
 
 /// Escapes control characters as JSON does, so JSON keeps its meaning. Those that set the direction
 /// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
-fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
+pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
     let turns = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let is_escaped = |it: char| it.is_control() || terminal && turns(it);
     if !text.contains(is_escaped) {
@@ -75,7 +75,7 @@ fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
 }
 
 /// A name as a field of CSV. `csvField` of the dashboard's `tenants.js` has the same rules.
-fn csv_field(name: &str) -> Cow<'_, str> {
+pub(super) fn csv_field(name: &str) -> Cow<'_, str> {
     // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
     let start = name.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
     let is_formula = start.starts_with(FORMULA_SIGNS);

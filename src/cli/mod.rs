@@ -27,6 +27,7 @@ mod retry;
 mod status;
 mod step;
 mod table;
+mod usage;
 
 pub use add::{AddArgs, AddError, add};
 pub use backup::{backup, restore, salvage};
@@ -46,6 +47,7 @@ pub use queries::{count, health, verify};
 pub use repartition::repartition;
 pub use retry::RetryArgs;
 pub use status::status;
+pub use usage::{UsageArgs, UsageError, usage};
 
 use std::ffi::OsString;
 use std::io::IsTerminal;

@@ -1,4 +1,4 @@
-//! Retries of the requests of `add`, `tenants` and `export`.
+//! Retries of the requests of `add`, `tenants`, `export` and `usage`.
 //!
 //! Invariant: only a request that may succeed later is sent again, and only for a limited time.
 

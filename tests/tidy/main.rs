@@ -45,8 +45,8 @@ const CONCRETE: [&str; 6] = [
 const PROGRAM: [(&str, &str); 3] = [
     (
         "cli",
-        "cli config node telemetry auth client import keys loadgen model net rpc rpc_client store \
-         units",
+        "cli config node telemetry auth calendar client import keys loadgen model net rpc \
+         rpc_client store units",
     ),
     (
         "config",

@@ -90,6 +90,22 @@ impl ClientError {
         };
         format!("{}. {remedy}", detail.trim_end_matches('.'))
     }
+
+    /// Explains a 404 at a path that releases without events do not have.
+    pub(super) fn needing_events(mut self, path: &str) -> Self {
+        if let Self::Refused {
+            status: 404,
+            detail,
+            ..
+        } = &mut self
+        {
+            *detail = format!(
+                "the service has no {path}: its release does not count by time yet, so upgrade \
+                 it; or the URL is not that of a coordinator, or a proxy hides the path"
+            );
+        }
+        self
+    }
 }
 
 /// Problem details (RFC 9457), decoded from a response.

@@ -8,6 +8,7 @@ mod node_url;
 mod post;
 mod public;
 mod tenants;
+mod usage;
 
 pub use error::ClientError;
 pub use node_url::{NodeUrl, build_client};
@@ -16,6 +17,7 @@ pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
 };
 pub use tenants::{TenantsPage, TenantsRequest};
+pub use usage::{Bucket, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
 
 /// Returns the root cause of an error, which says more than that a request failed.
 pub fn cause(error: &reqwest::Error) -> String {

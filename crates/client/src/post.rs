@@ -1,13 +1,14 @@
-//! Posts items.
+//! Posts items and events.
 //!
 //! Invariant: the items of a failed post may count, unless the failure proves that they do not.
 
 use bytes::Bytes;
+use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use super::error::{ClientError, ItemError, by_index, no_answer};
-use super::public::{Answer, PublicClient};
+use super::public::{Answer, PublicClient, endpoint};
 
 /// The types of 503 with which a coordinator accepts nothing.
 const REJECTIONS: [&str; 6] = [
@@ -66,7 +67,32 @@ impl PublicClient {
     /// # Errors
     /// [`FailedPost`], which also tells whether the items may count.
     pub async fn try_post(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
-        let request = self.http.post(self.items.clone()).body(body);
+        self.post_to(self.items.clone(), body, partial).await
+    }
+
+    /// Posts events in NDJSON, which are items with a `time`, as [`Self::try_post`] posts items.
+    ///
+    /// # Errors
+    /// [`FailedPost`]; also if the release of the coordinator has no events.
+    pub async fn post_events(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
+        let url = endpoint(&self.base, "events").map_err(|error| FailedPost {
+            error,
+            may_count: false,
+        })?;
+        let posted = self.post_to(url, body, partial).await;
+        posted.map_err(|failed| FailedPost {
+            error: failed.error.needing_events("POST /events"),
+            ..failed
+        })
+    }
+
+    async fn post_to(
+        &self,
+        url: Url,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<PostOutcome, FailedPost> {
+        let request = self.http.post(url).body(body);
         let mut request = request.header(CONTENT_TYPE, "application/x-ndjson");
         if partial {
             request = request.query(&[("partial", "true")]);

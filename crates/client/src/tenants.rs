@@ -50,6 +50,16 @@ struct Listed {
     missing_partitions: Vec<u16>,
 }
 
+/// Checks that the cursor of a page comes after the one that was asked for.
+pub(super) fn check_cursor(asked: Option<&str>, next: Option<&str>) -> Result<(), ClientError> {
+    match next.is_some() && next <= asked {
+        true => Err(ClientError::Unexpected(
+            "it repeats a page of tenants; check that no proxy ignores the query".to_owned(),
+        )),
+        false => Ok(()),
+    }
+}
+
 impl PublicClient {
     /// Returns a page of the tenants that have items.
     ///
@@ -58,11 +68,7 @@ impl PublicClient {
     pub async fn tenants(&self, request: &TenantsRequest) -> Result<TenantsPage, ClientError> {
         let url = endpoint(&self.base, "tenants")?;
         let listed: Listed = self.ask(self.http.get(url).query(request)).await?;
-        if listed.next_cursor.is_some() && listed.next_cursor <= request.cursor {
-            return Err(ClientError::Unexpected(
-                "it repeats a page of tenants; check that no proxy ignores the query".to_owned(),
-            ));
-        }
+        check_cursor(request.cursor.as_deref(), listed.next_cursor.as_deref())?;
         let tenants = listed.tenants.into_iter().map(|row| TenantCount {
             tenant: row.tenant,
             count: row.count,

@@ -12,8 +12,8 @@ use crate::rows::Rows;
 
 /// Maximum number of names that a message lists.
 const LISTED_MAX: usize = 100;
-/// The flags of the id and the tenant, and parts of likely names, the likeliest first.
-const GUESSES: [(&str, &str); 2] = [
+/// The flags of the wanted columns, and parts of likely names, the likeliest first.
+const GUESSES: [(&str, &str); 3] = [
     (
         "--id-column",
         "userid customerid eventid distinctid uuid user email id",
@@ -22,6 +22,7 @@ const GUESSES: [(&str, &str); 2] = [
         "--tenant-column",
         "tenant org account company workspace team project customer country",
     ),
+    ("--time-column", "timestamp time date created occurred day"),
 ];
 
 /// Where a name is.
@@ -111,14 +112,14 @@ fn command(names: &[String], rows: &Rows<'_>) -> String {
     let wanted = options.wanted();
     let is_wanted = |name: &&String| wanted.iter().any(|it| is_named(name.as_bytes(), it));
     let mut free: Vec<&String> = names.iter().filter(|name| !is_wanted(name)).collect();
-    for (wanted, (flag, words)) in wanted.iter().zip(GUESSES) {
+    let is_read = |(flag, _): &(&str, &str)| *flag != GUESSES[1].0 || options.tenant.is_none();
+    for (wanted, (flag, words)) in wanted.iter().zip(GUESSES.into_iter().filter(is_read)) {
         let plain = |name: &str| name.to_lowercase().replace(['_', ' ', '.', '-'], "");
         let likely = |word| free.iter().position(|name| plain(name).contains(word));
         match words.split(' ').find_map(likely) {
             _ if names.iter().any(|name| is_named(name.as_bytes(), wanted)) => add(flag, wanted),
             Some(at) => add(flag, free.remove(at)),
-            None if flag == GUESSES[0].0 => add(flag, "COLUMN"),
-            None if free.is_empty() => add("--tenant", "NAME"),
+            None if flag == GUESSES[1].0 && free.is_empty() => add("--tenant", "NAME"),
             None => add(flag, "COLUMN"),
         }
     }
@@ -127,6 +128,7 @@ fn command(names: &[String], rows: &Rows<'_>) -> String {
         _ => char::from(byte).to_string(),
     });
     let skip_lines = (options.skip_lines > 0).then(|| options.skip_lines.to_string());
+    let time = options.time.as_ref();
     let given = [
         ("--tenant", options.tenant.as_deref()),
         ("--format", options.format.map(crate::Format::name)),
@@ -141,6 +143,11 @@ fn command(names: &[String], rows: &Rows<'_>) -> String {
         ),
         ("--sheet", options.sheet.as_deref()),
         ("--skip-lines", skip_lines.as_deref()),
+        ("--tz", time.and_then(|it| it.zone.as_ref()?.iana_name())),
+        (
+            "--time-format",
+            time.and_then(|it| Some(it.format.as_ref()?.as_str())),
+        ),
     ];
     for (flag, value) in given {
         value.into_iter().for_each(|value| add(flag, value));

@@ -9,7 +9,7 @@ use headcount_model::NameError;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::{ROW_BYTES_MAX, Warning};
+use crate::{ROW_BYTES_MAX, TimeFault, Warning};
 
 /// Maximum number of characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -27,6 +27,8 @@ pub enum Event<'a> {
         id: &'a str,
         /// Its tenant.
         tenant: &'a str,
+        /// Its time in Unix seconds, if [`crate::Options::time`] is set.
+        time: Option<i64>,
     },
     /// A row without a value, which [`crate::Options::nulls`] leaves out.
     Null,
@@ -74,6 +76,9 @@ pub struct Detected {
     pub header_line: Option<u64>,
     /// The column of the id, then that of the tenant unless it is given.
     pub columns: Vec<String>,
+    /// The column of the time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_column: Option<String>,
 }
 
 impl fmt::Display for Detected {
@@ -88,6 +93,7 @@ impl fmt::Display for Detected {
             self.header_line.map(|it| format!("header on line {it}")),
             column(0, "id"),
             column(1, "tenant"),
+            (self.time_column.as_ref()).map(|it| format!("time from {}", shown(it))),
         ];
         f.write_str(self.format)?;
         parts
@@ -97,7 +103,7 @@ impl fmt::Display for Detected {
     }
 }
 
-/// Why a row is no item. Where a variant has a `&str` first, that is `id` or `tenant`.
+/// Why a row is no item. Where a variant has a `&str` first, that is `id`, `tenant` or `time`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
     /// The row exceeds [`ROW_BYTES_MAX`].
@@ -139,12 +145,15 @@ pub enum Problem {
     /// No row so far has the field.
     #[error("{0}")]
     NoField(String),
-    /// The value is of a kind that can't be an id or a tenant; the second text says which.
+    /// The value is of a kind that can't be used; the second text says which.
     #[error("{0} {1}")]
     Unusable(&'static str, &'static str),
     /// The text breaks a rule of ids and tenants.
     #[error("{0} {1}: {2}")]
     Name(&'static str, NameError, String),
+    /// The value, which is quoted, is not the time of an event.
+    #[error("time {0} {1}")]
+    Time(String, TimeFault),
 }
 
 impl Problem {
@@ -156,6 +165,7 @@ impl Problem {
             Self::Json(_) => "not a JSON object".to_owned(),
             Self::NoField(_) => "a field is missing".to_owned(),
             Self::Name(what, error, _) => format!("{what} {error}"),
+            Self::Time(_, fault) => format!("time {}", fault.kind()),
             other => other.to_string(),
         }
     }

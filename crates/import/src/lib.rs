@@ -17,6 +17,7 @@ mod rows;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time;
 mod warning;
 
 use std::fs::File;
@@ -26,6 +27,7 @@ use buffer::Buffer;
 pub use event::{Detected, Event, Problem, ReadError};
 pub use options::{Encoding, Format, Options, Quotes, parse_delimiter, parse_encoding};
 use rows::Rows;
+pub use time::{TimeFault, TimeFormat, TimeOptions};
 pub use warning::Warning;
 
 /// Maximum size of a row in bytes, far more than an item needs.

@@ -2,6 +2,8 @@
 //!
 //! Invariant: what is not set is detected from the content.
 
+use crate::TimeOptions;
+
 /// A character encoding.
 pub type Encoding = &'static encoding_rs::Encoding;
 
@@ -99,16 +101,27 @@ pub struct Options {
     pub tenant: Option<String>,
     /// Texts that mean "no value". With any of them, a format's own null does too.
     pub nulls: Vec<String>,
+    /// The times of the rows, which make them events.
+    pub time: Option<TimeOptions>,
 }
 
 impl Options {
-    /// The columns to read: that of the id, then that of the tenant unless it is given.
+    /// The columns to read: that of the id, that of the tenant unless it is given, then that of
+    /// the time if there is one.
     pub(crate) fn wanted(&self) -> Vec<&str> {
         let mut wanted = vec![self.id_column.as_deref().unwrap_or("id")];
         if self.tenant.is_none() {
             wanted.push(self.tenant_column.as_deref().unwrap_or("tenant"));
         }
+        wanted.extend(self.time.as_ref().map(|time| time.column.as_str()));
         wanted
+    }
+
+    /// The index of the time among [`Self::wanted`].
+    #[inline]
+    pub(crate) fn time_index(&self) -> Option<usize> {
+        let index = 1 + usize::from(self.tenant.is_none());
+        self.time.is_some().then_some(index)
     }
 }
 

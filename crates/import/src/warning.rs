@@ -23,6 +23,15 @@ const NULLS: [&str; 17] = [
     "#NAME?",
 ];
 
+const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \
+    as if they had not been set forward yet. Check that the file has that zone's times";
+const REPEATED_TIME: &str =
+    "occurs twice in the zone of --tz, whose clocks are set back; it counts as the first";
+const MIXED_TIMES: &str = "is in a column that has both dates and text; if a spreadsheet \
+    converted only some, check that it did not swap their days and months";
+const INT96: &str = "is a column of INT96, which does not tell its zone and is read in that of \
+    --tz; if Spark or Hive wrote it, use --tz UTC";
+
 /// A kind of warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Warning {
@@ -52,6 +61,14 @@ pub enum Warning {
     QuotedRows,
     /// A column of floating-point numbers.
     Float,
+    /// A local time that its zone skips.
+    SkippedTime,
+    /// A local time that its zone has twice.
+    RepeatedTime,
+    /// A sheet with both dates and text in its column of times.
+    MixedTimes,
+    /// Parquet's old type of times, which is read in another zone than UTC.
+    Int96,
     /// A file without rows.
     Empty,
 }
@@ -147,6 +164,10 @@ impl Warning {
                 "is a column of floating-point numbers; whole ones count as their digits, without \
                  a decimal part"
             }
+            Self::SkippedTime => SKIPPED_TIME,
+            Self::RepeatedTime => REPEATED_TIME,
+            Self::MixedTimes => MIXED_TIMES,
+            Self::Int96 => INT96,
             Self::Empty => "has no rows",
         };
         format!("{example} {text}")

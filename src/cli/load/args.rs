@@ -6,13 +6,19 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use headcount_import::{Encoding, Format, Options, Quotes, parse_delimiter, parse_encoding};
+use headcount_calendar::zone;
+use headcount_import::{
+    Encoding, Format, Options, Quotes, TimeFormat, TimeOptions, parse_delimiter, parse_encoding,
+};
 use headcount_model::TenantName;
 use headcount_units::{time, whole};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use crate::cli::{KeyArgs, UrlArgs};
 
 const COLUMNS: &str = "Columns";
+const TIMES: &str = "Times";
 const DETECTED: &str = "Detected unless set";
 /// Another name of NDJSON.
 const JSONL: &str = "jsonl";
@@ -71,6 +77,18 @@ pub struct LoadArgs {
     #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
+    /// Column of the time, which makes the rows events for `headcount usage`. It has dates, times
+    /// like 2025-05-01T12:00:00Z, or Unix times.
+    #[arg(long, value_name = "COLUMN", help_heading = TIMES)]
+    pub time_column: Option<String>,
+    /// Zone of the times that have no offset, such as UTC or Europe/Berlin.
+    #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = "time_column",
+          value_parser = zone)]
+    pub tz: Option<TimeZone>,
+    /// Form of the times, as for strptime, such as '%d/%m/%Y %H:%M'.
+    #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = "time_column",
+          value_parser = TimeFormat::new)]
+    pub time_format: Option<TimeFormat>,
     /// Format of the files.
     #[arg(long, value_name = "FORMAT", help_heading = DETECTED, value_parser = formats())]
     pub format: Option<String>,
@@ -123,6 +141,20 @@ impl LoadArgs {
             tenant_column: self.tenant_column.clone(),
             tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
             nulls: self.nulls.clone(),
+            time: self.time_column.clone().map(|column| TimeOptions {
+                column,
+                zone: self.tz.clone(),
+                format: self.time_format.clone(),
+            }),
+        }
+    }
+
+    /// Unix seconds in RFC 3339, on the clock of `--tz`: as the file has them, if they are local.
+    pub(super) fn shown_time(&self, seconds: i64) -> String {
+        let instant = Timestamp::from_second(seconds).unwrap_or_default();
+        match self.tz.as_ref().map(|zone| zone.to_offset(instant)) {
+            Some(offset) if !offset.is_zero() => instant.display_with_offset(offset).to_string(),
+            _ => instant.to_string(),
         }
     }
 }

@@ -19,12 +19,16 @@ pub(super) struct SourceBatch {
     pub body: Bytes,
 }
 
-/// Appends the line of a valid item to a body.
-pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str) {
+/// Appends the line of a valid item to a body. Its time is in Unix seconds.
+pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Option<i64>) {
     for (opening, value) in [(&b"{\"id\":"[..], id), (b",\"tenant\":", tenant)] {
         body.extend_from_slice(opening);
         // Writing a string to memory can't fail.
         let _ = serde_json::to_writer(&mut *body, value);
+    }
+    if let Some(seconds) = time {
+        body.extend_from_slice(b",\"time\":");
+        let _ = serde_json::to_writer(&mut *body, &seconds);
     }
     body.extend_from_slice(b"}\n");
 }

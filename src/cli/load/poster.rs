@@ -118,10 +118,11 @@ impl<'a> Poster<'a> {
         if !was_in_doubt {
             totals.in_doubt.add(items as u64);
         }
-        let posted = self
-            .client
-            .try_post(part.body.clone(), args.skip_invalid)
-            .await;
+        let (body, partial) = (part.body.clone(), args.skip_invalid);
+        let posted = match args.time_column {
+            Some(_) => self.client.post_events(body, partial).await,
+            None => self.client.try_post(body, partial).await,
+        };
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
         *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
         let posted = posted.map_err(|failed| failed.error);

@@ -72,8 +72,11 @@ impl Report {
         self.show(&format!("{file}: {detected}\n"), &event);
     }
 
-    pub(super) fn item(&self, file: &str, line: u64, id: &str, tenant: &str) {
-        let item = json!({"id": id, "tenant": tenant});
+    pub(super) fn item(&self, file: &str, line: u64, id: &str, tenant: &str, time: Option<String>) {
+        let mut item = json!({"id": id, "tenant": tenant});
+        if let Some(time) = time {
+            item["time"] = time.into();
+        }
         let event = json!({"file": file, "line": line, "item": item});
         self.show(&format!("  line {line}: {item}\n"), &event);
     }

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::Load;
 use super::batch::{SourceBatch, write_item};
 use super::input::Polled;
+use super::summary::TimeRange;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -50,6 +51,7 @@ pub(super) fn read_files(
             lines: Vec::new(),
             begun: Instant::now(),
             items: 0,
+            times: TimeRange::default(),
             may_seek: false,
         });
         let read = read_file(file, load, &cutter);
@@ -105,6 +107,7 @@ struct Cutter<'a> {
     /// When the batch got its first item.
     begun: Instant,
     items: u64,
+    times: TimeRange,
     /// Whether the format is read past [`Polled`], which would notice a stop.
     may_seek: bool,
 }
@@ -119,7 +122,12 @@ impl Cutter<'_> {
             ..
         } = self.load;
         match event {
-            Event::Item { line, id, tenant } => self.add(line, id, tenant)?,
+            Event::Item {
+                line,
+                id,
+                tenant,
+                time,
+            } => self.add(line, id, tenant, time)?,
             Event::Null => totals.left_out.add(1),
             Event::Invalid {
                 line,
@@ -162,16 +170,26 @@ impl Cutter<'_> {
         }
     }
 
-    fn add(&mut self, line: u64, id: &str, tenant: &str) -> Result<(), ReadError> {
+    fn add(
+        &mut self,
+        line: u64,
+        id: &str,
+        tenant: &str,
+        time: Option<i64>,
+    ) -> Result<(), ReadError> {
         self.items += 1;
         if self.load.args.dry_run && self.items <= PREVIEW_ITEMS_MAX {
-            self.load.report.item(&self.file, line, id, tenant);
+            let time = time.map(|seconds| self.load.args.shown_time(seconds));
+            self.load.report.item(&self.file, line, id, tenant, time);
+        }
+        if let Some(seconds) = time {
+            self.times.add(seconds);
         }
         if self.lines.is_empty() {
             self.begun = Instant::now();
         }
         self.lines.push(line);
-        write_item(&mut self.body, id, tenant);
+        write_item(&mut self.body, id, tenant, time);
         if self.lines.len() >= self.load.args.batch_items || self.body.len() >= BATCH_BYTES_MAX {
             self.send()?;
         }
@@ -191,6 +209,7 @@ impl Cutter<'_> {
             return Ok(());
         }
         self.load.totals.read_valid.add(self.lines.len() as u64);
+        self.load.totals.times.lock().extend(self.times);
         let batch = SourceBatch {
             file: Arc::clone(&self.file),
             lines: std::mem::take(&mut self.lines),

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::HumanCount;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::{LoadArgs, LoadError};
@@ -29,6 +30,21 @@ impl Total {
     }
 }
 
+/// The earliest and the latest of some times, in Unix seconds.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TimeRange(Option<[i64; 2]>);
+
+impl TimeRange {
+    pub(super) fn add(&mut self, seconds: i64) {
+        let [earliest, latest] = self.0.unwrap_or([seconds; 2]);
+        self.0 = Some([earliest.min(seconds), latest.max(seconds)]);
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        other.0.into_iter().flatten().for_each(|it| self.add(it));
+    }
+}
+
 /// Totals over all files. [`Summary`] describes those that it has too.
 #[derive(Default)]
 pub(super) struct Totals {
@@ -45,6 +61,7 @@ pub(super) struct Totals {
     /// Includes those in flight, so that it is right whenever the posting is abandoned.
     pub in_doubt: Total,
     pub retries: Total,
+    pub times: Mutex<TimeRange>,
 }
 
 /// Result of a load.
@@ -79,6 +96,12 @@ pub(super) struct Summary {
     /// Retried requests.
     retries: u64,
     seconds: f64,
+    /// The earliest time of a valid row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earliest: Option<String>,
+    /// The latest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    latest: Option<String>,
 }
 
 impl Summary {
@@ -91,6 +114,7 @@ impl Summary {
         let (items, refused) = (totals.accepted.get(), totals.refused.get());
         let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
         let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
+        let times = totals.times.lock().0;
         Self {
             loaded: outcome.is_ok() && !args.dry_run,
             dry_run: args.dry_run,
@@ -107,6 +131,8 @@ impl Summary {
             trimmed: totals.trimmed.get(),
             retries: totals.retries.get(),
             seconds: (elapsed.as_secs_f64() * 1e3).round() / 1e3,
+            earliest: times.map(|[earliest, _]| args.shown_time(earliest)),
+            latest: times.map(|[_, latest]| args.shown_time(latest)),
         }
     }
 
@@ -135,6 +161,9 @@ impl Summary {
                 HumanCount(self.read),
                 self.rows()
             );
+        }
+        if let (Some(earliest), Some(latest)) = (&self.earliest, &self.latest) {
+            let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
         if self.in_doubt > 0 {
             text += "Items in doubt may count or not; load them again, nothing counts twice\n";

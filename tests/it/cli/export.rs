@@ -39,13 +39,13 @@ pub(crate) async fn fill(node: &Node, tenants: impl IntoIterator<Item = impl AsR
 }
 
 /// Runs a command whose arguments have no spaces.
-fn at(url: &str, command: &str) -> Ran {
+pub(crate) fn at(url: &str, command: &str) -> Ran {
     let args = command.split(' ');
     process::run(headcount().env("HEADCOUNT_URL", url).args(args), "")
 }
 
 #[track_caller]
-fn output(url: &str, command: &str) -> String {
+pub(crate) fn output(url: &str, command: &str) -> String {
     let ran = at(url, command);
     assert!(ran.status.success(), "{command}: {}", ran.stderr);
     ran.stdout
@@ -53,19 +53,19 @@ fn output(url: &str, command: &str) -> String {
 
 /// Returns the output of a command that fails for this reason.
 #[track_caller]
-fn failure(url: &str, command: &str, why: &str) -> String {
+pub(crate) fn failure(url: &str, command: &str, why: &str) -> String {
     let ran = at(url, command);
     assert_eq!(ran.status.code(), Some(1), "{command}: {}", ran.stderr);
     assert!(ran.stderr.contains(why), "{command}: {}", ran.stderr);
     ran.stdout
 }
 
-fn parsed(text: &str) -> Value {
+pub(crate) fn parsed(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
 /// A server that gives these answers in turn. Returns its URL and the targets of its requests.
-fn scripted(answers: Vec<(u16, Value)>) -> (String, Receiver<String>) {
+pub(crate) fn scripted(answers: Vec<(u16, Value)>) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let (sender, targets) = channel();
@@ -96,7 +96,7 @@ fn page(tenant: &str, exact: bool, more: bool) -> (u16, Value) {
     )
 }
 
-fn problem(status: u16) -> (u16, Value) {
+pub(crate) fn problem(status: u16) -> (u16, Value) {
     (status, json!({"detail": "no"}))
 }
 

@@ -4,9 +4,12 @@
 
 pub(crate) mod bench;
 pub(crate) mod export;
+pub(crate) mod guides;
 pub(crate) mod load;
 pub(crate) mod load_files;
+pub(crate) mod load_times;
 pub(crate) mod refusals;
+pub(crate) mod usage;
 
 use std::fmt::Write;
 use std::io::Write as _;

@@ -1,11 +1,13 @@
-//! Reads the two columns of a Parquet file, a page at a time.
+//! Reads the wanted columns of a Parquet file, a page at a time.
 //!
 //! Invariant: an integer, a decimal and a UUID have the text that a database would export for them.
 
 use std::fs::File;
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use num_bigint::{BigInt, Sign};
-use parquet::basic::{ConvertedType, LogicalType, SortOrder, Type};
+use parquet::basic::{ConvertedType, LogicalType, SortOrder, TimeUnit, Type};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
@@ -15,10 +17,12 @@ use parquet::schema::types::ColumnDescriptor;
 use super::number;
 use crate::event::shown;
 use crate::rows::{Rows, Value};
+use crate::time::Moment;
 use crate::{Format, ReadError, Warning, columns};
 
 /// Rows that are decoded at once.
 const CHUNK_ROWS: usize = 4096;
+const DAY_SECONDS: i64 = 86_400;
 
 type Values = Result<Vec<Value<'static>>, ParquetError>;
 
@@ -31,6 +35,13 @@ enum Meaning {
     Uuid,
     /// With this number of decimal places.
     Decimal(u8),
+    /// Days since 1970.
+    Date,
+    /// Parts of a second since 1970, in UTC or on a clock in an unknown zone.
+    Time {
+        per_second: i64,
+        is_utc: bool,
+    },
 }
 
 pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
@@ -38,19 +49,14 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
     let places = columns::places(&names, rows).map_err(ReadError::File)?;
-    rows.detected.columns = places.iter().map(|&at| names[at].clone()).collect();
+    rows.name_columns(places.iter().map(|&at| names[at].clone()).collect());
     rows.begin(Format::Parquet)?;
     let mut wanted = Vec::new();
-    for at in places {
-        let meaning = meaning(&schema[at]).ok_or_else(|| {
-            let name = shown(&names[at]);
-            ReadError::File(format!(
-                "the column {name} is not one text, number or UUID a row; export it as text"
-            ))
-        })?;
-        if meaning == Meaning::Float {
-            rows.warn(1, Warning::Float, names[at].as_bytes())?;
-        }
+    for (index, at) in places.into_iter().enumerate() {
+        let meaning = match rows.options.time_index() == Some(index) {
+            true => of_times(&schema[at], &names[at], rows)?,
+            false => of_names(&schema[at], &names[at], rows)?,
+        };
         wanted.push((at, meaning, schema[at].max_def_level()));
     }
     for group in 0..reader.num_row_groups() {
@@ -69,9 +75,9 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                 return Err(damaged("a column has the wrong number of rows"));
             }
             left -= chunks[0].len();
-            for (at, id) in chunks[0].iter().enumerate() {
+            for (at, _) in chunks[0].iter().enumerate() {
                 rows.lines += 1;
-                rows.row(rows.lines, id, chunks.get(1).map(|tenants| &tenants[at]))?;
+                rows.row(rows.lines, |index| &chunks[index][at])?;
             }
         }
     }
@@ -82,6 +88,65 @@ fn damaged(error: impl std::fmt::Display) -> ReadError {
     ReadError::File(format!(
         "it can't be read as Parquet ({error}); is it complete?"
     ))
+}
+
+/// The meaning of a column of ids or tenants.
+fn of_names(
+    column: &ColumnDescriptor,
+    name: &str,
+    rows: &mut Rows<'_>,
+) -> Result<Meaning, ReadError> {
+    let meaning = meaning(column).ok_or_else(|| unusable(name, "text, number or UUID"))?;
+    if meaning == Meaning::Float {
+        rows.warn(1, Warning::Float, name.as_bytes())?;
+    }
+    Ok(meaning)
+}
+
+/// The meaning of the column of times.
+fn of_times(
+    column: &ColumnDescriptor,
+    name: &str,
+    rows: &mut Rows<'_>,
+) -> Result<Meaning, ReadError> {
+    let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
+    let found = match (column.converted_type(), column.logical_type_ref()) {
+        _ if column.max_rep_level() > 0 => None,
+        (_, Some(LogicalType::Timestamp(it))) => match it.unit {
+            TimeUnit::MILLIS => time(1_000, it.is_adjusted_to_u_t_c),
+            TimeUnit::MICROS => time(1_000_000, it.is_adjusted_to_u_t_c),
+            TimeUnit::NANOS => time(1_000_000_000, it.is_adjusted_to_u_t_c),
+        },
+        (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
+        (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
+        (ConvertedType::DATE, _) => Some(Meaning::Date),
+        // Spark writes UTC into it, Impala and pandas what the clock showed.
+        _ if column.physical_type() == Type::INT96 => {
+            let zone = rows.options.time.as_ref().and_then(|it| it.zone.as_ref());
+            if zone.is_some_and(|zone| !matches!(zone.iana_name(), Some("UTC" | "Etc/UTC"))) {
+                rows.warn(1, Warning::Int96, name.as_bytes())?;
+            }
+            time(1, false)
+        }
+        _ => meaning(column),
+    };
+    found.ok_or_else(|| unusable(name, "timestamp, date, text or number"))
+}
+
+fn unusable(column: &str, kinds: &str) -> ReadError {
+    let name = shown(column);
+    ReadError::File(format!(
+        "the column {name} is not one {kinds} a row; export it as text"
+    ))
+}
+
+/// The time that is `seconds` after the beginning of 1970.
+fn time(seconds: i64, is_utc: bool) -> Value<'static> {
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::from_secs(seconds)));
+    // Beyond the calendar, it is too early or too late in any zone.
+    let local = civil.and_then(Result::ok).map(Moment::Local);
+    Value::Time(local.unwrap_or(Moment::Instant(seconds)))
 }
 
 /// `None` for lists, times and other values without one agreed text.
@@ -120,6 +185,8 @@ fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> Values {
     let integer = |signed: i64, unsigned: u64| match meaning {
         Meaning::Unsigned => text(unsigned.to_string()),
         Meaning::Decimal(places) => text(decimal(&signed.into(), places.into())),
+        Meaning::Date => time(signed.saturating_mul(DAY_SECONDS), false),
+        Meaning::Time { per_second, is_utc } => time(signed.div_euclid(per_second), is_utc),
         _ => text(signed.to_string()),
     };
     let bytes = |bytes: &[u8]| match meaning {
@@ -134,6 +201,7 @@ fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> Values {
             values(it, level, |n| integer(n.into(), n.cast_unsigned().into()))
         }
         ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
+        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| time(n.to_seconds(), false)),
         ColumnReader::FloatColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(24))),
         ColumnReader::DoubleColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(53))),
         ColumnReader::ByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),

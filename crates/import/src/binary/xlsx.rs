@@ -5,13 +5,15 @@
 use std::fs::File;
 use std::io::BufReader;
 
-use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
+use jiff::civil::DateTime;
 
 use super::{OTHER_ZIP, number};
 use crate::columns::{is_named, listed};
-use crate::rows::{Rows, Value};
+use crate::rows::{NOT_TEXT, Rows, Value};
 use crate::table::Record;
 use crate::table::header::{self, Header, SEARCHED_MAX};
+use crate::time::{Moment, standard};
 use crate::{Format, Options, ReadError};
 
 /// Excel keeps 15 digits of a number.
@@ -20,8 +22,8 @@ const EXACT_BELOW: f64 = 1e15;
 const COLUMNS_MAX: usize = 16_384;
 
 type Workbook = Xlsx<BufReader<File>>;
-/// The cells of a row that can't be values: the column, and why.
-type Unusable = [(usize, &'static str)];
+/// The cells of a row that are not text, each with its column.
+type Others = [(usize, Value<'static>)];
 
 pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let mut book = Xlsx::new(BufReader::new(file)).map_err(damaged)?;
@@ -33,17 +35,16 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     };
     rows.detected.sheet = Some(sheet.clone());
     rows.begin(Format::Xlsx)?;
-    each_row(&mut book, &sheet, skipped, &mut |record, unusable| {
+    each_row(&mut book, &sheet, skipped, &mut |record, others| {
         rows.lines = record.line;
         // A sheet does not store the empty cells at the end of a row.
         (record.len()..header.width).for_each(|_| record.end_cell());
         if !header.absorbs(record, rows)? {
-            let value = |&at: &usize| match unusable.iter().find(|(column, _)| *column == at) {
-                Some((_, why)) => Value::Unusable(why),
+            let value = |at: usize| match others.iter().find(|(column, _)| *column == at) {
+                Some((_, other)) => other.clone(),
                 None => Value::Text(record.cell(at).into()),
             };
-            let tenant = header.places.get(1).map(value);
-            rows.row(record.line, &value(&header.places[0]), tenant.as_ref())?;
+            rows.row(record.line, |index| value(header.places[index]))?;
         }
         Ok(true)
     })
@@ -114,20 +115,20 @@ fn each_row(
     book: &mut Workbook,
     sheet: &str,
     skipped: u64,
-    take: &mut impl FnMut(&mut Record, &Unusable) -> Result<bool, ReadError>,
+    take: &mut impl FnMut(&mut Record, &Others) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
     let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let (mut record, mut unusable) = (Record::default(), Vec::new());
+    let (mut record, mut others) = (Record::default(), Vec::new());
     loop {
         let cell = cells.next_cell_with_formula().map_err(damaged)?;
         let line = cell.as_ref().map(|cell| u64::from(cell.pos.0) + 1);
         if line != Some(record.line) {
             let is_row = record.line > skipped && !record.text.trim_ascii().is_empty();
-            if is_row && !take(&mut record, &unusable)? {
+            if is_row && !take(&mut record, &others)? {
                 return Ok(());
             }
             record.clear();
-            unusable.clear();
+            others.clear();
         }
         let (Some(cell), Some(line)) = (cell, line) else {
             return Ok(());
@@ -138,14 +139,19 @@ fn each_row(
             return Err(damaged(XlsxError::Unexpected("cells are out of order")));
         }
         (record.len()..column).for_each(|_| record.end_cell());
-        match value(&cell.value, cell.formula.is_some()) {
-            Value::Text(text) => record.text.extend_from_slice(&text),
-            Value::Unusable(why) => {
-                // The row must not seem blank.
-                record.text.push(b'?');
-                unusable.push((column, why));
+        let other = match value(&cell.value, cell.formula.is_some()) {
+            Value::Text(text) => {
+                record.text.extend_from_slice(&text);
+                None
             }
-            Value::Null | Value::Missing => {}
+            Value::Time(moment) => Some(Value::Time(moment)),
+            Value::Unusable(why) => Some(Value::Unusable(why)),
+            Value::Null | Value::Missing => None,
+        };
+        if let Some(other) = other {
+            // The row must not seem blank.
+            record.text.push(b'?');
+            others.push((column, other));
         }
         record.end_cell();
     }
@@ -162,6 +168,17 @@ fn value<'a>(cell: &'a DataRef<'_>, is_formula: bool) -> Value<'a> {
             Value::Unusable("is a formula without a result; open the workbook and save it")
         }
         DataRef::Empty => Value::Null,
-        _ => Value::Unusable("is a date, a time or a boolean; format the column as text"),
+        DataRef::DateTime(date) => local(date).map_or(Value::Unusable(NOT_TEXT), Value::Time),
+        DataRef::DateTimeIso(text) => standard(text).map_or(Value::Unusable(NOT_TEXT), Value::Time),
+        DataRef::Bool(_) | DataRef::DurationIso(_) => Value::Unusable(NOT_TEXT),
     }
+}
+
+/// A cell has a fraction of days, which is rounded to milliseconds: noon may be 11:59:59.9999997.
+fn local(date: &ExcelDateTime) -> Option<Moment> {
+    let (year, month, day, hour, minute, second, _) = date.to_ymd_hms_milli();
+    let [month, day, hour, minute, second] =
+        [month, day, hour, minute, second].map(u8::cast_signed);
+    let civil = DateTime::new(year.cast_signed(), month, day, hour, minute, second, 0);
+    civil.ok().filter(|_| date.is_datetime()).map(Moment::Local)
 }

@@ -1,7 +1,7 @@
-//! Takes the id and the tenant from a JSON object, by name or dotted path.
+//! Takes the id, the tenant and the time from a JSON object, by name or dotted path.
 //!
 //! Invariant: a value means what it means in `POST /items`: a string is its text, an integer its
-//! digits, and nothing else is a value.
+//! digits, and nothing else is a value. Only a time may be any number.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -17,6 +17,9 @@ use crate::{Options, Problem, ReadError};
 /// Maximum depth of the paths that a message lists.
 const LISTED_DEPTH_MAX: usize = 3;
 
+/// Maximum number of wanted fields: id, tenant and time.
+const WANTED_MAX: usize = 3;
+
 /// The names of an object's members, with the JSON of their values.
 type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
 
@@ -24,17 +27,17 @@ type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
 pub(super) struct Fields<'a> {
     paths: Vec<&'a str>,
     /// For each, whether a row had it.
-    seen: [bool; 2],
+    seen: [bool; WANTED_MAX],
     /// The error if no row has it: with `--null`, a mistyped name would leave out every row.
-    unseen: [Option<ReadError>; 2],
+    unseen: [Option<ReadError>; WANTED_MAX],
 }
 
 impl<'a> Fields<'a> {
     pub(super) fn new(options: &'a Options) -> Self {
         Self {
             paths: options.wanted(),
-            seen: [false; 2],
-            unseen: [None, None],
+            seen: [false; WANTED_MAX],
+            unseen: Default::default(),
         }
     }
 
@@ -51,20 +54,25 @@ impl<'a> Fields<'a> {
             Ok(object) => object,
             Err(error) => return rows.invalid(line, &not_an_object(json, &error)),
         };
-        let id = find(&object, self.paths[0]);
-        let tenant = self.paths.get(1).map(|path| find(&object, path));
-        self.seen[0] |= !matches!(id, Value::Missing);
-        self.seen[1] |= !matches!(tenant, Some(Value::Missing));
-        for at in 0..2 {
+        let time = rows.options.time_index();
+        let mut values = [const { Value::Missing }; WANTED_MAX];
+        for (at, path) in self.paths.iter().enumerate() {
+            values[at] = find(&object, path, time == Some(at));
+            self.seen[at] |= !matches!(values[at], Value::Missing);
+        }
+        for at in 0..self.paths.len() {
             if !self.seen[at] && self.unseen[at].is_none() {
                 let why = missing(self.paths[at], &object, rows);
-                if rows.options.nulls.is_empty() {
+                // The lack of a time leaves no row out.
+                let needs_time =
+                    time == Some(at) && !values[..at].iter().any(|it| rows.is_null(it));
+                if rows.options.nulls.is_empty() || needs_time {
                     return rows.invalid(line, &Problem::NoField(why));
                 }
                 self.unseen[at] = Some(ReadError::Line(line, why));
             }
         }
-        rows.row(line, &id, tenant.as_ref())
+        rows.row(line, |at| &values[at])
     }
 
     pub(super) fn finish(self) -> Result<(), ReadError> {
@@ -114,7 +122,7 @@ fn string(json: &str) -> Option<Cow<'_, [u8]>> {
 }
 
 /// The value at a path. A name with dots in it wins over nested objects.
-fn find<'a>(object: &Members<'a>, path: &str) -> Value<'a> {
+fn find<'a>(object: &Members<'a>, path: &str, is_time: bool) -> Value<'a> {
     let nested = path
         .rmatch_indices('.')
         .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
@@ -125,8 +133,9 @@ fn find<'a>(object: &Members<'a>, path: &str) -> Value<'a> {
             Found::At(at) => object[at].1,
         };
         return match rest {
+            None if is_time => time(json),
             None => value(json),
-            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest)),
+            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, is_time)),
         };
     }
     Value::Missing
@@ -150,6 +159,15 @@ fn value(json: &str) -> Value<'_> {
         }
         _ => return Value::Text(json.as_bytes().into()),
     })
+}
+
+fn time(json: &str) -> Value<'_> {
+    match json.as_bytes().first() {
+        Some(b'-' | b'0'..=b'9') => Value::Text(json.as_bytes().into()),
+        Some(b'{') => Value::Unusable("is an object; name its field by a dotted path"),
+        Some(b'[' | b't' | b'f') => Value::Unusable("must be a string or a number"),
+        _ => value(json),
+    }
 }
 
 fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {

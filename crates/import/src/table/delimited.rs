@@ -86,14 +86,8 @@ impl Layout {
             );
         }
         rows.trimmed += u64::from(record.trimmed);
-        let (places, value) = (&self.header.places, |&at| {
-            Value::Text(record.cell(at).into())
-        });
-        rows.row(
-            record.line,
-            &value(&places[0]),
-            places.get(1).map(value).as_ref(),
-        )
+        let value = |index: usize| Value::Text(record.cell(self.header.places[index]).into());
+        rows.row(record.line, value)
     }
 
     /// Consumes the next record if it is the header of a joined file with another delimiter.

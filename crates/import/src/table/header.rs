@@ -19,7 +19,7 @@ const ROW_LIKE_TITLES_MAX: usize = 3;
 
 /// The columns of a table, as its latest header has them.
 pub(crate) struct Header {
-    /// Those of the id and, unless it is given, of the tenant.
+    /// Those of the wanted columns.
     pub places: Vec<usize>,
     pub width: usize,
     /// Empty if the table has no header.
@@ -108,7 +108,7 @@ impl Header {
             rows.warn(title.line, Warning::Title, title.cell(header.places[0]))?;
         }
         let names = record.names();
-        rows.detected.columns = header.places.iter().map(|&at| names[at].clone()).collect();
+        rows.name_columns(header.places.iter().map(|&at| names[at].clone()).collect());
         rows.detected.header_line = Some(record.line);
         Ok(header)
     }
@@ -122,9 +122,13 @@ impl Header {
         };
         let places: Option<Vec<usize>> = rows.options.wanted().into_iter().map(place).collect();
         let Some(places) = places else {
+            let flags = match rows.options.time {
+                Some(_) => "--id-column, --tenant-column and --time-column",
+                None => "--id-column and --tenant-column",
+            };
             let why = format!(
-                "with --no-header, --id-column and --tenant-column need numbers from 1 to {width} \
-                 (--tenant NAME replaces the second); the first row has {}",
+                "with --no-header, {flags} need numbers from 1 to {width} (--tenant NAME replaces \
+                 the second); the first row has {}",
                 listed(&first.names())
             );
             return Err(ReadError::Line(first.line, why));
@@ -133,7 +137,7 @@ impl Header {
         if is_named(id, "id") || id.ends_with(b"_id") {
             rows.warn(first.line, Warning::Header, id)?;
         }
-        rows.detected.columns = places.iter().map(|at| (at + 1).to_string()).collect();
+        rows.name_columns(places.iter().map(|at| (at + 1).to_string()).collect());
         Ok(Self {
             places,
             width,
@@ -217,7 +221,7 @@ impl Header {
         let is_in_place = self.places.iter().all(is_same);
         match (known.intersection(&found).count(), names.count()) {
             (shared, _) if known == found && (shared > 1 || is_in_place) => Kind::SameHeader,
-            (_, names) if names == 2 || is_in_place || known == found => Kind::OtherHeader,
+            (_, names) if names >= 2 || is_in_place || known == found => Kind::OtherHeader,
             // The first header was a title that is the name of the column.
             _ if known.len() == 1 && !is_after_rows => Kind::OtherHeader,
             _ if has_numbers(record) && !has_numbers(&self.record) => Kind::Row,

@@ -5,6 +5,7 @@
 mod containers;
 mod delimited;
 mod json;
+mod times;
 
 use std::io::{self, Read};
 
@@ -24,7 +25,7 @@ impl Read for Trickle<'_> {
     }
 }
 
-/// Options from words such as `id=user null=`.
+/// Options from words such as `id=user null=`. In the time format `as`, `_` is a space.
 fn options(words: &str) -> Options {
     let mut options = Options::default();
     for word in words.split_whitespace() {
@@ -46,6 +47,18 @@ fn options(words: &str) -> Options {
             "delimiter" => options.delimiter = Some(parse_delimiter(value).unwrap()),
             "encoding" => options.encoding = Some(parse_encoding(value).unwrap()),
             "format" => options.format = Format::ALL.into_iter().find(|it| it.name() == value),
+            "time" => {
+                options.time = Some(TimeOptions {
+                    column: value.into(),
+                    zone: None,
+                    format: None,
+                });
+            }
+            "tz" => options.time.as_mut().unwrap().zone = headcount_calendar::zone(value).ok(),
+            "as" => {
+                let format = TimeFormat::new(&value.replace('_', " ")).unwrap();
+                options.time.as_mut().unwrap().format = Some(format);
+            }
             _ => panic!("{word}"),
         }
     }
@@ -62,7 +75,12 @@ fn events(bytes: impl Read, words: &str) -> Vec<String> {
     };
     let ended = read(input, &options(words), &mut |event| {
         told.extend(match event {
-            Event::Item { id, tenant, .. } => Some(format!("{id}@{tenant}")),
+            Event::Item {
+                id, tenant, time, ..
+            } => Some(match time {
+                Some(time) => format!("{id}@{tenant} {}", jiff::Timestamp::constant(time, 0)),
+                None => format!("{id}@{tenant}"),
+            }),
             Event::Null => Some("null".to_owned()),
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),

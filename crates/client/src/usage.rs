@@ -1,0 +1,163 @@
+//! The usage of a tenant in a period, and that of all tenants page by page.
+//!
+//! Invariant: each tenant's usage says whether it is exact, also apart from its page.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::ClientError;
+use super::public::{PublicClient, endpoint};
+use super::tenants::check_cursor;
+
+/// Timeout of a read of usage. A scan may take a minute, after the wait of any other read.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A period, and what to count in it.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct UsageRequest {
+    /// The beginning: a date in `tz`, or an instant.
+    pub from: String,
+    /// The end, which is excluded; that of the present quarter-hour if absent.
+    pub to: Option<String>,
+    /// `15m`, `hour`, `day`, `week`, `month` or `year`; one bucket if absent.
+    pub step: Option<String>,
+    /// An IANA time zone; UTC if absent.
+    pub tz: Option<String>,
+    /// `distinct` or `new`; `distinct` if absent.
+    pub measure: Option<String>,
+    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
+    pub consistency: Option<String>,
+    /// A token that the answer must cover to be exact.
+    pub after: Option<String>,
+}
+
+/// Which page of tenants to read.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct UsagePageRequest {
+    /// What the names begin with.
+    pub prefix: Option<String>,
+    /// The `next_cursor` of the previous page.
+    pub cursor: Option<String>,
+    /// Maximum number of tenants; the coordinator's default if absent.
+    pub limit: Option<usize>,
+}
+
+/// A part of a period.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bucket {
+    /// Its beginning in RFC 3339, with the offset of the zone.
+    pub from: String,
+    /// Its end, which is excluded.
+    pub to: String,
+    /// The number of its ids.
+    pub count: u64,
+}
+
+/// The usage of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantUsage {
+    /// The tenant.
+    pub tenant: String,
+    /// `distinct` or `new`.
+    pub measure: String,
+    /// The time zone.
+    pub tz: String,
+    /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
+    pub total: u64,
+    /// All buckets in order, also those without ids.
+    pub buckets: Vec<Bucket>,
+    /// Whether it includes everything that the read requires.
+    pub exact: bool,
+    /// The partitions whose events are not included, because none of their counters answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_partitions: Vec<u16>,
+}
+
+/// A page of tenants with their usage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsagePage {
+    /// The tenants, in ascending order of the bytes of their names.
+    pub tenants: Vec<TenantUsage>,
+    /// The cursor of the next page. Only its absence marks the last page: any may be short.
+    pub next_cursor: Option<String>,
+    /// Whether the page includes everything that the read requires. If not, it may lack tenants.
+    pub exact: bool,
+    /// The partitions whose events are not included, because none of their counters answered.
+    pub missing_partitions: Vec<u16>,
+}
+
+#[derive(Deserialize)]
+struct Row {
+    tenant: String,
+    total: u64,
+    buckets: Vec<Bucket>,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    measure: String,
+    tz: String,
+    tenants: Vec<Row>,
+    next_cursor: Option<String>,
+    exact: bool,
+    #[serde(default)]
+    missing_partitions: Vec<u16>,
+}
+
+impl PublicClient {
+    /// Returns the usage of a tenant.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no events.
+    pub async fn usage(
+        &self,
+        tenant: &str,
+        request: &UsageRequest,
+    ) -> Result<TenantUsage, ClientError> {
+        let url = endpoint(&self.base, &format!("items/{}/usage", segment(tenant)))?;
+        let request = self.http.get(url).query(request).timeout(USAGE_TIMEOUT);
+        let asked = self.ask(request).await;
+        asked.map_err(|error| error.needing_events("GET /items/{tenant}/usage"))
+    }
+
+    /// Returns a page of the usage of all tenants. Give each page the same `to`: its default moves
+    /// every quarter of an hour.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no events.
+    pub async fn usage_page(
+        &self,
+        request: &UsageRequest,
+        page: &UsagePageRequest,
+    ) -> Result<UsagePage, ClientError> {
+        let get = self.http.get(endpoint(&self.base, "usage")?);
+        let asked = self.ask(get.query(request).query(page).timeout(USAGE_TIMEOUT));
+        let listed: Listed = asked.await.map_err(|it| it.needing_events("GET /usage"))?;
+        check_cursor(page.cursor.as_deref(), listed.next_cursor.as_deref())?;
+        let tenants = listed.tenants.into_iter().map(|row| TenantUsage {
+            tenant: row.tenant,
+            measure: listed.measure.clone(),
+            tz: listed.tz.clone(),
+            total: row.total,
+            buckets: row.buckets,
+            exact: listed.exact,
+            missing_partitions: listed.missing_partitions.clone(),
+        });
+        Ok(UsagePage {
+            tenants: tenants.collect(),
+            next_cursor: listed.next_cursor,
+            exact: listed.exact,
+            missing_partitions: listed.missing_partitions,
+        })
+    }
+}
+
+/// A name as one segment of a path. `Url` would drop its tabs, and so ask for another tenant.
+fn segment(name: &str) -> String {
+    let encoded = name.bytes().map(|byte| match byte.is_ascii_alphanumeric() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    });
+    encoded.collect()
+}

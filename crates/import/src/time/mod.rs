@@ -1,0 +1,215 @@
+//! The time of a row, from what its file has to Unix seconds.
+//!
+//! Invariant: neither a zone nor the order of day and month is guessed, and no row is dated by the
+//! clock. The clock only tells which times the service would refuse.
+
+mod format;
+
+use std::fmt;
+
+use headcount_calendar::{TimeError, event_quarter, parse_time, parse_unix};
+use jiff::Timestamp;
+use jiff::civil::{DateTime, Time};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use thiserror::Error;
+
+pub use self::format::TimeFormat;
+use crate::Warning;
+
+/// How to read the times of rows.
+#[derive(Debug, Clone)]
+pub struct TimeOptions {
+    /// Their column.
+    pub column: String,
+    /// The zone of those without an offset.
+    pub zone: Option<TimeZone>,
+    /// The form of those that are text, in place of RFC 3339 and Unix numbers.
+    pub format: Option<TimeFormat>,
+}
+
+/// A time as its file has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Moment {
+    /// In Unix seconds.
+    Instant(i64),
+    /// On a clock in an unknown zone. A date alone is its midnight.
+    Local(DateTime),
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Local(civil) => civil.fmt(f),
+            Self::Instant(seconds) => match Timestamp::from_second(seconds) {
+                Ok(instant) => instant.fmt(f),
+                Err(_) => seconds.fmt(f),
+            },
+        }
+    }
+}
+
+/// Why a value is not the time of an event. The messages continue "time …".
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum TimeFault {
+    /// It is local, and no zone is given.
+    #[error("has no offset; name its zone with --tz, such as --tz UTC or --tz Europe/Berlin")]
+    NoZone,
+    /// It needs a format, and these fit it.
+    #[error("is not guessed; name its form with {}", format::as_flags(.0))]
+    NeedsFormat(Vec<String>),
+    /// It needs a format that is none of the usual ones.
+    #[error(
+        "is neither like 2025-05-01T12:00:00Z nor a Unix time; name its form with --time-format, \
+         such as '%d.%m.%Y %H:%M'"
+    )]
+    Form,
+    /// It does not fit the given format, for this reason.
+    #[error("does not fit --time-format: {0}")]
+    Misfit(String),
+    /// It is not in the calendar.
+    #[error("names a day, a time of day or an offset that does not exist")]
+    Impossible,
+    /// It is before 1980.
+    #[error(
+        "is before 1980; a number is a Unix time, a spreadsheet's number of days must be formatted \
+         as a date, and a year of two digits is %y"
+    )]
+    Early,
+    /// It is more than a day ahead.
+    #[error("is more than a day ahead of this machine's clock")]
+    Late,
+}
+
+impl TimeFault {
+    /// Whether a flag is missing, so that the other rows of the file most likely have it too.
+    pub(crate) fn lacks_flag(&self) -> bool {
+        matches!(self, Self::NoZone | Self::NeedsFormat(_))
+    }
+
+    /// The message without what varies from row to row.
+    pub(crate) fn kind(&self) -> String {
+        match self {
+            Self::NeedsFormat(_) => "needs --time-format".to_owned(),
+            Self::Misfit(_) => "does not fit --time-format".to_owned(),
+            other => other.to_string(),
+        }
+    }
+}
+
+impl From<TimeError> for TimeFault {
+    fn from(error: TimeError) -> Self {
+        match error {
+            TimeError::Form => Self::Form,
+            TimeError::NoOffset => Self::NoZone,
+            TimeError::Impossible => Self::Impossible,
+            TimeError::Early => Self::Early,
+            TimeError::Late => Self::Late,
+        }
+    }
+}
+
+/// Unix seconds, and what is doubtful about them.
+pub(crate) type Dated = Result<(i64, Option<Warning>), TimeFault>;
+
+/// The times of one file.
+pub(crate) struct Times<'a> {
+    options: &'a TimeOptions,
+    /// The clock when it was last read, in Unix seconds.
+    now: i64,
+    /// Whether a text was a valid time.
+    has_text: bool,
+    /// Whether a value that the file stores as a time was valid.
+    has_stored: bool,
+}
+
+impl<'a> Times<'a> {
+    pub(crate) fn new(options: &'a TimeOptions) -> Self {
+        Self {
+            options,
+            now: 0,
+            has_text: false,
+            has_stored: false,
+        }
+    }
+
+    /// Whether a row had a valid time.
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_text || self.has_stored
+    }
+
+    /// Whether a sheet has both dates and text that needs a format. A spreadsheet leaves that when
+    /// it takes days for months, and keeps as text what has no such month.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.has_text && self.has_stored && self.options.format.is_some()
+    }
+
+    pub(crate) fn of_text(&mut self, text: &str) -> Dated {
+        let dated = match &self.options.format {
+            Some(format) => format.read(text).and_then(|it| self.resolve(it)),
+            None => standard(text)
+                .and_then(|it| self.resolve(it))
+                .map_err(|fault| with_formats(fault, text)),
+        };
+        self.has_text |= dated.is_ok();
+        dated
+    }
+
+    pub(crate) fn of_stored(&mut self, moment: Moment) -> Dated {
+        let dated = self.resolve(moment);
+        self.has_stored |= dated.is_ok();
+        dated
+    }
+
+    fn resolve(&mut self, moment: Moment) -> Dated {
+        let (seconds, warning) = match (moment, &self.options.zone) {
+            (Moment::Instant(seconds), _) => (seconds, None),
+            (Moment::Local(civil), Some(zone)) => in_zone(civil, zone)?,
+            (Moment::Local(_), None) => return Err(TimeFault::NoZone),
+        };
+        // A pipe may stay open for days.
+        if seconds > self.now {
+            self.now = Timestamp::now().as_second();
+        }
+        event_quarter(seconds, self.now)?;
+        Ok((seconds, warning))
+    }
+}
+
+/// Reads what `POST /events` reads, and the same without an offset or without a time of day.
+pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
+    match parse_time(text) {
+        Ok(seconds) => Ok(Moment::Instant(seconds)),
+        Err(TimeError::NoOffset) => text.parse().map(Moment::Local).or(Err(TimeFault::Form)),
+        Err(TimeError::Form) => Ok(Moment::Instant(parse_unix(text)?)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Names the formats that fit a text, if any do. `20250501` is a Unix time too, but not a valid one.
+fn with_formats(fault: TimeFault, text: &str) -> TimeFault {
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+    if fault != TimeFault::Form && !is_number {
+        return fault;
+    }
+    match format::fitting(text) {
+        formats if formats.is_empty() => fault,
+        formats => TimeFault::NeedsFormat(formats),
+    }
+}
+
+/// A time that the zone skips or repeats has the offset from before the change, as the boundaries
+/// of buckets have. So a day without a midnight begins with its first instant.
+fn in_zone(civil: DateTime, zone: &TimeZone) -> Dated {
+    let ambiguous = zone.to_ambiguous_timestamp(civil);
+    let warning = match ambiguous.offset() {
+        _ if civil.time() == Time::midnight() => None,
+        AmbiguousOffset::Unambiguous { .. } => None,
+        AmbiguousOffset::Gap { .. } => Some(Warning::SkippedTime),
+        AmbiguousOffset::Fold { .. } => Some(Warning::RepeatedTime),
+    };
+    match ambiguous.compatible() {
+        Ok(instant) => Ok((instant.as_second(), warning)),
+        Err(_) if civil.year() < 0 => Err(TimeFault::Early),
+        Err(_) => Err(TimeFault::Late),
+    }
+}

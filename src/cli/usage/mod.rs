@@ -1,0 +1,174 @@
+//! `headcount usage`: the ids of a period, for one tenant or for all.
+//!
+//! Invariant: all pages have one period, and one page is in memory at a time. The exit status is 0
+//! only if the answer is complete, and as exact as asked for.
+
+mod args;
+mod layout;
+mod table;
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageRequest};
+use indicatif::ProgressBar;
+use jiff::Timestamp;
+use thiserror::Error;
+
+pub use self::args::UsageArgs;
+use self::args::UsageFormat;
+use self::layout::Layout;
+use super::export::progress_bar;
+use super::print::print;
+use super::retry::{Retry, remedy, warn};
+
+/// Tenants in a page; the limit of the API, which makes pages of many buckets smaller itself.
+const PAGE_TENANTS_MAX: usize = 1_000;
+/// By how much a page shrinks if the service can't scan it.
+const PAGE_DIVISOR: usize = 10;
+
+/// What a user sees who has posted only items.
+const NO_EVENTS: &str = "there are no such events in this period. Items without a time are in \
+    none: post to /events, or use load --time-column or add --time";
+
+/// Why the usage is not what was asked for.
+#[derive(Debug, Error)]
+pub enum UsageError {
+    /// Nothing was printed.
+    #[error("{0}{remedy}", remedy = remedy(.0))]
+    Client(#[from] ClientError),
+    /// A page failed after this number of tenants.
+    #[error("the usage is incomplete after {0} tenants: {1}{remedy}", remedy = remedy(.1))]
+    Incomplete(u64, ClientError),
+    /// An answer was not exact.
+    #[error(
+        "the usage is not exact: it may lack events and tenants; see `headcount status`, then run \
+         the command again"
+    )]
+    NotExact,
+    /// An answer lacked these partitions.
+    #[error(
+        "the usage is not exact: it lacks the partitions {0:?}; see `headcount status`, then run \
+         the command again"
+    )]
+    Partial(Vec<u16>),
+}
+
+/// Prints the usage of a tenant, or of all. Returns whether all of it was written.
+///
+/// # Errors
+/// It is incomplete, or less exact than asked for.
+pub async fn usage(args: &UsageArgs) -> Result<bool, UsageError> {
+    let progress = match args.tenant {
+        Some(_) => ProgressBar::hidden(),
+        None => progress_bar(),
+    };
+    let printed = print_pages(args, &progress).await;
+    progress.finish_and_clear();
+    printed
+}
+
+async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, UsageError> {
+    let mut pages = Pages::new(args)?;
+    let mut layout = Layout::new(args, std::io::stdout().is_terminal());
+    let tell = |text: &str| progress.suspend(|| warn(text, args.json));
+    let (mut exact, mut missing, mut has_events) = (true, BTreeSet::new(), false);
+    loop {
+        let page = pages.next(tell).await.map_err(|it| match layout.listed() {
+            0 => UsageError::Client(it),
+            listed => UsageError::Incomplete(listed, it),
+        })?;
+        if !print(&layout.page(&page)) {
+            return Ok(false);
+        }
+        exact &= page.exact;
+        has_events |= page.tenants.iter().any(|tenant| tenant.total > 0);
+        missing.extend(page.missing_partitions);
+        if page.next_cursor.is_none() {
+            break;
+        }
+        progress.set_position(layout.listed());
+    }
+    let is_written = print(&layout.tail(exact));
+    if exact && !has_events && args.format == UsageFormat::Table && !args.json {
+        tell(NO_EVENTS);
+    }
+    let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
+    match (missing.is_empty(), exact || may_be_inexact) {
+        (false, _) => Err(UsageError::Partial(missing.into_iter().collect())),
+        (true, false) => Err(UsageError::NotExact),
+        (true, true) => Ok(is_written),
+    }
+}
+
+/// The pages of an answer. The usage of one tenant is a single page.
+struct Pages<'a> {
+    args: &'a UsageArgs,
+    client: PublicClient,
+    request: UsageRequest,
+    cursor: Option<String>,
+    limit: usize,
+}
+
+impl<'a> Pages<'a> {
+    fn new(args: &'a UsageArgs) -> Result<Self, ClientError> {
+        Ok(Self {
+            args,
+            client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
+            request: args.request(Timestamp::now()),
+            cursor: None,
+            limit: PAGE_TENANTS_MAX,
+        })
+    }
+
+    /// Reads the next page. Pages shrink around tenants with many events, and grow again.
+    async fn next(&mut self, tell: impl Fn(&str)) -> Result<UsagePage, ClientError> {
+        let mut retry = Retry::new(self.args.list.retry);
+        let page = loop {
+            let error = match self.read().await {
+                Ok(page) => break page,
+                Err(error) => error,
+            };
+            if self.args.tenant.is_none() && self.limit > 1 && smaller_page_may_help(&error) {
+                self.limit = self.limit.div_ceil(PAGE_DIVISOR);
+                if !error.is_retryable() {
+                    continue;
+                }
+            }
+            retry.after(error, &tell).await?;
+        };
+        self.limit = PAGE_TENANTS_MAX.min(2 * self.limit);
+        self.cursor.clone_from(&page.next_cursor);
+        // The default end moves with the clock of the service.
+        if let Some(last) = page.tenants.first().and_then(|it| it.buckets.last()) {
+            self.request.to.get_or_insert_with(|| last.to.clone());
+        }
+        Ok(page)
+    }
+
+    async fn read(&self) -> Result<UsagePage, ClientError> {
+        let Some(tenant) = &self.args.tenant else {
+            let page = UsagePageRequest {
+                prefix: self.args.list.prefix.clone(),
+                cursor: self.cursor.clone(),
+                limit: Some(self.limit),
+            };
+            return self.client.usage_page(&self.request, &page).await;
+        };
+        let usage = self.client.usage(tenant.as_str(), &self.request).await?;
+        Ok(UsagePage {
+            next_cursor: None,
+            exact: usage.exact,
+            missing_partitions: usage.missing_partitions.clone(),
+            tenants: vec![usage],
+        })
+    }
+}
+
+/// A scan of too many events is refused with 400, and one that takes too long ends with 5xx.
+fn smaller_page_may_help(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Refused { status: 400, .. } | ClientError::Unavailable { status: 500.., .. }
+    )
+}

@@ -1,0 +1,110 @@
+//! Usage as a table with bars.
+//!
+//! Invariant: the bars of a table have one scale, and only 0 has none. Each line whose count is not
+//! exact says so.
+
+use std::fmt::Write;
+
+use headcount_client::{TenantUsage, UsagePage};
+use indicatif::HumanCount;
+
+use crate::cli::listing::visible;
+
+/// Columns of the longest bar.
+const BAR_COLUMNS: u128 = 40;
+/// One eighth of a column to seven.
+const PARTS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
+/// Columns to which labels are padded at most, so that one long name does not move all counts.
+const LABEL_COLUMNS_MAX: usize = 40;
+
+/// A line: its label, its count, and whether it has a bar.
+type Row = (String, u64, bool);
+
+/// A tenant's buckets, and its total.
+pub(super) fn of_tenant(usage: &TenantUsage, step: Option<&str>, terminal: bool) -> String {
+    let buckets = usage.buckets.iter().filter(|_| step.is_some());
+    let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
+    let mut rows: Vec<Row> = Vec::new();
+    for bucket in buckets {
+        let label = date(&bucket.from).filter(|_| are_dates);
+        rows.push((label.unwrap_or(&bucket.from).to_owned(), bucket.count, true));
+    }
+    let sum = rows.iter().fold(0, |sum: u64, it| sum.saturating_add(it.1));
+    let label = match sum > usage.total {
+        true => "each once",
+        false => "total",
+    };
+    rows.push((label.to_owned(), usage.total, false));
+    let heading = format!("{}: {}", usage.tenant, period(usage, step));
+    let lines = lines(&rows, usage.exact, terminal);
+    format!("{}\n{lines}", visible(&heading, terminal))
+}
+
+/// The totals of a page of tenants. Only a list of one page has bars: the largest count of a later
+/// one is not known yet.
+pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> String {
+    let has_bars = is_first && page.next_cursor.is_none();
+    let row = |usage: &TenantUsage| (usage.tenant.clone(), usage.total, has_bars);
+    let rows: Vec<Row> = page.tenants.iter().map(row).collect();
+    let heading = page.tenants.first().filter(|_| is_first);
+    let heading = heading.map(|usage| visible(&period(usage, None), terminal).into_owned() + "\n");
+    heading.unwrap_or_default() + &lines(&rows, page.exact, terminal)
+}
+
+/// What is counted, and when.
+fn period(usage: &TenantUsage, step: Option<&str>) -> String {
+    let from = usage.buckets.first().map_or("", |it| &it.from);
+    let to = usage.buckets.last().map_or("", |it| &it.to);
+    let [from, to] = [from, to].map(|it| date(it).unwrap_or(it));
+    let by = step.map(|step| format!(" by {step}")).unwrap_or_default();
+    let TenantUsage { measure, tz, .. } = usage;
+    format!("{measure} ids{by} from {from} to {to} (excluded), {tz}")
+}
+
+/// The date of a boundary that is at midnight.
+fn date(boundary: &str) -> Option<&str> {
+    boundary.split_once("T00:00:00").map(|(date, _)| date)
+}
+
+fn lines(rows: &[Row], exact: bool, terminal: bool) -> String {
+    let with_bars = rows.iter().filter(|(.., has_bar)| *has_bar);
+    let largest = with_bars.map(|(_, count, _)| *count).max().unwrap_or(0);
+    let cells = rows.iter().map(|(label, count, has_bar)| {
+        let bar = has_bar.then(|| bar(*count, largest)).unwrap_or_default();
+        (
+            visible(label, terminal),
+            HumanCount(*count).to_string(),
+            bar,
+        )
+    });
+    let cells: Vec<_> = cells.collect();
+    let labels = cells.iter().map(|(label, ..)| label.chars().count()).max();
+    let labels = labels.unwrap_or(0).min(LABEL_COLUMNS_MAX);
+    let counts = cells.iter().map(|(_, count, _)| count.len()).max();
+    let counts = counts.unwrap_or(0);
+    let mark = if exact { "" } else { "  not exact" };
+    let mut text = String::new();
+    for (label, count, bar) in cells {
+        let line = format!("{label:<labels$}  {count:>counts$}{mark}  {bar}");
+        let _ = writeln!(text, "{}", line.trim_end());
+    }
+    text
+}
+
+fn bar(count: u64, largest: u64) -> String {
+    let eighths = (u128::from(count) * BAR_COLUMNS * 8).div_ceil(largest.max(1).into()) as usize;
+    "█".repeat(eighths / 8) + PARTS[eighths % 8]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_zero_has_no_bar() {
+        assert_eq!(bar(0, 0), "");
+        assert_eq!(bar(1, u64::MAX), "▏");
+        assert_eq!(bar(3, 80), "█▌");
+        assert_eq!(bar(u64::MAX, u64::MAX), "█".repeat(40));
+    }
+}

@@ -1,0 +1,46 @@
+//! The guides to usage, and the README's example of it.
+//!
+//! Invariant: each block of commands runs as it is written, apart from the address of the service,
+//! and prints the block of text that follows it.
+
+use crate::node::Node;
+use headcount_testkit::docs::try_run;
+
+/// Follows a page against a new service, in an empty directory.
+fn follow(page: &str) {
+    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+    let (url, dir) = (node.url(), dir.path().display());
+    let (mut printed, mut compared) = (String::new(), 0);
+    for block in page.split("```").skip(1).step_by(2) {
+        match block.split_once('\n').expect("a language") {
+            ("sh", commands) => {
+                let commands = commands.replace("http://localhost:3000", url);
+                let ran = try_run(&format!("cd {dir}; export HEADCOUNT_URL={url}\n{commands}"));
+                printed = ran.unwrap_or_else(|told| panic!("{commands}{told}")).stdout;
+            }
+            ("text", expected) => {
+                assert!(printed.ends_with(expected), "{printed}is not\n{expected}");
+                compared += 1;
+            }
+            (language, _) => panic!("a block of {language} is not checked"),
+        }
+    }
+    assert!(compared > 0, "the page shows no output");
+}
+
+#[test]
+fn the_guide_to_active_users_is_true() {
+    follow(include_str!("../../../docs/active-users.md"));
+}
+
+#[test]
+fn the_guide_to_billing_is_true() {
+    follow(include_str!("../../../docs/billing.md"));
+}
+
+#[test]
+fn the_usage_of_the_readme_is_true() {
+    let mut sections = include_str!("../../../README.md").split("\n## ");
+    let section = sections.find(|it| it.starts_with("Count by time\n"));
+    follow(section.expect("the section"));
+}
