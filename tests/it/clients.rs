@@ -1,4 +1,5 @@
-//! Common clients and a proxy in front of the node: Python, Node.js, curl, wget and nginx.
+//! Common clients and a proxy in front of the node: Python, the CloudEvents SDK, Node.js, curl,
+//! wget and nginx.
 //!
 //! Invariant: each of them gets the node's answer, even if the node rejects a body before its end.
 
@@ -25,6 +26,17 @@ fn script(program: &str, name: &str, args: &[&str]) -> String {
 fn python_gets_each_answer_and_keeps_its_connection() {
     let node = Node::start(&[]);
     assert_eq!(script("python3", "python.py", &[node.url()]), "ok\n");
+}
+
+#[test]
+fn the_events_of_the_cloud_events_sdk_count_once_in_every_mode() {
+    let node = Node::start(&[]);
+    // This directory is in that of all builds, beside the tools.
+    let python = concat!(
+        env!("CARGO_TARGET_TMPDIR"),
+        "/../tools/cloudevents/bin/python"
+    );
+    assert_eq!(script(python, "cloud_events.py", &[node.url()]), "ok\n");
 }
 
 #[test]

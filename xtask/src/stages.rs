@@ -137,7 +137,7 @@ const STAGES: [Stage; 19] = [
     ),
     (
         "integration",
-        &["cc", "http-clients", "playwright"],
+        &["cc", "http-clients", "cloudevents", "playwright"],
         "cargo test --locked --workspace --test it",
     ),
     (

@@ -9,6 +9,8 @@
 mod cloud_event;
 mod collector;
 mod event;
+#[cfg(test)]
+mod event_tests;
 mod faults;
 mod item;
 mod json;

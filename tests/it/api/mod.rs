@@ -5,6 +5,7 @@
 
 pub(crate) mod bodies;
 pub(crate) mod edge;
+pub(crate) mod events;
 pub(crate) mod limits;
 pub(crate) mod reads;
 pub(crate) mod usage;

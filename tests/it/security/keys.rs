@@ -38,12 +38,15 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 23] = [
+const ANSWERS: [(&str, &str, &str); 26] = [
     ("POST", "/items", "kkkk.ss..s"),
+    ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
     ("GET", "/items/eu-1/ids/5", "kkkks.s..s"),
     ("GET", "/items/eu-none/count", "kkkks.s..s"),
     ("GET", "/counts?tenant=eu-1", "kkkks.s..s"),
+    ("GET", "/items/eu-1/usage?from=2025-05-01", "kkkks.s..s"),
+    ("GET", "/usage?from=2025-05-01", "kkkks.s..."),
     ("GET", "/tenants", "kkkks.s..."),
     ("GET", "/tenants/growing", "kkkks.s.ss"),
     ("GET", "/counters", "kkkkss..ss"),
@@ -126,7 +129,7 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
 
 /// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
 /// `tests/cluster/security/locked.rs` has those between nodes.
-const CHECKED_OTHERWISE: [&str; 12] = [
+const CHECKED_OTHERWISE: [&str; 13] = [
     "/docs/{*path}",
     "/dashboard/{name}",
     "BACKUP_PATH",
@@ -139,6 +142,7 @@ const CHECKED_OTHERWISE: [&str; 12] = [
     "NODE_COUNTS_PATH",
     "SNAPSHOT_PATH",
     "STATUS_PATH",
+    "USAGE_PATH",
 ];
 
 /// The paths, or their constants, that the source files in `dir` give to a router.

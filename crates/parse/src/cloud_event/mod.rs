@@ -5,6 +5,8 @@
 //! mode they arrive. That is why a `source` must not have a space, as no URI has.
 
 pub(crate) mod binary;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
