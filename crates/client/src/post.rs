@@ -11,10 +11,11 @@ use super::error::{ClientError, ItemError, by_index, no_answer};
 use super::public::{Answer, PublicClient, endpoint};
 
 /// The types of 503 with which a coordinator accepts nothing.
-const REJECTIONS: [&str; 6] = [
+const REJECTIONS: [&str; 7] = [
     "overloaded",
     "log-blocked",
     "counters-lag",
+    "older-counter",
     "going-down",
     "not-ready",
     "disk-full",

@@ -118,6 +118,7 @@ problems! {
     no_counter: 503 "no-counter", "No counter can answer";
     no_majority: 503 "no-majority", "No majority of the counters answered";
     not_ready: 503 "not-ready", "The node is not ready";
+    older_counter: 503 "older-counter", "A counter must be upgraded";
     outcome_unknown: 503 "outcome-unknown", "The outcome is unknown";
     overloaded: 503 "overloaded", "A limit of waiting requests is reached";
     store_unreadable: 503 "store-unreadable", "The counter's store can't be read";
@@ -254,6 +255,9 @@ impl From<WriteError> for Problem {
             )),
             WriteError::CountersLag(_) => Self::counters_lag(format!(
                 "No items were accepted: {error}. Resend the request later; see GET /counters."
+            )),
+            WriteError::OlderCounter(_) => Self::older_counter(format!(
+                "No events were accepted: {error}. Upgrade all nodes, then resend the request."
             )),
             WriteError::DiskFull => Self::disk_full(format!(
                 "No items were accepted: {error}. Resend the request; posts are accepted again \

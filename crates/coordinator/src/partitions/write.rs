@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
 use crate::{Receipt, WriteError};
-use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
+use headcount_log::wire::VERSION_EVENTS;
+use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries, has_events};
 use headcount_telemetry as telemetry;
 
 impl PartitionedCoordinator {
@@ -20,6 +21,9 @@ impl PartitionedCoordinator {
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+        if has_events(&items) {
+            self.check_readers().inspect_err(count_rejected)?;
+        }
         if !self.several() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;
         }
@@ -50,6 +54,16 @@ impl PartitionedCoordinator {
                 count_rejected(error);
             }
         })
+    }
+
+    /// Checks that the known counters of all partitions read batches with events.
+    fn check_readers(&self) -> Result<(), WriteError> {
+        let older = self.parts.iter().find_map(|part| {
+            let neighbours = part.inner.members.neighbours.lock();
+            let older = neighbours.cannot_read(VERSION_EVENTS);
+            older.map(|node| node.name.clone())
+        });
+        older.map_or(Ok(()), |name| Err(WriteError::OlderCounter(name)))
     }
 }
 

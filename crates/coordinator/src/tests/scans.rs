@@ -1,4 +1,4 @@
-//! Tests of reads of usage, which take a counter longer than the timeout of the read.
+//! Tests of events, and of reads of usage, which take a counter longer than their timeout.
 //!
 //! Invariant: see [`reads`](super::reads).
 
@@ -58,4 +58,28 @@ async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact(
     assert_eq!(total(&world).await, Ok((1, false)));
     world.counters.iter().for_each(|it| it.set(Mode::Gone));
     assert_eq!(total(&world).await, Err(ReadError::NoCounter));
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_rejected_while_a_counter_of_an_earlier_release_is_known() {
+    let world = World::new(1);
+    let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
+    let mut events = items(1);
+    events[0].tenant = tenant().sightings(Quarter::FIRST);
+    for (version, outcome) in [(2, Err(WriteError::OlderCounter("c0".into()))), (3, Ok(()))] {
+        world.coordinator.note_neighbours(vec![Neighbour {
+            name: "c0".into(),
+            release: "0.1.0".into(),
+            url: String::new(),
+            seen_at: Instant::now(),
+            role: NeighbourRole::Reads(version),
+            named: Vec::new(),
+            reaches: None,
+        }]);
+        assert_eq!(
+            coordinator.write(events.clone().into()).await.map(drop),
+            outcome
+        );
+        assert!(coordinator.write(items(2).into()).await.is_ok());
+    }
 }

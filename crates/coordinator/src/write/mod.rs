@@ -41,6 +41,9 @@ pub enum WriteError {
     /// Rejected: the named counter is too far behind.
     #[error("the counter {0} is too far behind")]
     CountersLag(String),
+    /// Rejected: it has events, at which the named counter would halt.
+    #[error("the counter {0} runs a release without events")]
+    OlderCounter(String),
     /// Rejected: the disk is full.
     #[error("the disk is full")]
     DiskFull,
@@ -67,17 +70,19 @@ impl WriteError {
             | Self::Closed
             | Self::LogBlocked
             | Self::CountersLag(_)
+            | Self::OlderCounter(_)
             | Self::DiskFull => true,
             Self::TooLarge(_) | Self::PartlyRejected | Self::TimedOut | Self::LogEnded => false,
         }
     }
 
     /// One error of each kind.
-    const KINDS: [Self; 9] = [
+    const KINDS: [Self; 10] = [
         Self::Overloaded,
         Self::Closed,
         Self::LogBlocked,
         Self::CountersLag(String::new()),
+        Self::OlderCounter(String::new()),
         Self::DiskFull,
         Self::TooLarge(0),
         Self::PartlyRejected,
@@ -101,6 +106,7 @@ impl WriteError {
             Self::Closed => "closed",
             Self::LogBlocked => "log_blocked",
             Self::CountersLag(_) => "counters_lag",
+            Self::OlderCounter(_) => "older_counter",
             Self::DiskFull => "disk_full",
             Self::TooLarge(_) => "too_large",
             Self::PartlyRejected => "partly_rejected",

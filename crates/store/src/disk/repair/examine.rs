@@ -260,7 +260,7 @@ fn is_in_place(
 
 /// What a block had, from the index.
 fn describe_lost(run: &Run, number: u64) -> String {
-    let name = |block| run.index.begin(block).map(|(tenant, _)| tenant.as_str());
+    let name = |block| run.index.begin(block).map(|(tenant, _)| tenant.to_string());
     let tenants = match (name(number), name(number + 1)) {
         (Some(first), Some(next)) if first == next => format!("the tenant {first:?}"),
         (Some(first), Some(next)) => format!("tenants from {first:?} to {next:?}"),
