@@ -168,7 +168,9 @@ const STAGES: [Stage; 19] = [
         // Each commit tries other seeds, and always the same ones, so that a failure repeats.
         r#"base=$(git rev-parse --short=7 HEAD) || base=9e34
         cargo xtask sim --scenarios --seeds 80 --seed-base "$((0x$base))" --jobs 2
-        cargo xtask sim --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 120"#,
+        cargo xtask sim --scenarios --events --seeds 40 --seed-base "$((0x$base))" --jobs 2
+        cargo xtask sim --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 60
+        cargo xtask sim --events --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 60"#,
     ),
     (
         "torture",

@@ -353,7 +353,7 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        COMPLETED_PER_RECORD_MAX, GroupedItems, SEQUENCE_MAX, TenantName, item_count,
+        COMPLETED_PER_RECORD_MAX, GroupedItems, Quarter, SEQUENCE_MAX, TenantName, item_count,
     };
 
     /// Valid sequences, including the extremes.
@@ -367,8 +367,12 @@ mod tests {
                 TenantName::new(&chars.into_iter().collect::<String>()).ok()
             });
         let hashes = prop::collection::vec(any::<[u8; ITEM_HASH_BYTES]>().prop_map(ItemHash), 0..5);
-        let items = (name, hashes).prop_map(|(tenant, hashes)| TenantItems {
-            tenant: tenant.into(),
+        let quarter = prop::option::weighted(0.3, 0..=Quarter::LAST.number());
+        let items = (name, quarter, hashes).prop_map(|(tenant, quarter, hashes)| TenantItems {
+            tenant: match quarter.and_then(Quarter::new) {
+                Some(quarter) => tenant.sightings(quarter),
+                None => tenant.into(),
+            },
             hashes: hashes.into(),
         });
         let id = (any::<u16>(), any::<u128>(), sequences());
@@ -439,6 +443,8 @@ mod tests {
             let bytes = encode(&batch);
             let tenants: usize = batch.tenants().iter().map(tenant_bytes).sum();
             prop_assert_eq!(bytes.len(), OVERHEAD_BYTES + tenants);
+            let is_dated = batch.tenants().iter().any(|items| items.tenant.quarter().is_some());
+            prop_assert_eq!(bytes[MAGIC.len()], if is_dated { 3 } else { 1 });
             prop_assert_eq!(decode(&bytes), Ok(batch));
         }
 
@@ -534,6 +540,36 @@ mod tests {
         assert_eq!(decode(bytes), Ok(batch));
     }
 
+    /// A batch with one item of the tenant `asd`, and one event of it if it `is_dated`.
+    fn of_asd(is_dated: bool) -> Batch {
+        let tenant = TenantName::new("asd").expect("valid");
+        let event = is_dated.then(|| TenantItems {
+            tenant: tenant.sightings(Quarter::nearest(1_746_100_800)),
+            hashes: [ItemHash(*b"eeeeeeeeeeee")].into(),
+        });
+        let item = TenantItems {
+            tenant: tenant.into(),
+            hashes: [ItemHash(*b"iiiiiiiiiiii")].into(),
+        };
+        Batch::new(id(3), 5, event.into_iter().chain([item]).collect())
+    }
+
+    /// The partition, epoch, sequence and time of [`of_asd`].
+    const HEAD: &[u8] =
+        b"\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0";
+    const ITEM: &[u8] = b"\x03\0asd\x01\0\0\0iiiiiiiiiiii";
+    const EVENT: &[u8] = b"\x09\0\x10asd\x017IZ@\x01\0\0\0eeeeeeeeeeee";
+
+    #[test]
+    fn the_bytes_of_batches_with_and_without_events_never_change() {
+        let plain = summed([b"HCB\x01", HEAD, b"\x01\0\0\0", ITEM, b"\0"].concat());
+        let dated = summed([b"HCB\x03", HEAD, b"\x02\0\0\0", EVENT, ITEM, b"\0"].concat());
+        for (batch, bytes) in [(of_asd(false), plain), (of_asd(true), dated)] {
+            assert_eq!(encode(&batch), bytes);
+            assert_eq!(decode(&bytes), Ok(batch));
+        }
+    }
+
     /// docs/testing/schedules.md, 16: the barriers of an upgraded counter reach counters that are
     /// not upgraded yet.
     #[test]
@@ -593,6 +629,10 @@ mod tests {
             (barrier, VERSION_NAMING),
             (old, VERSION_NAMING),
             (accepting(&[("c1", 1)]), VERSION),
+            (accepting(&[("c1", 1)]), VERSION_EVENTS),
+            (of_asd(true), VERSION),
+            (of_asd(true), VERSION_NAMING),
+            (of_asd(false), VERSION_EVENTS),
         ] {
             let mut bytes = encode(&batch);
             bytes[MAGIC.len()] = version;
@@ -680,6 +720,20 @@ mod tests {
     }
 
     proptest! {
+        /// A part without events is one that every release reads.
+        #[test]
+        fn parts_keep_the_time_of_each_event(batch in batches(), bytes_max in 0_usize..200) {
+            let mut all = Vec::new();
+            for part in parts(batch.tenants(), bytes_max) {
+                let bytes = encode(&Batch::new(id(1), 0, part.clone()));
+                prop_assert!(bytes.len() <= bytes_max || item_count(&part) == 1);
+                let is_dated = part.iter().any(|items| items.tenant.quarter().is_some());
+                prop_assert_eq!(bytes[MAGIC.len()] == VERSION_EVENTS, is_dated);
+                all.extend_from_slice(decode(&bytes).expect("a batch").tenants());
+            }
+            prop_assert_eq!(Batch::new(batch.id(), batch.accepted_at_ms(), all), batch);
+        }
+
         #[test]
         fn parts_are_the_batch_and_none_is_too_large(
             sizes in prop::collection::vec(1_usize..100, 1..20),

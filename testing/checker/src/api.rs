@@ -5,7 +5,7 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use crate::{Answer, Item, Read, Shown, What};
+use crate::{Answer, Dated, Item, ORIGIN_S, Post, QUARTER_S, Read, Shown, Usage, What};
 
 /// The problems after which a client cannot know whether its items count.
 const UNKNOWN: [&str; 2] = [
@@ -20,6 +20,29 @@ pub fn body(items: &[Item]) -> Value {
         [one] => item(one),
         many => many.iter().map(item).collect(),
     }
+}
+
+/// The path and the body of a post.
+pub fn request(post: &Post) -> (&'static str, Value) {
+    let event = |Dated { item, second }: &Dated| {
+        let time = match second % 2 {
+            0 => json!(instant(*second)),
+            _ => json!(ORIGIN_S + second),
+        };
+        json!({"id": item.id, "tenant": item.tenant, "time": time})
+    };
+    match post {
+        Post::Items(items) => ("/items", body(items)),
+        Post::Events(events) if events.len() == 1 => ("/events", event(&events[0])),
+        Post::Events(events) => ("/events", events.iter().map(event).collect()),
+    }
+}
+
+/// A time in the month that begins at [`ORIGIN_S`], by RFC 3339.
+fn instant(second: u32) -> String {
+    let (day, hour) = (1 + second / 86_400, second / 3_600 % 24);
+    let (minute, second) = (second / 60 % 60, second % 60);
+    format!("2025-05-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
 /// Whether a problem says that no item of a post counts.
@@ -54,6 +77,7 @@ pub fn path(read: &Read) -> String {
             let cursor = cursor.unwrap_or_default();
             format!("/tenants?prefix={prefix}&limit={limit}&{cursor}")
         }
+        What::Usage(usage) => usage_path(usage),
     };
     let consistency = read.consistency.as_str();
     path += &format!("consistency={consistency}&timeout_ms={}", read.timeout_ms);
@@ -61,6 +85,20 @@ pub fn path(read: &Read) -> String {
         path += &format!("&after={}", token.text);
     }
     path
+}
+
+/// The path of a read of usage, to which its consistency can be appended.
+pub fn usage_path(usage: &Usage) -> String {
+    let tenant = encoded(&usage.tenant);
+    let route = match usage.is_listed {
+        // No other name with this prefix comes before it.
+        true => format!("/usage?prefix={tenant}&limit=1&"),
+        false => format!("/items/{tenant}/usage?"),
+    };
+    let [from, to] = [usage.period.start, usage.period.end].map(|it| instant(it * QUARTER_S));
+    let step = usage.step.map(|step| format!("step={}&", step.as_str()));
+    let (step, measure) = (step.unwrap_or_default(), usage.measure.as_str());
+    format!("{route}from={from}&to={to}&{step}measure={measure}&")
 }
 
 /// The answer to a read, if it is one.
@@ -97,9 +135,39 @@ pub fn parse(json: &Value, what: &What) -> Option<Answer> {
                 },
             }
         }
+        What::Usage(usage) => usage_in(json, usage)?,
     };
     let exact = json["exact"].as_bool()?;
     Some(Answer { exact, shown })
+}
+
+fn usage_in(json: &Value, usage: &Usage) -> Option<Shown> {
+    if json["measure"] != usage.measure.as_str() {
+        return None;
+    }
+    let is_asked = |row: &&Value| row["tenant"] == *usage.tenant;
+    let row = match usage.is_listed {
+        true => json["tenants"].as_array()?.iter().find(is_asked),
+        false => Some(Some(json).filter(is_asked)?),
+    };
+    let spans = usage.buckets();
+    let Some(row) = row else {
+        // A page has no tenants without items.
+        return Some(usage.model::<()>([]));
+    };
+    let buckets = row["buckets"].as_array()?;
+    if buckets.len() != spans.len() {
+        return None;
+    }
+    let buckets = spans.iter().zip(buckets).map(|(span, bucket)| {
+        let is_at = |field: &str, quarter: u32| bucket[field] == instant(quarter * QUARTER_S);
+        let same = is_at("from", span.start) && is_at("to", span.end);
+        bucket["count"].as_u64().filter(|_| same)
+    });
+    Some(Shown::Usage {
+        total: row["total"].as_u64()?,
+        buckets: buckets.collect::<Option<_>>()?,
+    })
 }
 
 fn count_of(row: &Value, tenant: &str) -> Option<u64> {
@@ -112,8 +180,34 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::samples::{count_of, item, read};
-    use crate::{Consistency, Ledger, Page};
+    use crate::samples::{count_of, item, read, usage, usage_of};
+    use crate::{Consistency, Ledger, Measure, Page};
+
+    #[test]
+    fn usage_has_the_measure_and_the_boundaries_that_were_asked_for() {
+        let asked = usage_of("t", Measure::New, 95..96);
+        let (from, to) = ("2025-05-01T23:45:00Z", "2025-05-02T00:00:00Z");
+        let what = What::Usage(asked.clone());
+        let begins = format!("/items/t/usage?from={from}&to={to}&step=15m&measure=new&");
+        assert!(path(&read(what.clone())).starts_with(&begins));
+        let answer = |measure: &str, to: &str| {
+            let buckets = json!([{"from": from, "to": to, "count": 2}]);
+            let mut json = json!({"tenant": "t", "total": 2, "buckets": buckets, "exact": true});
+            json["measure"] = measure.into();
+            json
+        };
+        let shown = |json: Value, what: &What| parse(&json, what).map(|answer| answer.shown);
+        assert_eq!(shown(answer("new", to), &what), Some(usage(2, &[2])));
+        assert_eq!(shown(answer("distinct", to), &what), None);
+        assert_eq!(shown(answer("new", from), &what), None);
+
+        let is_listed = true;
+        let listed = What::Usage(Usage { is_listed, ..asked });
+        let page = |rows: Value| json!({"measure": "new", "tenants": rows, "exact": true});
+        let with_it = page(json!([answer("new", to)]));
+        assert_eq!(shown(with_it, &listed), Some(usage(2, &[2])));
+        assert_eq!(shown(page(json!([])), &listed), Some(usage(0, &[0])));
+    }
 
     #[test]
     fn a_read_says_all_that_it_asks_for() {

@@ -5,27 +5,33 @@
 
 use std::collections::HashMap;
 
+use super::sightings::Sightings;
 use super::{Consistency, Read};
 
-/// What is known about one id. In the masks, each bit is a coordinator.
+/// What is known about one id, or one sighting. In the masks, each bit is a coordinator.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
+pub(super) struct Known {
     /// The number of posts that were not refused.
-    open: u32,
-    acknowledged: bool,
+    pub open: u32,
+    pub acknowledged: bool,
     acknowledged_by: u32,
     /// An exact answer of the current incarnation of this coordinator has shown it.
     shown_by: u32,
 }
 
 impl Known {
+    pub(crate) fn acknowledge(&mut self, face: usize) {
+        self.acknowledged = true;
+        self.acknowledged_by |= 1 << face;
+    }
+
     /// Whether every exact session answer of the coordinator must count it.
-    fn is_certain(self, face: usize) -> bool {
+    pub(crate) fn is_certain(self, face: usize) -> bool {
         (self.acknowledged_by | self.shown_by) & (1 << face) != 0
     }
 
     /// Whether every exact answer to a strong read of the coordinator must count it.
-    fn is_certain_strongly(self, face: usize) -> bool {
+    pub(crate) fn is_certain_strongly(self, face: usize) -> bool {
         self.acknowledged || self.is_certain(face)
     }
 }
@@ -52,6 +58,7 @@ pub(super) struct Book {
     possible: u64,
     acknowledged: u64,
     sights: Vec<Sight>,
+    pub sightings: Sightings,
 }
 
 impl Book {
@@ -63,6 +70,7 @@ impl Book {
             possible: 0,
             acknowledged: 0,
             sights: vec![Sight::default(); faces],
+            sightings: Sightings::default(),
         }
     }
 
@@ -115,14 +123,12 @@ impl Book {
     pub(crate) fn start(&mut self, face: usize, life: u64) {
         let acknowledged = self.ids.values_mut().filter(|known| known.acknowledged);
         acknowledged.for_each(|known| known.acknowledged_by |= 1 << face);
+        self.sightings.start(face);
         self.enter(face, life);
     }
 
     pub(crate) fn acknowledge(&mut self, face: usize, id: &str) {
-        self.learn(id, |known| {
-            known.acknowledged = true;
-            known.acknowledged_by |= 1 << face;
-        });
+        self.learn(id, |known| known.acknowledge(face));
     }
 
     fn learn(&mut self, id: &str, learn: impl FnOnce(&mut Known)) {
@@ -198,7 +204,7 @@ impl Book {
 
     /// Later events say nothing about an incarnation that has ended, so its answers need not
     /// include them.
-    fn demands(&self, read: &Read) -> bool {
+    pub(crate) fn demands(&self, read: &Read) -> bool {
         read.life == self.sights[read.face].life && read.consistency != Consistency::Eventual
     }
 

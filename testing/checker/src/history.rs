@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Begun, Item, Ledger, Read, Violation};
+use super::{Answer, Begun, Dated, Item, Ledger, Read, Violation};
 
 /// What a ledger was told. A read and its answer have the same number.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -22,6 +22,13 @@ pub enum Event<'a> {
     Acknowledged {
         face: usize,
         items: Cow<'a, [Item]>,
+        token: Cow<'a, str>,
+    },
+    AttemptedEvent(Cow<'a, Dated>),
+    RefusedEvents(Cow<'a, [Dated]>),
+    AcknowledgedEvents {
+        face: usize,
+        events: Cow<'a, [Dated]>,
         token: Cow<'a, str>,
     },
     Begun {
@@ -87,6 +94,13 @@ impl Replay {
             Event::Acknowledged { face, items, token } => {
                 self.ledger.acknowledge(face, &items, &token);
             }
+            Event::AttemptedEvent(event) => self.ledger.attempt_event(&event),
+            Event::RefusedEvents(events) => self.ledger.refuse_events(&events),
+            Event::AcknowledgedEvents {
+                face,
+                events,
+                token,
+            } => self.ledger.acknowledge_events(face, &events, &token),
             Event::Begun { number, read } => {
                 let begun = self.ledger.begin(read.into_owned());
                 self.begun.insert(number, begun);
@@ -106,7 +120,7 @@ mod tests {
 
     use super::Replay;
     use crate::samples::*;
-    use crate::{Ledger, Violation};
+    use crate::{Ledger, Measure, Violation, What};
 
     #[test]
     fn a_replay_finds_what_was_found_before() {
@@ -124,6 +138,13 @@ mod tests {
         ledger.attempts("t", &["b"]);
         let too_many = ledger.judge(&begun, &exact(count(3)));
         assert!(matches!(too_many, Err(Violation::TooMany { .. })));
+        let token = ledger.posts_events(0, &[("a", 0)]);
+        ledger.attempt_event(&event("a", 1));
+        ledger.refuse_events(&[event("a", 1)]);
+        let asked = read(What::Usage(usage_of("t", Measure::Distinct, 0..2)));
+        let asked = asked.at(1, 1).after(&token);
+        let lacking = ledger.reads_as(asked.clone(), usage(0, &[0, 0]));
+        let invented = ledger.reads_as(asked, usage(1, &[1, 1]));
         drop(ledger);
 
         let mut replay = Replay::new(2);
@@ -132,9 +153,11 @@ mod tests {
             .map(|line| replay.tell(serde_json::from_str(&line).expect("an event")))
             .filter_map(Result::err)
             .collect();
-        assert_eq!(found.len(), 2, "{found:?}");
+        assert_eq!(found.len(), 4, "{found:?}");
         assert_eq!(Err(found[0].clone()), too_few);
         assert_eq!(Err(found[1].clone()), too_many);
+        assert_eq!(Err(found[2].clone()), lacking);
+        assert_eq!(Err(found[3].clone()), invented);
         assert_eq!(replay.ledger.attempted("t"), 2);
         assert_eq!(replay.ledger.acknowledged("t"), 1);
     }

@@ -6,7 +6,7 @@
 //! All answers are checked against one ledger, whatever they are about. For each tenant, no answer
 //! counts more than was attempted. An exact answer includes everything that was acknowledged before
 //! the read began, and everything that earlier exact answers of the same coordinator showed, as a
-//! count, as an item or on a page.
+//! count, as an item or on a page. The same holds for the usage of a period.
 
 #![allow(
     missing_docs,
@@ -19,11 +19,14 @@ pub mod api;
 mod book;
 mod counts;
 mod dice;
+mod events;
 pub mod history;
 mod items;
 mod pages;
 mod plan;
 pub mod samples;
+mod sightings;
+mod usage;
 mod violation;
 
 use std::borrow::Cow;
@@ -32,7 +35,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 pub use dice::Dice;
+pub use events::{Dated, ORIGIN_S, Post, QUARTER_S};
 pub use plan::{CERTAIN_MS, Habits, follow};
+pub use usage::{Measure, QUARTERS, Step, Usage};
 pub use violation::Violation;
 
 use book::Book;
@@ -57,6 +62,8 @@ pub enum What {
     Item(Item),
     /// A page of tenants.
     Page(Page),
+    /// The ids of a tenant in a period.
+    Usage(Usage),
 }
 
 /// The parameters of a page of tenants.
@@ -99,6 +106,9 @@ impl Consistency {
 pub struct Token {
     pub text: String,
     items: BTreeSet<Item>,
+    /// The same with their times, if they were events.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    events: Vec<Dated>,
 }
 
 /// A read of one coordinator, the one at `face`, in one of its incarnations (`life`). What a
@@ -125,6 +135,10 @@ pub enum Shown {
         tenants: Vec<(String, u64)>,
         next_cursor: Option<String>,
     },
+    Usage {
+        total: u64,
+        buckets: Vec<u64>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +156,7 @@ pub struct Begun {
     floors: BTreeMap<String, u64>,
     /// Whether the requested item must be counted.
     certain: bool,
+    usage: usage::Required,
 }
 
 /// What is known, by tenant.
@@ -206,12 +221,17 @@ impl Ledger {
         for item in items {
             self.book(&item.tenant).acknowledge(face, &item.id);
         }
+        self.keep_token(token, items.iter().cloned().collect(), Vec::new());
+    }
+
+    fn keep_token(&mut self, text: &str, items: BTreeSet<Item>, events: Vec<Dated>) {
         if self.tokens.len() == TOKENS_MAX {
             self.tokens.pop_front();
         }
         self.tokens.push_back(Token {
-            text: token.to_owned(),
-            items: items.iter().cloned().collect(),
+            text: text.to_owned(),
+            items,
+            events,
         });
     }
 
@@ -277,17 +297,22 @@ impl Ledger {
         let floors = match &read.what {
             What::Counts(tenants) => counts::floors(self, &read, tenants),
             What::Page(page) => pages::floors(self, &read, page),
-            What::Item(_) => BTreeMap::new(),
+            What::Item(_) | What::Usage(_) => BTreeMap::new(),
         };
         let certain = match &read.what {
             What::Item(item) => items::is_certain(self, &read, item),
             _ => false,
+        };
+        let usage = match &read.what {
+            What::Usage(usage) => usage::required(self, &read, usage),
+            _ => usage::Required::default(),
         };
         Begun {
             read,
             number,
             floors,
             certain,
+            usage,
         }
     }
 
@@ -331,6 +356,10 @@ impl Ledger {
                     next_cursor: next_cursor.as_deref(),
                 };
                 pages::judge(self, begun, answer.exact, page, &listed)?;
+                Ok(false)
+            }
+            (What::Usage(usage), Shown::Usage { total, buckets }) => {
+                usage::judge(self, begun, answer.exact, usage, (*total, buckets))?;
                 Ok(false)
             }
             _ => Err(Violation::AnotherForm),

@@ -3,7 +3,10 @@
 //! Invariant: all kinds of reads occur with every consistency, with tokens, and with timeouts that
 //! are too short. Items that are being posted are read more often than old ones.
 
-use super::{Answer, Consistency, Dice, Item, Ledger, Page, Read, Shown, What};
+use super::{
+    Answer, Consistency, Dated, Dice, Item, Ledger, Measure, Page, QUARTER_S, QUARTERS, Read,
+    Shown, Step, Usage, What,
+};
 
 /// A timeout that is sufficient unless there is a fault, in milliseconds.
 pub const CERTAIN_MS: u64 = 2_000;
@@ -18,6 +21,27 @@ const LATEST: u64 = 8;
 
 /// Limits of pages. Most are small, so that listings have many pages.
 const LIMITS: [usize; 6] = [1, 1, 2, 2, 3, 1_000];
+
+/// The quarter-hours of most events: those on both sides of boundaries.
+const BUSY_QUARTERS: [u32; 11] = [0, 1, 2, 3, 4, 5, 8, 95, 96, 97, 192];
+
+/// Where periods begin. Few, so that later reads repeat earlier ones.
+const FROMS: [u32; 8] = [0, 0, 0, 1, 2, 4, 95, 96];
+
+/// The most buckets of a period.
+const BUCKETS_MAX: u64 = 4;
+
+impl Dated {
+    /// The item at some time. Times come in no order, so many events are late.
+    pub fn draw(dice: &mut Dice, item: Item) -> Self {
+        let quarter = match dice.below(4) {
+            0 => dice.below(QUARTERS.into()) as u32,
+            _ => dice.of(&BUSY_QUARTERS),
+        };
+        let second = quarter * QUARTER_S + dice.of(&[0, QUARTER_S / 2, QUARTER_S - 1]);
+        Self { item, second }
+    }
+}
 
 /// The parameters that all readers of a load share.
 #[derive(Debug, Clone)]
@@ -63,6 +87,29 @@ impl Habits {
             after,
             timeout_ms: dice.of(&TIMEOUTS_MS),
         }
+    }
+
+    /// The same for a read of usage.
+    pub fn plan_usage(&self, dice: &mut Dice, ledger: &Ledger, face: usize, life: u64) -> Read {
+        let read = self.plan(dice, ledger, face, life);
+        let of_token = read.after.as_ref().and_then(|token| token.events.first());
+        let tenant = of_token.map(|event| event.item.tenant.clone());
+        let step = dice.of(&[None, Some(Step::Quarter), Some(Step::Hour), Some(Step::Day)]);
+        let buckets = 1 + dice.below(BUCKETS_MAX) as u32;
+        let length = match step {
+            // The last bucket is often cut short.
+            Some(step) => (buckets * step as u32 - dice.of(&[0, 1])).max(1),
+            None => dice.of(&[1, 4, QUARTERS]),
+        };
+        let from = dice.of(&FROMS);
+        let what = What::Usage(Usage {
+            tenant: tenant.unwrap_or_else(|| self.some_tenant(dice, ledger)),
+            measure: dice.of(&[Measure::Distinct, Measure::New]),
+            period: from..from + length,
+            step,
+            is_listed: dice.below(4) == 0,
+        });
+        Read { what, ..read }
     }
 
     fn some_tenant(&self, dice: &mut Dice, ledger: &Ledger) -> String {
@@ -190,6 +237,7 @@ mod tests {
                 What::Page(page) if page.limit > 3 => "whole",
                 What::Page(page) if page.cursor.is_some() => "page after",
                 What::Page(_) => "first page",
+                What::Usage(_) => "usage",
             };
             let (consistency, token) = (read.consistency.as_str(), read.after.is_some());
             seen.insert((kind, consistency.to_owned()));
@@ -232,6 +280,7 @@ mod tests {
                 What::Counts(_) => "count",
                 What::Item(_) => "item",
                 What::Page(_) => "page",
+                What::Usage(_) => "usage",
             });
         }
         assert_eq!(forms.len(), 3);

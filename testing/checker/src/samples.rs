@@ -2,6 +2,8 @@
 //!
 //! Invariant: the default is a session read of coordinator 0 in its first incarnation.
 
+use std::ops::Range;
+
 use super::*;
 
 pub fn item(tenant: &str, id: &str) -> Item {
@@ -11,7 +13,24 @@ pub fn item(tenant: &str, id: &str) -> Item {
     }
 }
 
+/// An event of the tenant `t` at the end of a quarter-hour.
+pub fn event(id: &str, quarter: u32) -> Dated {
+    Dated {
+        item: item("t", id),
+        second: (quarter + 1) * QUARTER_S - 1,
+    }
+}
+
 impl Ledger {
+    /// Posts events of the tenant `t` and returns the token.
+    pub fn posts_events(&mut self, face: usize, events: &[(&str, u32)]) -> Token {
+        let events = events.iter().map(|(id, quarter)| event(id, *quarter));
+        let post = Post::Events(events.collect());
+        self.attempt_post(&post);
+        self.acknowledge_post(face, &post, "a token");
+        self.tokens.back().expect("just kept").clone()
+    }
+
     pub fn attempts(&mut self, tenant: &str, ids: &[&str]) {
         for id in ids {
             self.attempt(&item(tenant, id));
@@ -79,6 +98,22 @@ impl Read {
 
 pub fn count_of(tenant: &str) -> What {
     What::Counts(vec![tenant.to_owned()])
+}
+
+/// Usage by quarter-hour.
+pub fn usage_of(tenant: &str, measure: Measure, period: Range<u32>) -> Usage {
+    Usage {
+        tenant: tenant.to_owned(),
+        measure,
+        period,
+        step: Some(Step::Quarter),
+        is_listed: false,
+    }
+}
+
+pub fn usage(total: u64, buckets: &[u64]) -> Shown {
+    let buckets = buckets.to_vec();
+    Shown::Usage { total, buckets }
 }
 
 pub fn count(count: u64) -> Shown {

@@ -2,6 +2,8 @@
 //!
 //! Invariant: each text names what was shown and what must be shown.
 
+use std::ops::{Range, RangeInclusive};
+
 use thiserror::Error;
 
 /// A promise that an answer breaks.
@@ -41,4 +43,18 @@ pub enum Violation {
     PageTooLong { listed: usize, limit: usize },
     #[error("the next cursor {cursor} is not the page's last name")]
     WrongCursor { cursor: String },
+    #[error("{tenant}: {count} {measure} ids in the quarter-hours {span:?}, not {right:?}")]
+    WrongUsage {
+        tenant: String,
+        measure: &'static str,
+        span: Range<u32>,
+        count: u64,
+        right: RangeInclusive<u64>,
+    },
+    #[error("{tenant}: no events have the total {total} and the buckets {buckets:?}")]
+    WrongTotal {
+        tenant: String,
+        total: u64,
+        buckets: Vec<u64>,
+    },
 }

@@ -8,7 +8,9 @@ use headcount_rpc::messages::{
     BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest, Message,
     NodeCountsGroup, Request, SecretFile,
 };
-use headcount_rpc::{Answer, Contains, ContainsQuery, ListQuery, Listing, Status};
+use headcount_rpc::{
+    Answer, Contains, ContainsQuery, ListQuery, Listing, Scanned, Status, UsageQuery,
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -19,6 +21,8 @@ fuzz_target!(|bytes: &[u8]| {
     check::<Answer<Contains>>(bytes);
     check::<Request<ListQuery>>(bytes);
     check::<Answer<Listing>>(bytes);
+    check::<Request<UsageQuery>>(bytes);
+    check::<Answer<Scanned>>(bytes);
     check::<Status>(bytes);
     check::<Growth>(bytes);
     check::<SecretFile>(bytes);

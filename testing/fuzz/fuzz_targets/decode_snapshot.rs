@@ -1,7 +1,8 @@
 //! Decodes arbitrary bytes as a snapshot from a peer, in pieces of any size: decoding never panics,
 //! and the sizes of the pieces make no difference.
 //!
-//! Each input is tried unchanged, and as the contents of frames with correct checksums.
+//! Each input is tried unchanged, and as the contents of frames with correct checksums, in the
+//! version without sightings and in that with them.
 
 #![no_main]
 
@@ -10,7 +11,8 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     check(bytes);
-    check(&framed(bytes));
+    check(&framed(1, bytes));
+    check(&framed(2, bytes));
 });
 
 fn check(bytes: &[u8]) {
@@ -35,8 +37,8 @@ fn decode(bytes: &[u8], piece: usize) -> Result<Vec<Part>, SnapshotError> {
 
 /// A stream of frames with these contents, each preceded by two bytes of length. The checksum of
 /// the whole stream at its end is corrected too.
-fn framed(mut contents: &[u8]) -> Vec<u8> {
-    let mut out = b"HCSN\x01\0\0\0".to_vec();
+fn framed(version: u32, mut contents: &[u8]) -> Vec<u8> {
+    let mut out = [*b"HCSN", version.to_le_bytes()].concat();
     let mut number = 0_u64;
     while let Some((length, rest)) = contents.split_first_chunk::<2>() {
         let length = usize::from(u16::from_le_bytes(*length)).min(rest.len());

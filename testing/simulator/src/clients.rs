@@ -14,8 +14,9 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{RunningCoordinator, SimCluster};
+use crate::plan::Plan;
 use crate::world::World;
-use headcount_checker::{self as checker, Answer, Dice, Habits, Item, Read, api};
+use headcount_checker::{self as checker, Answer, Dated, Dice, Habits, Item, Post, Read, api};
 
 /// How many tenants there are. Few, so that several clients post to the same.
 const TENANTS: u64 = 4;
@@ -34,6 +35,24 @@ const PAUSE_MS: u64 = 400;
 const TORN_BODIES: u64 = 8;
 /// One client in this number that sends such a body disconnects after the first part.
 const DISCONNECTS: u64 = 4;
+/// In a run with events, how many of a hundred posts have events, and of as many reads are of usage.
+const EVENTS_PERCENT: u64 = 50;
+
+/// Whether the next request is about events. Without events, it draws no number.
+fn draws_events(plan: &Plan, dice: &mut Dice) -> bool {
+    plan.has_events && dice.below(100) < EVENTS_PERCENT
+}
+
+/// The content of a post, as the story shows it.
+fn named(post: &Post) -> String {
+    let item = |item: &Item| format!("{}/{}", item.tenant, item.id);
+    let event = |event: &Dated| format!("{}@{}", item(&event.item), event.quarter());
+    let named: Vec<_> = match post {
+        Post::Items(items) => items.iter().map(item).collect(),
+        Post::Events(events) => events.iter().map(event).collect(),
+    };
+    named.join(" ")
+}
 
 fn tenant(number: u64) -> String {
     format!("t{number}")
@@ -51,6 +70,7 @@ pub(crate) fn tenants() -> Vec<String> {
 
 /// How a client sends a body.
 struct Sending {
+    path: &'static str,
     body: Bytes,
     /// How much of it comes first.
     first: usize,
@@ -60,14 +80,16 @@ struct Sending {
 }
 
 impl Sending {
-    fn of(items: &[Item], dice: &mut Dice) -> Self {
-        let body = Bytes::from(api::body(items).to_string());
+    fn of(post: &Post, dice: &mut Dice) -> Self {
+        let (path, body) = api::request(post);
+        let body = Bytes::from(body.to_string());
         let is_torn = dice.below(TORN_BODIES) == 0;
         let first = match is_torn {
             true => dice.below(body.len() as u64) as usize,
             false => body.len(),
         };
         Self {
+            path,
             body,
             first,
             pause: Duration::from_millis(dice.below(PAUSE_MS)),
@@ -90,8 +112,8 @@ impl Sending {
     }
 }
 
-/// Posts items until the run is over.
-pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, faces: usize) {
+/// Posts items and events until the run is over.
+pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
     let world = &cluster.world;
     let mut dice = world.dice();
     while !world.is_over() {
@@ -102,9 +124,15 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, faces: usize)
                 id: id(&mut dice).to_string(),
             })
             .collect();
+        let items = match draws_events(plan, &mut dice) {
+            true => Post::Events(Vec::from_iter(
+                items.into_iter().map(|item| Dated::draw(&mut dice, item)),
+            )),
+            false => Post::Items(items),
+        };
         // Most clients retry, also at another coordinator; some give up.
         for _ in 0..=dice.below(4) {
-            let face = dice.below(faces as u64) as usize;
+            let face = dice.below(plan.coordinators as u64) as usize;
             let sending = Sending::of(&items, &mut dice);
             if post(&cluster, (client, face), &items, sending).await || world.is_over() {
                 break;
@@ -118,30 +146,25 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, faces: usize)
 async fn post(
     cluster: &SimCluster,
     (client, face): (usize, usize),
-    items: &[Item],
+    items: &Post,
     sending: Sending,
 ) -> bool {
     let world = &cluster.world;
     let Some(node) = cluster.coordinator(face) else {
         return false;
     };
-    for item in items {
-        world.ledger.lock().attempt(item);
-    }
+    world.ledger.lock().attempt_post(items);
     let limit = match sending.is_whole {
         true => POST_TIMEOUT,
         false => sending.pause,
     };
-    let posted = node.run(node.routes.post("/items", sending.parts()));
+    let posted = node.run(node.routes.post(sending.path, sending.parts()));
     let posted = timeout(limit, posted).await;
-    let named = items
-        .iter()
-        .map(|item| format!("{}/{}", item.tenant, item.id));
-    let named = named.collect::<Vec<_>>().join(" ");
+    let named = named(items);
     let answer = match posted {
         _ if !sending.is_whole => {
             // Nobody has the whole body, whatever becomes of the coordinator.
-            world.ledger.lock().refuse(items);
+            world.ledger.lock().refuse_post(items);
             if let Ok((200, _)) = posted {
                 world.violated(format_args!("half a body is accepted: {named}"));
             }
@@ -151,7 +174,7 @@ async fn post(
         Err(_) => "no answer in time".to_owned(),
         Ok(answer) => match accepted(world, &answer) {
             Ok(token) => {
-                world.ledger.lock().acknowledge(face, items, &token);
+                world.ledger.lock().acknowledge_post(face, items, &token);
                 world.tell(format_args!(
                     "writer {client} at {face}: {named}: acknowledged"
                 ));
@@ -159,7 +182,7 @@ async fn post(
             }
             Err(problem) => {
                 if api::is_rejection(&problem) {
-                    world.ledger.lock().refuse(items);
+                    world.ledger.lock().refuse_post(items);
                 }
                 problem["detail"].to_string()
             }
@@ -183,7 +206,7 @@ fn accepted(world: &World, (status, body): &(u16, Bytes)) -> Result<String, Valu
 }
 
 /// Reads until the run is over, and checks every answer.
-pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, faces: usize) {
+pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
     let world = &cluster.world;
     let mut dice = world.dice();
     let habits = Habits {
@@ -193,7 +216,7 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, faces: usize) 
     let mut next = None;
     while !world.is_over() {
         world.pause(PAUSE_MS).await;
-        let face = dice.below(faces as u64) as usize;
+        let face = dice.below(plan.coordinators as u64) as usize;
         let Some(node) = cluster.coordinator(face) else {
             next = None;
             continue;
@@ -201,7 +224,10 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, faces: usize) 
         let planned = next.take().filter(|read: &Read| read.face == face);
         let planned = planned.unwrap_or_else(|| {
             let ledger = world.ledger.lock();
-            habits.plan(&mut dice, &ledger, face, node.number)
+            match draws_events(plan, &mut dice) {
+                true => habits.plan_usage(&mut dice, &ledger, face, node.number),
+                false => habits.plan(&mut dice, &ledger, face, node.number),
+            }
         });
         let read = Read {
             life: node.number,

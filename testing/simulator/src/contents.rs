@@ -1,18 +1,21 @@
 //! What the stores of counters hold, compared with what clients know.
 //!
-//! Invariant: at the end every store has each acknowledged item, and no item that was never posted
-//! or always refused.
+//! Invariant: at the end every store has each acknowledged item and sighting, and none that was
+//! never posted or always refused.
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
+use std::collections::{HashMap, HashSet};
 
 use crate::cluster::SimCluster;
-use headcount_model::{ItemHash, TenantName};
+use crate::usage::quarter;
+use headcount_checker::Ledger;
+use headcount_model::{GroupName, ItemHash, TenantItems, TenantName};
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
 use headcount_store::verify::recount;
 
-/// The items that a store may have: the id of each, and whether the store must have it.
-type Expected = HashMap<(TenantName, ItemHash), (String, bool)>;
+/// The keys that a store may have: the id of each, and whether the store must have it.
+type Expected = HashMap<(GroupName, ItemHash), (String, bool)>;
 
 impl SimCluster {
     /// Whether a running counter has counted everything that was acknowledged.
@@ -21,8 +24,8 @@ impl SimCluster {
             return false;
         };
         let ledger = self.world.ledger.lock();
-        let mut items = ledger.acknowledged_items();
-        items.all(|(tenant, id)| has_item(&running.store, tenant, id) == Some(true))
+        let has = lookup(&running.store);
+        acknowledged(&ledger).all(|(group, id)| has(&group, id) == Some(true))
     }
 
     /// Checks the items of all stores, and that counts are the sums of their keys.
@@ -41,18 +44,55 @@ impl SimCluster {
 
     fn expected(&self) -> Expected {
         let ledger = self.world.ledger.lock();
-        let items = ledger.possible_items().filter_map(|(tenant, id, must)| {
-            let tenant = TenantName::new(tenant).ok()?;
-            Some(((tenant, ItemHash::of_id(id)), (id.to_owned(), must)))
-        });
-        items.collect()
+        let keys = possible(&ledger);
+        keys.map(|(group, id, must)| ((group, ItemHash::of_id(id)), (id.to_owned(), must)))
+            .collect()
     }
 }
 
-/// Whether a store has an item. `None` if it cannot be read.
-pub(crate) fn has_item(store: &DiskReader, tenant: &str, id: &str) -> Option<bool> {
-    let tenant = TenantName::new(tenant).ok()?;
-    store.contains(&tenant, &ItemHash::of_id(id)).ok()
+/// Every item and sighting that may count, as group and id, and whether it must.
+fn possible(ledger: &Ledger) -> impl Iterator<Item = (GroupName, &str, bool)> {
+    let name = |tenant| TenantName::new(tenant).expect("clients choose valid names");
+    let items = ledger.possible_items();
+    let items = items.map(move |(tenant, id, must)| (name(tenant).into(), id, must));
+    let sightings = ledger.possible_sightings();
+    items.chain(
+        sightings
+            .map(move |(tenant, id, at, must)| (name(tenant).sightings(quarter(at)), id, must)),
+    )
+}
+
+/// Every item and sighting that was acknowledged, as group and id.
+pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, &str)> {
+    possible(ledger).filter_map(|(group, id, must)| must.then_some((group, id)))
+}
+
+/// Tells whether a store has an item or a sighting; `None` if it cannot be read. A store looks up
+/// no single sighting, so all are read for the first one.
+pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<bool> {
+    let sightings = OnceCell::new();
+    move |group, id| {
+        let hash = ItemHash::of_id(id);
+        match group.clone().into_tenant() {
+            Some(tenant) => store.contains(&tenant, &hash).ok(),
+            None => {
+                let all = sightings.get_or_init(|| sightings_of(store)).as_ref()?;
+                Some(all.contains(&(group.clone(), hash)))
+            }
+        }
+    }
+}
+
+fn sightings_of(store: &DiskReader) -> Option<HashSet<(GroupName, ItemHash)>> {
+    let mut all = HashSet::new();
+    for group in store.snapshot().ok()?.items {
+        let TenantItems { tenant, hashes } = group.ok()?;
+        if !tenant.is_sightings() {
+            break;
+        }
+        all.extend(hashes.into_iter().map(|hash| (tenant.clone(), hash)));
+    }
+    Some(all)
 }
 
 /// Checks that the counts of a store are the sums of its keys.
@@ -79,8 +119,9 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
     if found == expected.values().filter(|(_, must)| *must).count() as u64 {
         return Ok(());
     }
-    let is_lost = |((tenant, hash), (_, must)): &(&(TenantName, ItemHash), &(String, bool))| {
-        *must && !store.contains(tenant, hash).unwrap_or(false)
+    let has = lookup(store);
+    let is_lost = |((group, _), (id, must)): &(&(GroupName, ItemHash), &(String, bool))| {
+        *must && has(group, id) != Some(true)
     };
     let lost = expected.iter().filter(is_lost);
     let mut lost: Vec<_> = lost

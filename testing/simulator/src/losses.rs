@@ -28,7 +28,7 @@ pub(crate) fn another_has_all(cluster: &SimCluster, name: &str) -> bool {
 }
 
 /// Whether a counter may lose its disk: some other one has everything that was acknowledged, every
-/// batch, and no fewer items. Only an operator can give up a batch that no counter has. An exact
+/// batch, and no fewer keys. Only an operator can give up a batch that no counter has. An exact
 /// answer may have shown an item that only this counter has, because its coordinator died before
 /// the other queues had the batch.
 pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
@@ -37,7 +37,7 @@ pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
 
 /// The same if the batches of `lost` need not survive.
 fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
-    let items = |name: &str| Some(cluster.running(name)?.store.committed().items());
+    let items = |name: &str| Some(cluster.running(name)?.store.committed().keys());
     let names = cluster.names().into_iter();
     let mut others = names.filter(|other| other != name);
     let Some(own) = items(name) else { return false };
@@ -86,7 +86,7 @@ async fn show_batch(cluster: &SimCluster, name: &str, face: usize, epoch: Epoch)
         let ledger = cluster.world.ledger.lock();
         let (tenant, id) = ledger.acknowledged_items().min()?;
         TenantItems {
-            tenant: TenantName::new(tenant).ok()?,
+            tenant: TenantName::new(tenant).ok()?.into(),
             hashes: [ItemHash::of_id(id)].into(),
         }
     };

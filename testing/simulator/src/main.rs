@@ -28,6 +28,7 @@ mod scenarios;
 mod steps;
 mod surroundings;
 mod twins;
+mod usage;
 mod world;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -66,6 +67,9 @@ struct Args {
     /// Run these named scenarios instead of drawn faults, in turn; all if none is named.
     #[arg(long, value_name = "NAME", num_args = 0.., conflicts_with_all = ["only", "quiet"])]
     scenarios: Option<Vec<Scenario>>,
+    /// Let clients also post events and read usage. A seed is another run with it.
+    #[arg(long)]
+    events: bool,
     /// Let nothing happen to the clusters, to measure how fast they are simulated.
     #[arg(long)]
     quiet: bool,
@@ -99,12 +103,14 @@ impl Args {
 
     fn plan(&self, seed: u64) -> Plan {
         let in_turn = |all: &[Scenario]| Plan::of(all[(seed % all.len() as u64) as usize], seed);
-        match self.scenarios.as_deref() {
+        let plan = match self.scenarios.as_deref() {
             Some([]) => in_turn(Scenario::value_variants()),
             Some(named) => in_turn(named),
             None if self.quiet => Plan::quiet(seed),
             None => Plan::draw(seed),
-        }
+        };
+        let has_events = self.events;
+        Plan { has_events, ..plan }
     }
 }
 
@@ -203,14 +209,14 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
     let plan = args.plan(seed);
     let scenario = plan.scenario.and_then(|it| it.to_possible_value());
     let scenario = scenario.map(|it| format!(" --scenarios {}", it.get_name()));
-    let scenario = scenario.unwrap_or_default();
+    let options = scenario.unwrap_or_default() + if args.events { " --events" } else { "" };
     let run = |plan: &Plan| match catch_unwind(AssertUnwindSafe(|| run::run(plan))) {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(_) => Ok(Outcome::panicked(plan)),
     };
     let outcome = run(&plan)?;
     if let Some(violation) = outcome.violation.as_ref().filter(|_| args.keep_going) {
-        return Err(format!("seed {seed} fails: {violation}{scenario}"));
+        return Err(format!("seed {seed} fails: {violation}{options}"));
     }
     if outcome.violation.is_some() {
         let fails = |plan: &Plan| run(plan).is_ok_and(|outcome| outcome.violation.is_some());
@@ -222,7 +228,7 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
         let violation = outcome.violation.unwrap_or_default();
         return Err(format!(
             "{}\n\nseed {seed} fails: {violation}\nrun it again: cargo xtask sim --seeds 1 \
-             --seed-base {seed}{scenario}",
+             --seed-base {seed}{options}",
             story.join("\n")
         ));
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::SimCluster;
-use crate::contents::has_item;
+use crate::contents::{acknowledged, lookup};
 use crate::hardship::NOTICED_MAX;
 use crate::machine::Death;
 use crate::moves::Tenure;
@@ -108,13 +108,8 @@ pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
     let (world, Some(running)) = (&cluster.world, cluster.running(name)) else {
         return;
     };
-    let owned = |(tenant, id): (&str, &str)| (tenant.to_owned(), id.to_owned());
-    let before: Vec<_> = world
-        .ledger
-        .lock()
-        .acknowledged_items()
-        .map(owned)
-        .collect();
+    let owned = |(group, id): (_, &str)| (group, id.to_owned());
+    let before: Vec<_> = acknowledged(&world.ledger.lock()).map(owned).collect();
     world.tell(format_args!("operator: asks {name} for a backup"));
     let prepared = running.supervisor.pause().clone().hold_up(async {
         let prepared = running.backups.prepare().await;
@@ -127,10 +122,10 @@ pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
         return;
     }
     // A store that cannot be read makes no backup.
-    let lacks =
-        |(tenant, id): &(String, String)| has_item(&running.store, tenant, id) == Some(false);
-    if let Some((tenant, id)) = before.into_iter().filter(lacks).min() {
-        world.violated(format_args!("the backup of {name} lacks {tenant}/{id}"));
+    let has = lookup(&running.store);
+    let lacks = |(group, id): &(_, String)| has(group, id) == Some(false);
+    if let Some((group, id)) = before.into_iter().filter(lacks).min() {
+        world.violated(format_args!("the backup of {name} lacks {group}/{id}"));
     }
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct Plan {
     pub queue_type: QueueType,
     /// How many posts can wait at a coordinator.
     pub waiting_posts_max: usize,
+    /// Whether clients also post events and read usage. No seed draws it, so that a seed without
+    /// events stays the run that was recorded.
+    pub has_events: bool,
     /// What happens instead of hardships.
     pub scenario: Option<Scenario>,
 }
@@ -66,7 +69,8 @@ impl fmt::Display for Plan {
             self.at_once,
             self.between_ms,
             self.hardships
-        )
+        )?;
+        f.write_str(if self.has_events { ", with events" } else { "" })
     }
 }
 
@@ -98,6 +102,7 @@ impl Plan {
                 _ => QueueType::Quorum,
             },
             waiting_posts_max: [2, 100][dice.below(2) as usize],
+            has_events: false,
             scenario: None,
         }
     }

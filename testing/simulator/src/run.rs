@@ -17,6 +17,7 @@ use crate::hardship::{befall, heal};
 use crate::moves::Tenure;
 use crate::plan::Plan;
 use crate::scenarios::Scenario;
+use crate::usage;
 use crate::world::{Outcome, World};
 use headcount_checker::{Consistency, Item, Page, Read, Shown, What};
 
@@ -133,9 +134,9 @@ async fn simulate(plan: Plan) -> Outcome {
         world.end();
     };
     let writers = 0..plan.writers;
-    let writers = writers.map(|client| clients::write(Arc::clone(&cluster), client, faces));
+    let writers = writers.map(|client| clients::write(Arc::clone(&cluster), client, &plan));
     let readers = 0..plan.readers;
-    let readers = readers.map(|client| clients::read(Arc::clone(&cluster), client, faces));
+    let readers = readers.map(|client| clients::read(Arc::clone(&cluster), client, &plan));
     let hardships = 0..plan.at_once;
     let hardships = hardships.map(|_| befall(Arc::clone(&cluster), &plan));
     tokio::join!(
@@ -147,11 +148,11 @@ async fn simulate(plan: Plan) -> Outcome {
     );
     if !world.has_failed() && plan.scenario.is_some_and(Scenario::loses_items) {
         // The counters must agree, but no longer with what clients know.
-        settle(&cluster, 0).await;
+        settle(&cluster, 0, &plan).await;
         cluster.check_tasks();
     } else if !world.has_failed() {
         heal(&cluster, faces).await;
-        settle(&cluster, faces).await;
+        settle(&cluster, faces, &plan).await;
         cluster.check_tasks();
         cluster.verify();
     }
@@ -159,10 +160,14 @@ async fn simulate(plan: Plan) -> Outcome {
 }
 
 /// Waits until all is well, and checks it.
-async fn settle(cluster: &SimCluster, faces: usize) {
+async fn settle(cluster: &SimCluster, faces: usize, plan: &Plan) {
     let deadline = Instant::now() + HEALING_MAX;
     loop {
-        match is_settled(cluster, faces).await {
+        let mut settled = is_settled(cluster, faces).await;
+        if settled.is_ok() && plan.has_events {
+            settled = usage::is_settled(cluster, faces).await;
+        }
+        match settled {
             Ok(()) => return cluster.world.tell("all is well"),
             Err(why) if Instant::now() >= deadline => {
                 let limit = HEALING_MAX.as_secs();
@@ -205,7 +210,7 @@ async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
                 after: None,
                 timeout_ms: 5_000,
             };
-            let total = check_last(cluster, &node, read).await?;
+            let total = total(&check_last(cluster, &node, read).await?);
             if total.is_some_and(|total| Some(&total) != first) {
                 return Err(format!(
                     "{total:?} items are counted, and counters have {first:?}"
@@ -236,12 +241,12 @@ fn last_reads(cluster: &SimCluster) -> Vec<(What, Consistency)> {
     reads
 }
 
-/// Sends a read that must be answered exactly. Returns the sum of the counts, if it has any.
-async fn check_last(
+/// Sends a read that must be answered exactly. Returns what it shows.
+pub(crate) async fn check_last(
     cluster: &SimCluster,
     node: &RunningCoordinator,
     read: Read,
-) -> Result<Option<u64>, String> {
+) -> Result<Shown, String> {
     let begun = cluster.world.ledger.lock().begin(read);
     let answer = clients::answer(&cluster.world, node, &begun.read).await?;
     if !answer.exact {
@@ -252,9 +257,14 @@ async fn check_last(
     if let Err(violation) = judged {
         cluster.world.violated(violation);
     }
-    Ok(match answer.shown {
+    Ok(answer.shown)
+}
+
+/// The sum of the counts of an answer, if it has any.
+fn total(shown: &Shown) -> Option<u64> {
+    match shown {
         Shown::Counts(counts) => Some(counts.iter().sum()),
         Shown::Page { tenants, .. } => Some(tenants.iter().map(|(_, count)| count).sum()),
-        Shown::Item { .. } => None,
-    })
+        Shown::Item { .. } | Shown::Usage { .. } => None,
+    }
 }

@@ -16,9 +16,11 @@ use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
 use headcount_log::wire;
 use headcount_model::{
-    AcceptanceEffect, Batch, Epoch, ItemHash, LossId, Partition, Requirement, TenantName,
+    AcceptanceEffect, Batch, Epoch, GroupName, ItemHash, LossId, Partition, Requirement, Usage,
 };
-use headcount_rpc::{Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica};
+use headcount_rpc::{
+    Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica, Scanned, UsageQuery,
+};
 use headcount_store::StoreReader;
 
 /// More losses than one incarnation of a counter reports.
@@ -50,11 +52,11 @@ pub(crate) struct Witnessed {
     repaired: HashSet<LossId>,
 }
 
-/// The items of the batches that the last answer of a counter covered.
+/// The items and sightings of the batches that the last answer of a counter covered.
 #[derive(Default)]
 pub(crate) struct CoveredItems {
     batches: Requirement,
-    items: HashMap<TenantName, HashSet<ItemHash>>,
+    items: HashMap<GroupName, HashSet<ItemHash>>,
 }
 
 impl CoveredItems {
@@ -62,9 +64,16 @@ impl CoveredItems {
     fn excess(&self, query: &dyn Any, value: &dyn Any) -> Option<String> {
         if let Some(ContainsQuery { tenant, hash }) = query.downcast_ref()
             && value.downcast_ref() == Some(&Contains { counted: true })
-            && !self.items.get(tenant).is_some_and(|all| all.contains(hash))
+            && !self
+                .items
+                .get(tenant.as_str())
+                .is_some_and(|all| all.contains(hash))
         {
             return Some("an answer shows an item that it does not cover".to_owned());
+        }
+        if let Some((query, Scanned::Usage(each))) = query.downcast_ref().zip(value.downcast_ref())
+        {
+            return self.excess_usage(query, each);
         }
         let counts = query
             .downcast_ref::<CountsQuery>()
@@ -79,10 +88,30 @@ impl CoveredItems {
         let mut all = counts.chain(page.map(|(tenant, counts)| (tenant, counts)));
         all.find_map(|(tenant, counts)| {
             let shown = counts.iter().sum::<u64>();
-            let covered = self.items.get(tenant).map_or(0, HashSet::len) as u64;
+            let covered = self.items.get(tenant.as_str()).map_or(0, HashSet::len) as u64;
             (shown > covered)
                 .then(|| format!("an answer counts {shown} items of {tenant} and covers {covered}"))
         })
+    }
+
+    fn excess_usage(&self, query: &UsageQuery, each: &[Usage]) -> Option<String> {
+        let read = query.period().read_by(query.measure());
+        query
+            .tenants()
+            .iter()
+            .zip(each)
+            .find_map(|(tenant, usage)| {
+                let groups = tenant.sightings(read.start)..tenant.sightings(read.end);
+                let covered = self
+                    .items
+                    .iter()
+                    .filter(|(group, _)| groups.contains(group));
+                let covered = covered.map(|(_, hashes)| hashes.len() as u64).sum::<u64>();
+                let shown = usage.sightings;
+                (shown > covered).then(|| {
+                    format!("an answer has {shown} sightings of {tenant} and covers {covered}")
+                })
+            })
     }
 }
 
@@ -117,8 +146,11 @@ impl Published {
             let batches = all.get(&(partition, epoch)).into_iter().flatten();
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
             for items in batches.flat_map(|batch| batch.tenants()) {
-                let hashes = known.items.entry(items.tenant.clone()).or_default();
-                hashes.extend(items.hashes.iter().copied());
+                // An event is an item too.
+                for group in [items.tenant.clone(), items.tenant.tenant().into()] {
+                    let hashes = known.items.entry(group).or_default();
+                    hashes.extend(items.hashes.iter().copied());
+                }
             }
         }
         known.batches.union_with(&added);

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use headcount_checker::Consistency;
 use headcount_checker::history::{Event, Replay};
+use headcount_checker::{Consistency, Shown};
 
 use crate::faults::Kind;
 use crate::history::{Entry, Line, Start, read};
@@ -61,7 +61,11 @@ pub(crate) struct Analysis {
     pub posts: u64,
     /// The number of distinct items that were acknowledged.
     pub items: u64,
+    /// The number of distinct sightings that were acknowledged.
+    pub sightings: u64,
     pub exact_reads: u64,
+    /// Those of them that were of usage.
+    pub exact_usage_reads: u64,
     pub other_reads: u64,
     /// Items that a node lacked at the end, and items that it counted too much.
     pub lost: u64,
@@ -88,6 +92,8 @@ pub(crate) fn analyse(path: &Path) -> Analysis {
         let tenants = replay.ledger.tenants();
         let items = tenants.map(|(tenant, _)| replay.ledger.acknowledged(tenant));
         analysis.items = items.sum();
+        let sightings = replay.ledger.possible_sightings();
+        analysis.sightings = sightings.filter(|(.., must)| *must).count() as u64;
     }
     analysis
 }
@@ -158,7 +164,7 @@ impl Analysis {
             self.seconds.resize(second + 1, Second::default());
         }
         match event {
-            Event::Acknowledged { .. } => {
+            Event::Acknowledged { .. } | Event::AcknowledgedEvents { .. } => {
                 self.note_pause(ms);
                 self.last.write_ms = ms;
                 self.posts += 1;
@@ -174,6 +180,7 @@ impl Analysis {
                     self.last.strong_read_ms = ms;
                 }
                 self.exact_reads += 1;
+                self.exact_usage_reads += u64::from(matches!(answer.shown, Shown::Usage { .. }));
                 self.seconds[second].exact_reads += 1;
             }
             Event::Judged { .. } => self.other_reads += 1,
@@ -200,8 +207,8 @@ impl Analysis {
 
 #[cfg(test)]
 mod tests {
+    use headcount_checker::Ledger;
     use headcount_checker::samples::{count, count_of};
-    use headcount_checker::{Ledger, Shown};
 
     use super::*;
 

@@ -78,6 +78,13 @@ fn text(analysis: &Analysis, plot: &str) -> String {
                 analysis.exact_reads, analysis.other_reads
             ),
         ),
+        (
+            "events",
+            format!(
+                "{} sightings, {} exact answers about usage",
+                analysis.sightings, analysis.exact_usage_reads
+            ),
+        ),
         ("**lost items**", compared(analysis, analysis.lost)),
         ("**doubled items**", compared(analysis, analysis.doubled)),
         (

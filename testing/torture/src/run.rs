@@ -202,6 +202,9 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     if !is_left_out(&Kind::Upgraded) {
         nemesis::upgrade(&mut scene, history).await;
     }
+    // Not earlier: a node of the earlier release has no such routes.
+    scene.load.add_events();
+    scene.load.flows().await;
     nemesis::torment(&mut scene, &possible, deadline, history).await;
     history.note(Entry::FaultsAreOver);
     println!("all faults are over; checking every node");

@@ -118,7 +118,7 @@ impl Bench {
     fn fate(&self, name: &str, killer: &Killer) -> Result<Fate, String> {
         let options = match killer {
             Killer::Test(_) => Vec::new(),
-            Killer::Simulator(seeds) => simulation(*seeds, FIRST_SEED),
+            Killer::Simulator(seeds, _) => simulation(*seeds, FIRST_SEED),
         };
         let Err(why) = self.logged(name, self.cargo(killer).args(options)) else {
             return Ok(Fate::Survived);
@@ -158,7 +158,7 @@ impl Bench {
         let mut cargo = self.cargo(killer);
         match killer {
             Killer::Test(_) => cargo.arg("--no-run"),
-            Killer::Simulator(_) => cargo.args(["--seeds", "0"]),
+            Killer::Simulator(..) => cargo.args(["--seeds", "0"]),
         };
         self.logged(name, &mut cargo)
     }
@@ -175,10 +175,11 @@ impl Bench {
                 .args(arguments)
                 .current_dir(&self.scratch.tree),
             // Its directory has the compiler's flags that it needs.
-            Killer::Simulator(_) => cargo
+            Killer::Simulator(_, options) => cargo
                 .args(["run", "--release", "--locked", "--target-dir"])
                 .arg(self.target.join("simulator"))
                 .arg("--")
+                .args(options)
                 .current_dir(self.scratch.tree.join("testing/simulator")),
         };
         cargo

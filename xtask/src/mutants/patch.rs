@@ -16,8 +16,8 @@ const SEEDS: u64 = 2_000;
 pub enum Killer {
     /// `cargo test` with these arguments.
     Test(Vec<String>),
-    /// The simulator, with this number of seeds.
-    Simulator(u64),
+    /// The simulator, with this number of seeds and these further options.
+    Simulator(u64, Vec<String>),
 }
 
 /// A seeded fault.
@@ -55,7 +55,7 @@ pub fn read(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
             let parsed = parse(name, &text);
             let wrong = format!(
                 "{DIRECTORY}/{name}.patch: begin with the fault, then `Breaks: …`, then `Killer: \
-                 sim [SEEDS]` or `Killer: test ARGUMENTS`"
+                 sim [SEEDS [OPTIONS]]` or `Killer: test ARGUMENTS`"
             );
             mutants.push(parsed.ok_or(wrong)?);
         }
@@ -66,7 +66,7 @@ pub fn read(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     {
         return Err(format!("there is no {DIRECTORY}/{missing}.patch"));
     }
-    let is_simulated = |mutant: &Mutant| matches!(mutant.killer, Killer::Simulator(_));
+    let is_simulated = |mutant: &Mutant| matches!(mutant.killer, Killer::Simulator(..));
     mutants.sort_by_cached_key(|it| (is_simulated(it), it.files.clone(), it.name.clone()));
     Ok(mutants)
 }
@@ -81,6 +81,7 @@ fn parse(name: &str, text: &str) -> Option<Mutant> {
             killer
                 .next()
                 .map_or(Some(SEEDS), |seeds| seeds.parse().ok())?,
+            killer.map(str::to_owned).collect(),
         ),
         "test" => Killer::Test(killer.map(str::to_owned).collect()),
         _ => return None,
@@ -114,8 +115,10 @@ mod tests {
             let text = text.replace("test --lib a", killer);
             parse("a", &text).map(|mutant| mutant.killer)
         };
-        assert_eq!(killer("sim"), Some(Killer::Simulator(SEEDS)));
-        assert_eq!(killer("sim 9"), Some(Killer::Simulator(9)));
+        assert_eq!(killer("sim"), Some(Killer::Simulator(SEEDS, vec![])));
+        assert_eq!(killer("sim 9"), Some(Killer::Simulator(9, vec![])));
+        let with_events = Killer::Simulator(9, vec!["--events".into()]);
+        assert_eq!(killer("sim 9 --events"), Some(with_events));
         assert_eq!(killer("sim many"), None);
         assert_eq!(killer("nobody"), None);
         assert_eq!(parse("a", &text.replace("Breaks: ", "")), None);

@@ -49,7 +49,7 @@ pub fn finder(killer: &Killer, output: &str) -> Option<Finder> {
             let name = name.split(" - ").next().unwrap_or(name);
             Some(Finder::Test(name.to_owned()))
         }),
-        Killer::Simulator(_) => output.lines().find_map(|line| {
+        Killer::Simulator(..) => output.lines().find_map(|line| {
             let mut words = line.strip_prefix("seed ")?.split(' ');
             let seed = words.next()?.parse().ok()?;
             let is_failure = words.next().is_some_and(|word| word != "holds");
@@ -120,7 +120,7 @@ mod tests {
             finder(&test, "error: could not compile\ntest a ... ok"),
             None
         );
-        let simulator = Killer::Simulator(9);
+        let simulator = Killer::Simulator(9, vec![]);
         let failed = "seeds 1 to 9\n  0.1 seed 3: 2 coordinators\nseed 4 fails: it is wrong\n";
         assert_eq!(finder(&simulator, failed), Some(Finder::Seed(4)));
         let differs = "seed 50 does not repeat: None";
@@ -133,7 +133,7 @@ mod tests {
             name: name.into(),
             fault: "It is wrong.".into(),
             breaks: "a promise.".into(),
-            killer: Killer::Simulator(9),
+            killer: Killer::Simulator(9, vec![]),
             files: Vec::new(),
         };
         let judged = |name, fate| {

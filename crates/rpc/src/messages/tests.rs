@@ -10,11 +10,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     Answer, ColdEpochs, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
-    QueryError, ReadRequirement, Revision, Status, TenantRange,
+    QueryError, ReadRequirement, Revision, Scanned, Status, TenantRange, UsageQuery,
 };
 use headcount_model::{
-    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Partition, PartitionCounts, Requirement,
-    SEQUENCE_MAX, Sequences, TenantName,
+    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Measure, Partition, PartitionCounts, Period,
+    Quarter, Requirement, SEQUENCE_MAX, Sequences, TenantName, Usage,
 };
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -100,6 +100,17 @@ fn counts() -> impl Strategy<Value = Result<Answer<Vec<PartitionCounts>>, QueryE
         1 => any::<String>().prop_map(|detail| Err(QueryError::Store(detail))),
         1 => any::<String>().prop_map(|detail| Err(QueryError::Unreachable(detail))),
     ]
+}
+
+fn usage_query() -> impl Strategy<Value = UsageQuery> {
+    let boundaries = prop::collection::vec(0..=Quarter::LAST.number(), 2..6);
+    let measure = prop_oneof![Just(Measure::Distinct), Just(Measure::New)];
+    let tenants = prop::collection::btree_set(tenant(), 0..4);
+    (tenants, boundaries, measure).prop_map(|(tenants, mut boundaries, measure)| {
+        boundaries.sort_unstable();
+        let period = Period::new(boundaries.into_iter().filter_map(Quarter::new).collect());
+        UsageQuery::new(Vec::from_iter(tenants), period.expect("valid"), measure).expect("valid")
+    })
 }
 
 fn there_and_back<M: Message>(message: &M) -> M {
@@ -193,6 +204,30 @@ proptest! {
     }
 
     #[test]
+    fn usage_survives_the_round_trip_and_fits_its_query_only(
+        query in usage_query(),
+        requirement in requirement(),
+        coverage in coverage(),
+        (total, count, sightings) in any::<(u64, u64, u64)>(),
+    ) {
+        let request = Request { query: query.clone(), requirement };
+        prop_assert_eq!(there_and_back(&request), request);
+        let answer = |value| Answer { coverage: coverage.clone(), value };
+        let of = |tenants, buckets| {
+            let usage = Usage { total, buckets: vec![count; buckets], sightings };
+            answer(Scanned::Usage(vec![usage; tenants]))
+        };
+        let (tenants, buckets) = (query.tenants().len(), query.period().buckets());
+        let refusal = answer(Scanned::TooLarge { sightings, sightings_max: total });
+        for right in [of(tenants, buckets), refusal] {
+            prop_assert!(query.fits(&right));
+            prop_assert_eq!(there_and_back(&right), right);
+        }
+        prop_assert!(!query.fits(&of(tenants + 1, buckets)));
+        prop_assert_eq!(query.fits(&of(tenants, buckets + 1)), tenants == 0);
+    }
+
+    #[test]
     fn any_bytes_are_refused_or_read_without_a_panic(
         bytes: Vec<u8>,
         group in prop::collection::vec(counts(), 0..3),
@@ -209,6 +244,8 @@ proptest! {
             let _ = Request::<ListQuery>::decode(bytes);
             let _ = Answer::<Contains>::decode(bytes);
             let _ = Answer::<Listing>::decode(bytes);
+            let _ = Request::<UsageQuery>::decode(bytes);
+            let _ = Answer::<Scanned>::decode(bytes);
             let _ = Status::decode(bytes);
             let _ = LossPlan::decode(bytes);
             let _ = LossRequest::decode(bytes);
@@ -240,6 +277,36 @@ fn the_json_is_as_documented() {
         epoch = epoch
     );
     assert_eq!(text, expected);
+}
+
+#[test]
+fn a_query_for_usage_beyond_its_rules_is_refused() {
+    let decodes = |tenants: &str, period: &str, measure: &str| {
+        let demand = r#"{"requirement":[],"barriers":[],"wait_ms":0,"whole_position":false}"#;
+        let text = format!(
+            r#"{{"tenants":{tenants},"period":{period},"measure":"{measure}","demand":{demand}}}"#
+        );
+        Request::<UsageQuery>::decode(text.as_bytes()).is_ok()
+    };
+    let two = r#"["a","b"]"#;
+    assert!(decodes(two, "[1,1,16777215]", "new"));
+    assert!(!decodes(two, "[1,2]", "sum"));
+    for tenants in [r#"["b","a"]"#, r#"["a","a"]"#, r#"["\u0010a\u00010000"]"#] {
+        assert!(!decodes(tenants, "[1,2]", "new"), "{tenants}");
+    }
+    let most = format!("{:?}", Vec::from_iter(0..=10_000));
+    let too_many = format!("{:?}", Vec::from_iter(0..=10_001));
+    for period in ["[]", "[1]", "[2,1]", "[1,16777216]", &too_many] {
+        assert!(!decodes(two, period, "new"), "{period}");
+    }
+    let names = |count| {
+        format!(
+            "{:?}",
+            Vec::from_iter((0..count).map(|n| format!("{n:02}")))
+        )
+    };
+    assert!(decodes(&names(10), &most, "distinct"));
+    assert!(!decodes(&names(11), &most, "distinct"));
 }
 
 /// Other requests and answers have the form that every release knows.

@@ -13,9 +13,12 @@ use super::sample::{ITEMS, count, open, tenant};
 use super::sim_disk::SimFiles;
 use crate::fs::vfs::Files;
 use crate::state::frames;
+use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
-use headcount_model::{Generation, ItemHash, KeptGeneration, Position};
+use headcount_model::{
+    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Position, Quarter,
+};
 
 /// Names and contents of a store's files.
 pub type StoreFiles = Vec<(String, Vec<u8>)>;
@@ -183,6 +186,30 @@ fn seal_blocks(bytes: &mut [u8], run: u64, end: usize) {
     }
 }
 
+/// Adds sightings, and scans them together with what the runs have.
+fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
+    let boundaries = Vec::from_iter((1..4).filter_map(Quarter::new));
+    let tenants = Vec::from_iter((0..3).filter_map(tenant));
+    for (tenant, quarter) in tenants.iter().zip(&boundaries) {
+        let hashes = Vec::from_iter((0..ITEMS / 4).map(|item| ItemHash::of_id(&item.to_string())));
+        store.insert(Partition(0), tenant, &hashes)?;
+        store.insert(Partition(0), &tenant.sightings(*quarter), &hashes)?;
+        store.commit()?;
+    }
+    store.settle()?;
+    let Some(period) = Period::new(boundaries) else {
+        return Ok(());
+    };
+    let asked = UsageOf {
+        tenants,
+        period,
+        measure: Measure::New,
+    };
+    let reader = store.reader();
+    let scan = reader.usage(&reader.committed(), &asked);
+    scan.finish()?.finish().map(drop)
+}
+
 /// Opens a store with these files, reads all of it, adds to it in every way, and opens it again.
 ///
 /// # Errors
@@ -209,6 +236,7 @@ pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
     for item in ITEMS..2 * ITEMS {
         count(&mut store, item)?;
     }
+    date_and_scan(&mut store)?;
     store.begin_ingest()?;
     for item in (0..3 * ITEMS).step_by(5) {
         if let Some(tenant) = tenant(item) {
@@ -218,12 +246,12 @@ pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
     store.finish_ingest(&Position::default(), true)?;
     renew(&mut store, 2)?;
     store.settle()?;
-    let items = reader.committed().items();
+    let keys = reader.committed().keys();
     drop((store, reader));
     let reopened = open(&sim)?;
     assert_eq!(
-        reopened.reader().committed().items(),
-        items,
+        reopened.reader().committed().keys(),
+        keys,
         "the store opens at its last state"
     );
     reopened.close()

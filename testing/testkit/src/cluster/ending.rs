@@ -1,11 +1,14 @@
 //! The final checks of a load: the cluster has exactly the posted items, whichever node answers.
 //!
 //! Invariant: every coordinator, and every running counter alone, returns the same counts, the same
-//! items and the same pages. With partitions, so do the counters without any one of them.
+//! items, the same pages and the same usage. With partitions, so do the counters without any one of
+//! them.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::checker::Ledger;
+use crate::checker::{Ledger, Shown, Usage, What, api};
 use crate::cluster::Cluster;
 use crate::node::run;
 use crate::wait;
@@ -30,7 +33,7 @@ pub struct Difference {
 /// the ledger.
 ///
 /// # Panics
-/// If the counts are right, and an item or a page is not.
+/// If the counts are right, and an item, a page or usage is not.
 #[must_use]
 pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Difference> {
     let mut found = differences_of_coordinators(cluster, ledger).await;
@@ -183,7 +186,36 @@ async fn difference(
         cursor = format!("&cursor={next}");
     }
     assert_eq!(listed, tenants, "{who}");
+    check_usage(cluster, coordinator, &options, ledger, who).await;
     None
+}
+
+/// Asserts that every bucket of the tenants with events is that of the model.
+async fn check_usage(
+    cluster: &mut Cluster,
+    coordinator: usize,
+    options: &str,
+    ledger: &Ledger,
+    who: &str,
+) {
+    let dated = ledger.possible_sightings().map(|(tenant, ..)| tenant);
+    for usage in BTreeSet::from_iter(dated)
+        .into_iter()
+        .flat_map(Usage::all_of)
+    {
+        let path = api::usage_path(&usage) + options;
+        let json = exact(cluster, coordinator, &path).await;
+        let shown = api::parse(&json, &What::Usage(usage.clone())).map(|answer| answer.shown);
+        assert_eq!(shown, Some(ledger.model(&usage)), "{who}: {path}");
+        if let Some(Shown::Usage { total, .. }) = shown.filter(|_| usage.is_all_new()) {
+            let count = ledger.attempted(&usage.tenant);
+            assert_eq!(
+                total + ledger.undated(&usage.tenant),
+                count,
+                "{who}: {path}"
+            );
+        }
+    }
 }
 
 impl Cluster {

@@ -68,6 +68,11 @@ impl Load {
         }
     }
 
+    /// From now on clients also post events and read usage. Every node must know them.
+    pub fn add_events(&self) {
+        self.world.has_events.store(true, Ordering::SeqCst);
+    }
+
     /// The number of exact answers to these clients so far.
     pub fn exact_probes(&self) -> u64 {
         self.world.exact_probes.load(Ordering::SeqCst)
@@ -91,13 +96,15 @@ impl Load {
     pub async fn flows_within(&mut self, limit: Duration) {
         let posts = self.acknowledged() + 20;
         let before = self.exact_reads();
+        let usage = before.usage + u64::from(self.world.has_events.load(Ordering::SeqCst));
         wait::until_within(
             "posts that are acknowledged and exact reads",
             limit,
             async || {
                 self.fail_early();
                 let reads = self.exact_reads();
-                match self.acknowledged() >= posts && reads.is_beyond(&before, 3) {
+                let are_exact = reads.is_beyond(&before, 3) && reads.usage >= usage;
+                match self.acknowledged() >= posts && are_exact {
                     true => Ok(()),
                     false => Err(format!(
                         "{} of {posts} posts, {reads:?} after {before:?}",
@@ -156,9 +163,9 @@ impl Load {
             *world.exact_reads.lock()
         );
         let faces = cluster.faces().len();
-        for (turn, items) in left.iter().enumerate() {
+        for (turn, post) in left.iter().enumerate() {
             wait::until("the end of the retries", async || {
-                match world.post(turn % faces, items).await {
+                match world.post(turn % faces, post).await {
                     true => Ok(()),
                     false => Err("not acknowledged"),
                 }

@@ -1,7 +1,7 @@
 //! The clients and readers of a load.
 //!
-//! Invariant: the checker ([`crate::checker`]) accepts every answer, for counts, single items and
-//! pages of tenants.
+//! Invariant: the checker ([`crate::checker`]) accepts every answer, for counts, single items,
+//! pages of tenants and usage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use reqwest::{Client, StatusCode};
 
-use crate::checker::{self, CERTAIN_MS, Consistency, Dice, Done, Habits, Item, Ledger, What};
+use crate::checker::{
+    self, CERTAIN_MS, Consistency, Dated, Dice, Done, Habits, Item, Ledger, Post, What,
+};
 use crate::node::{ApiResponse, client_builder};
 use crate::process::Face;
 
@@ -25,6 +27,15 @@ const BATCH_ITEMS_MAX: u64 = 40;
 /// One in this number of posts has an item of a new tenant.
 const POSTS_PER_TENANT: u64 = 100;
 
+/// In a load with events, one in this number of posts has events, and one in as many reads is of
+/// usage. The checker reads all sightings of a tenant for each answer.
+const EVENTS_ONE_IN: u64 = 6;
+
+const BATCH_EVENTS_MAX: u64 = 4;
+
+/// The number of ids of a tenant that have events at many times.
+const REGULARS: u64 = 50;
+
 /// Timeout of one request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(6);
 
@@ -37,6 +48,7 @@ pub struct ExactReads {
     pub counts: u64,
     pub items: u64,
     pub pages: u64,
+    pub usage: u64,
 }
 
 impl ExactReads {
@@ -45,10 +57,11 @@ impl ExactReads {
             What::Counts(_) => self.counts += 1,
             What::Item(_) => self.items += 1,
             What::Page(_) => self.pages += 1,
+            What::Usage(_) => self.usage += 1,
         }
     }
 
-    /// Whether each number has grown by at least `more`.
+    /// Whether each number that every load has, so all but usage, has grown by at least `more`.
     pub fn is_beyond(&self, before: &Self, more: u64) -> bool {
         self.counts >= before.counts + more
             && self.items >= before.items + more
@@ -66,7 +79,9 @@ pub struct World {
     /// The number of tenants that have appeared.
     appeared: AtomicU64,
     /// Posts that their clients gave up. They are posted again at the end.
-    pub left: Mutex<Vec<Vec<Item>>>,
+    pub left: Mutex<Vec<Post>>,
+    /// Whether clients also post events and read usage.
+    pub has_events: AtomicBool,
     pub posts_acknowledged: AtomicU64,
     pub exact_reads: Mutex<ExactReads>,
     pub exact_probes: AtomicU64,
@@ -92,6 +107,7 @@ impl World {
             },
             appeared: AtomicU64::new(TENANTS_HOT),
             left: Mutex::new(Vec::new()),
+            has_events: AtomicBool::new(false),
             posts_acknowledged: AtomicU64::new(0),
             exact_reads: Mutex::default(),
             exact_probes: AtomicU64::new(0),
@@ -99,8 +115,31 @@ impl World {
         }
     }
 
+    fn draws_events(&self, dice: &mut Dice) -> bool {
+        self.has_events.load(Ordering::SeqCst) && dice.below(EVENTS_ONE_IN) == 0
+    }
+
+    /// Events of new ids, of ids that were posted without a time, and of ids with other times.
+    fn make_events(&self, dice: &mut Dice) -> Vec<Dated> {
+        let mut ledger = self.ledger.lock();
+        let events = (0..=dice.below(BATCH_EVENTS_MAX)).map(|_| {
+            let tenant = tenant(dice.below(TENANTS_HOT));
+            let attempted = ledger.attempted(&tenant);
+            let number = match dice.below(3) {
+                0 => attempted,
+                1 => dice.below(attempted + 1),
+                _ => dice.below(REGULARS).min(attempted),
+            };
+            let id = format!("i{number}");
+            let event = Dated::draw(dice, Item { tenant, id });
+            ledger.attempt_event(&event);
+            event
+        });
+        events.collect()
+    }
+
     /// New items, items that were posted before, or both.
-    fn make_post(&self, dice: &mut Dice) -> Vec<Item> {
+    fn make_items(&self, dice: &mut Dice) -> Vec<Item> {
         let size = match dice.below(2) {
             0 => 1,
             _ => 1 + dice.below(BATCH_ITEMS_MAX),
@@ -133,14 +172,15 @@ impl World {
     }
 
     /// Posts items and records the answer. Returns whether they were acknowledged.
-    pub async fn post(&self, face: usize, items: &[Item]) -> bool {
+    pub async fn post(&self, face: usize, post: &Post) -> bool {
         let Some(url) = self.faces[face].url() else {
             return false;
         };
+        let (path, body) = checker::api::request(post);
         let sent = self
             .http
-            .post(format!("{url}/items"))
-            .json(&checker::api::body(items))
+            .post(format!("{url}{path}"))
+            .json(&body)
             .timeout(REQUEST_LIMIT);
         let Ok(answer) = ApiResponse::try_of(sent).await else {
             return false;
@@ -156,7 +196,7 @@ impl World {
             return false;
         }
         let token = answer.json["token"].as_str().expect("a token");
-        self.ledger.lock().acknowledge(face, items, token);
+        self.ledger.lock().acknowledge_post(face, post, token);
         self.posts_acknowledged.fetch_add(1, Ordering::SeqCst);
         true
     }
@@ -171,16 +211,19 @@ impl World {
     /// Posts some items until they are acknowledged, or gives them up.
     pub async fn post_once(self: Arc<Self>) {
         let mut dice = Dice::new();
-        let items = self.make_post(&mut dice);
+        let post = match self.draws_events(&mut dice) {
+            true => Post::Events(self.make_events(&mut dice)),
+            false => Post::Items(self.make_items(&mut dice)),
+        };
         let gives_up = dice.below(2) == 0;
         loop {
             // A retry may go to another coordinator.
             let face = self.post_to[dice.below(self.post_to.len() as u64) as usize];
-            if self.post(face, &items).await {
+            if self.post(face, &post).await {
                 return;
             }
             if gives_up || self.done.load(Ordering::SeqCst) {
-                self.left.lock().push(items);
+                self.left.lock().push(post);
                 return;
             }
             tokio::time::sleep(PACE * 10).await;
@@ -203,7 +246,10 @@ impl World {
         };
         let mut next = Some({
             let ledger = self.ledger.lock();
-            self.habits.plan(&mut dice, &ledger, face, life)
+            match self.draws_events(&mut dice) {
+                true => self.habits.plan_usage(&mut dice, &ledger, face, life),
+                false => self.habits.plan(&mut dice, &ledger, face, life),
+            }
         });
         while let Some(read) = next.take()
             && !self.done.load(Ordering::SeqCst)
@@ -229,8 +275,9 @@ impl World {
                 ledger.attempt(&item);
                 item
             };
-            if !self.post(post_to, std::slice::from_ref(&item)).await {
-                self.left.lock().push(vec![item]);
+            let post = Post::Items(vec![item.clone()]);
+            if !self.post(post_to, &post).await {
+                self.left.lock().push(post);
                 continue;
             }
             let Some((life, _)) = self.faces[ask].life() else {
