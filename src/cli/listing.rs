@@ -74,7 +74,7 @@ pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
     shown.collect()
 }
 
-/// A name as a field of CSV. `csvField` of the dashboard's `tenants.js` has the same rules.
+/// A name as a field of CSV. `csvField` of the dashboard's `csv.js` has the same rules.
 pub(super) fn csv_field(name: &str) -> Cow<'_, str> {
     // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
     let start = name.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());

@@ -5,6 +5,9 @@ browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line be
 browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             writes the pictures of the README
+browser.py usage URL                    an empty service without keys
+browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
+browser.py usage-pictures URL DIR       posts events to an empty service, and writes the pictures of usage
 """
 
 import json
@@ -13,7 +16,8 @@ import signal
 import sys
 import urllib.request
 
-from axe_playwright_python.sync_playwright import Axe
+from browser_usage import run_usage, run_usage_keys, run_usage_pictures
+from pages import check_accessible, new_page, sign_in
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "/usr/bin/chromium"
@@ -83,20 +87,8 @@ def items(tenant, first, count):
     return [{"id": str(number), "tenant": tenant} for number in range(first, first + count)]
 
 
-def new_page(browser, messages, **options):
-    page = browser.new_context(**options).new_page()
-    page.on("pageerror", lambda error: messages.append(str(error)))
-    page.on("console", lambda message: messages.append(message.text) if message.type == "error" else None)
-    return page
-
-
 def tile(page, label):
     return page.locator(".tile", has_text=label).locator("dd")
-
-
-def check_accessible(page, where):
-    found = Axe().run(page)
-    assert found.violations_count == 0, f"{where}: {found.generate_report()}"
 
 
 def is_live(page, url):
@@ -200,11 +192,6 @@ def run_open(browser, url, process):
     fits_every_screen(browser, messages, url)
     assert messages == [], messages
     notices_silence(page, url, int(process))
-
-
-def sign_in(page, key):
-    page.get_by_label("API key").fill(key)
-    page.get_by_role("button", name="Sign in").click()
 
 
 def run_keys(browser, url, write, read, admin):
@@ -311,7 +298,8 @@ with sync_playwright() as playwright:
     quiet = ["--disable-background-networking", "--disable-component-update", "--disable-quic"]
     browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
-                 "download": run_download, "pictures": run_pictures}
+                 "download": run_download, "pictures": run_pictures, "usage": run_usage,
+                 "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -31,6 +31,22 @@ fn people_sign_in_until_their_key_is_revoked() {
     browser.expect("ok");
 }
 
+#[test]
+fn people_choose_read_and_download_usage_in_any_zone() {
+    let node = Node::start(&[]);
+    Browser::start("usage", &[node.url()]).expect("ok");
+}
+
+#[test]
+fn a_key_shows_the_usage_of_its_tenants_only() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let write = add(&data_dir, "app", &["--scope=write"]);
+    let read = add(&data_dir, "customer", &["--scope=read", "--tenant=acme"]);
+    let node = Node::start_in(&data_dir, &[]);
+    Browser::start("usage-keys", &[node.url(), &write, &read]).expect("ok");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_download_equals_the_export_or_does_not_happen() {
     let node = Node::start(&[]);

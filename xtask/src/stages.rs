@@ -81,7 +81,7 @@ const VARIANTS: [&str; 12] = [
 /// threads: one more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 19] = [
+const STAGES: [Stage; 20] = [
     (
         "fmt",
         &[],
@@ -106,6 +106,7 @@ const STAGES: [Stage; 19] = [
             docker-compose --env-file deploy/scaled.env --file docker-compose.yml config --quiet
         else echo "docker-compose.yml was NOT rendered: docker-compose 2 is not installed"; fi"#,
     ),
+    ("web", &["web"], r#"sh xtask/web/check.sh "$TOOLS/web""#),
     (
         "clippy",
         &["cc"],

@@ -48,6 +48,25 @@ fn cargo(name: &'static str, version: &str) -> Tool {
     }
 }
 
+/// The packages of npm that check the dashboard, as their lock file pins them.
+fn web() -> Tool {
+    Tool {
+        // Debian's npm conflicts with a Node.js from elsewhere, which brings its own.
+        install: format!(
+            "command -v npm || {APT} install --yes --no-install-recommends npm\n\
+             mkdir -p \"$TOOLS/web\" && cp xtask/web/package*.json \"$TOOLS/web\"\n\
+             (cd \"$TOOLS/web\" && npm ci --include=dev --ignore-scripts --no-audit --no-fund)\n"
+        ),
+        ..apt(
+            "web",
+            "nodejs",
+            r#"cmp xtask/web/package-lock.json "$TOOLS/web/package-lock.json"
+            "$TOOLS/web/node_modules/.bin/eslint" --version
+            "$TOOLS/web/node_modules/.bin/tsc" --version"#,
+        )
+    }
+}
+
 /// A program of PyPI, in a virtual environment of its own.
 fn python(name: &'static str, version: &str, package: &str) -> Tool {
     Tool {
@@ -122,6 +141,7 @@ fn all() -> Vec<Tool> {
             "postgresql",
             "ls /usr/lib/postgresql/*/bin/pgbench",
         ),
+        web(),
         cargo("cargo-deny", "0.20.2"),
         cargo("cargo-fuzz", "0.13.2"),
         python(
@@ -240,6 +260,12 @@ mod tests {
             .find(|tool| tool.name == "playwright")
             .expect("a tool");
         assert!(passes(others) && !passes(&tool.probe));
+    }
+
+    #[test]
+    fn the_lock_file_of_npm_names_no_registry() {
+        let lock = include_str!("../web/package-lock.json");
+        assert!(lock.contains("\"integrity\"") && !lock.contains("\"resolved\""));
     }
 
     #[test]

@@ -35,7 +35,7 @@ function viewOf(hash) {
   }
   if (page === "tenants" && rest.length === 1) {
     const name = decodeURIComponent(rest[0]);
-    return { page, title: name, ...tenant(name, session) };
+    return { page, title: name, ...tenant(name, new URLSearchParams(query), session) };
   }
   throw new Failure(404, "This page does not exist", "Choose one above.");
 }

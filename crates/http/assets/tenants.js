@@ -1,6 +1,8 @@
 // The tenants: a list by prefix, and a page for each.
 
+import { csvField, saveCsv } from "./csv.js";
 import { Failure, count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
+import { usage } from "./usage.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -14,8 +16,6 @@ const DOWNLOAD_BYTES_MAX = 256 * 2 ** 20;
 /** How often a download asks for one page, and how long it waits in between, in milliseconds. */
 const ATTEMPTS_MAX = 4;
 const RETRY_MS = 1000;
-/** How long the browser has to begin saving a file, in milliseconds. */
-const SAVE_MS = 60_000;
 
 const hrefOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
 
@@ -30,13 +30,6 @@ function row({ tenant, count: value }) {
   const cell = h("td", { class: "number" }, count(value));
   const element = h("tr", {}, h("td", {}, h("a", { href: hrefOf(tenant) }, name(tenant))), cell);
   return { element, set: (value) => setText(cell, count(value)) };
-}
-
-/** A name as a field of CSV that no spreadsheet computes, by the rules of `csv_field` in src/cli/listing.rs. */
-function csvField(tenant) {
-  const mark = /^['\p{White_Space}]*[=+\-@＝＋－＠]/u.test(tenant) ? "'" : "";
-  const isQuoted = mark || /[,;"]|^\p{White_Space}|\p{White_Space}$/u.test(tenant);
-  return isQuoted ? `"${mark}${tenant.replaceAll('"', '""')}"` : tenant;
 }
 
 /** Reads a page of a download, again if that may help. After a failure, `query` asks for small pages. */
@@ -60,8 +53,7 @@ async function readPage(query) {
 /** All tenants with a prefix as a CSV file. Fails unless every page is exact: a file carries no warning. */
 async function csvFile(prefix, signal, progress) {
   const query = new URLSearchParams({ prefix, limit: DOWNLOAD_PAGE });
-  // Without the byte order mark, Excel does not read the file as UTF-8.
-  const parts = ["\ufefftenant,count\n"];
+  const parts = ["tenant,count\n"];
   let [listed, size] = [0, 0];
   for (;;) {
     progress(listed);
@@ -72,7 +64,7 @@ async function csvFile(prefix, signal, progress) {
     listed += answer.tenants.length;
     size += parts.at(-1).size;
     if (size > DOWNLOAD_BYTES_MAX) throw new Failure(null, "The list is too large for a browser", "Use headcount export.");
-    if (!answer.next_cursor) return { file: new Blob(parts, { type: "text/csv;charset=utf-8" }), listed };
+    if (!answer.next_cursor) return { parts, listed };
     query.set("cursor", answer.next_cursor);
   }
 }
@@ -96,10 +88,8 @@ function download(prefix) {
     const { signal } = running;
     setText(button, "Cancel download");
     try {
-      const { file, listed } = await csvFile(prefix, signal, (listed) => say(`Reading tenants: ${count(listed)}`));
-      const href = URL.createObjectURL(file);
-      h("a", { href, download: "tenants.csv" }).click();
-      setTimeout(() => URL.revokeObjectURL(href), SAVE_MS);
+      const { parts, listed } = await csvFile(prefix, signal, (listed) => say(`Reading tenants: ${count(listed)}`));
+      saveCsv(parts, "tenants.csv");
       say(`Downloaded ${count(listed)} ${listed === 1 ? "tenant" : "tenants"}.`);
     } catch (failure) {
       if (signal.aborted) return;
@@ -197,7 +187,7 @@ function idForm(label, action, work) {
     answer);
 }
 
-export function tenant(tenant, session) {
+export function tenant(tenant, parameters, session) {
   const path = `items/${encodeURIComponent(tenant)}`;
   const value = h("p", { class: "big" }, "–");
   const detail = h("p", { class: "quiet" }, "Loading…");
@@ -231,12 +221,18 @@ export function tenant(tenant, session) {
     if (answer.new == null) return `${id} is accepted.`;
     return answer.new ? `${id} is new, and counted.` : `${id} was counted before.`;
   };
+  const used = may(session, "read") ? usage(tenant, parameters, session) : null;
   const element = h("div", {},
     h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
     h("h1", {}, name(tenant)),
-    value, detail,
+    value, detail, used?.element,
     h("div", { class: "boxes" },
       may(session, "read") ? idForm("Is an id counted?", "Look up", look) : null,
       may(session, "write") ? idForm("Count an id", "Add", add) : null));
-  return { element, close: repeat(refresh, REFRESH_MS) };
+  const stop = repeat(refresh, REFRESH_MS);
+  const close = () => {
+    stop();
+    used?.close();
+  };
+  return { element, close };
 }

@@ -24,7 +24,7 @@ use crate::error::Problem;
 
 /// The files of the page: name, media type, content. uPlot's are unchanged; `README.md` beside them
 /// says where they are from.
-const FILES: [(&str, &str, &str); 9] = {
+const FILES: [(&str, &str, &str); 14] = {
     const HTML: &str = "text/html; charset=utf-8";
     const CSS: &str = "text/css; charset=utf-8";
     const JS: &str = "text/javascript; charset=utf-8";
@@ -36,6 +36,11 @@ const FILES: [(&str, &str, &str); 9] = {
         ("overview.js", JS, include_str!("../../assets/overview.js")),
         ("counters.js", JS, include_str!("../../assets/counters.js")),
         ("tenants.js", JS, include_str!("../../assets/tenants.js")),
+        ("csv.js", JS, include_str!("../../assets/csv.js")),
+        ("usage.js", JS, include_str!("../../assets/usage.js")),
+        ("usage-form.js", JS, include_str!("../../assets/usage-form.js")),
+        ("period.js", JS, include_str!("../../assets/period.js")),
+        ("bars.js", JS, include_str!("../../assets/bars.js")),
         (
             "uplot.js",
             JS,

@@ -1,0 +1,21 @@
+// The types of what checked modules use of dom.js, which is not checked itself.
+
+type Child = Node | string | null | Child[];
+
+export function h<Tag extends keyof HTMLElementTagNameMap>(
+  tag: Tag,
+  properties?: Record<string, unknown>,
+  ...children: Child[]
+): HTMLElementTagNameMap[Tag];
+export function setText(element: Element, text: string): void;
+export function refill(parent: Element, ...children: Child[]): void;
+export function count(value: number | null): string;
+export function trouble(title: string, detail?: string): HTMLElement;
+export function request(path: string, options?: RequestInit): Promise<unknown>;
+
+export class Failure extends Error {
+  constructor(status: number | null, title: string, detail?: string);
+  /** 0 if the service did not answer; null if it was not asked. */
+  status: number | null;
+  detail?: string;
+}

@@ -1,0 +1,124 @@
+// Periods: from the address to the service's parameters, and from its times to labels. The service writes times in
+// the chosen zone. Labels are cut from that text, so the browser's zone plays no part.
+
+import { Failure } from "./dom.js";
+
+/** @typedef {{from: string, to: string}} Span Its end is excluded. */
+
+const DAY_MS = 86_400_000;
+const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
+
+/**
+ * A date some days later; empty unless `date` is one.
+ * @param {string} date
+ * @param {number} days
+ */
+export function addDays(date, days) {
+  const time = /^\d{4}-\d\d-\d\d$/.test(date) ? Date.parse(date) : NaN;
+  return Number.isNaN(time) ? "" : new Date(time + days * DAY_MS).toISOString().slice(0, 10);
+}
+
+/** @type {(date: string, months: number) => string} The first day of a month some months later. */
+const monthOf = (date, months) =>
+  new Date(Date.UTC(Number(date.slice(0, 4)), Number(date.slice(5, 7)) - 1 + months)).toISOString().slice(0, 10);
+
+/** @type {Map<string, [string, (today: string) => string, ((today: string) => string)?]>} Label, from and to. */
+export const RANGES = new Map([
+  ["today", ["Today", (today) => today]],
+  ["7d", ["Last 7 days", (today) => addDays(today, -6)]],
+  ["30d", ["Last 30 days", (today) => addDays(today, -29)]],
+  ["90d", ["Last 90 days", (today) => addDays(today, -89)]],
+  ["this-month", ["This month", (today) => monthOf(today, 0)]],
+  ["last-month", ["Last month", (today) => monthOf(today, -1), (today) => monthOf(today, 0)]],
+  ["12mo", ["Last 12 months", (today) => monthOf(today, -11)]],
+]);
+
+/** @param {string} timeZone */
+export function todayIn(timeZone) {
+  try {
+    const format = new Intl.DateTimeFormat("en-US", { timeZone, year: "numeric", month: "2-digit", day: "2-digit" });
+    const parts = Object.fromEntries(format.formatToParts().map(({ type, value }) => [type, value]));
+    return `${parts.year}-${parts.month}-${parts.day}`;
+  } catch {
+    // The service says what is wrong with the zone.
+    return new Date().toISOString().slice(0, 10);
+  }
+}
+
+/**
+ * What an address chooses. `range` is empty if it has dates, `step` if that follows from their distance.
+ * @param {URLSearchParams} address
+ */
+export function choiceOf(address) {
+  const get = (/** @type {string} */ name) => address.get(name) ?? "";
+  const range = get("from") || get("to") ? "" : get("range") || "30d";
+  // An address turns the + of Etc/GMT+5 into a space.
+  const tz = get("tz").replace("GMT ", "GMT+") || "UTC";
+  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, measure: get("measure") || "distinct" };
+  const [, from, to] = RANGES.get(range) ?? [];
+  const today = todayIn(tz);
+  return from ? { ...choice, from: from(today), to: to?.(today) ?? addDays(today, 1) } : choice;
+}
+
+/** @typedef {ReturnType<typeof choiceOf>} Choice */
+
+/** @type {(fields: Record<string, string>) => URLSearchParams} */
+const given = (fields) => new URLSearchParams(Object.entries(fields).filter(([, value]) => value));
+
+/** @type {(choice: Choice) => string} */
+export const addressOf = (choice) =>
+  `${given(choice.range ? { ...choice, from: "", to: "" } : choice)}`.replaceAll("%2F", "/");
+
+/** @param {Span} span */
+function fittingStep({ from, to }) {
+  const days = ((to ? Date.parse(to) : Date.now()) - Date.parse(from)) / DAY_MS;
+  if (days <= 3) return "hour";
+  if (days > 3700) return "year";
+  return days > 190 ? "month" : "day";
+}
+
+/**
+ * The parameters of the request. The service judges them.
+ * @param {Choice} choice
+ */
+export function queryOf({ range, ...rest }) {
+  if (range && !RANGES.has(range)) throw new Failure(null, "The address has an unknown range", "Choose one above.");
+  return given({ ...rest, step: rest.step === "none" ? "" : rest.step || fittingStep(rest) });
+}
+
+/** @param {string} time */
+function partsOf(time) {
+  const month = MONTHS[Number(time.slice(5, 7)) - 1];
+  const day = `${Number(time.slice(8, 10))} ${month}`;
+  const year = time.slice(0, 4);
+  const offset = `UTC${time.slice(19).replace("Z", "")}`;
+  return { year, month, day, date: `${day} ${year}`, clock: time.slice(11, 16), offset };
+}
+
+/**
+ * A span in words. Whole days are named up to the last one; times have their offset, since an hour can repeat.
+ * @param {Span} span
+ */
+export function spanLabel(span) {
+  const [from, to] = [span.from, span.to].map(partsOf);
+  if (from.clock === "00:00" && to.clock === "00:00") {
+    const last = partsOf(addDays(span.to.slice(0, 10), -1));
+    return last.date === from.date ? from.date : `${last.year === from.year ? from.day : from.date} – ${last.date}`;
+  }
+  const first = from.offset === to.offset ? "" : ` ${from.offset}`;
+  return `${from.date}, ${from.clock}${first} – ${to.date === from.date ? "" : `${to.date}, `}${to.clock} ${to.offset}`;
+}
+
+/**
+ * The labels of an axis at these times. A second line has the day or the year, where that changes.
+ * @param {string[]} times
+ * @param {string} step
+ */
+export function axisLabels(times, step) {
+  const lines = times.map(partsOf).map(({ year, month, day, clock }) => {
+    if (step === "15m" || step === "hour") return [clock, day];
+    if (step === "year" && day === "1 Jan") return [year, ""];
+    return [step === "month" && day === `1 ${month}` ? month : day, year];
+  });
+  return lines.map(([fine, coarse], at) => (coarse === lines[at - 1]?.[1] ? fine : `${fine}\n${coarse}`));
+}

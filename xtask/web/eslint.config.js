@@ -1,0 +1,17 @@
+// The lints of the dashboard's modules. check.sh runs them.
+
+import js from "@eslint/js";
+
+export default [
+  js.configs.recommended,
+  {
+    rules: {
+      // tsc knows the browser's names.
+      "no-undef": "off",
+      "prefer-const": "error",
+      eqeqeq: ["error", "always", { null: "ignore" }],
+      // Names of tenants must stay text.
+      "no-restricted-properties": ["error", ...["innerHTML", "outerHTML", "insertAdjacentHTML"].map((property) => ({ property }))],
+    },
+  },
+];
