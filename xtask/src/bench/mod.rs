@@ -111,7 +111,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         present: build(workspace, options)?,
         peers: workspace.root.join("benchmarks/compare/peers"),
         usage: [
-            workspace.target.join("tools/sql-peers/bin/python"),
+            workspace.target.join("tools/chdb/bin/python"),
             workspace.root.join("benchmarks/usage/usage.py"),
         ],
         scratch: workspace.target.join("xtask/bench"),

@@ -138,7 +138,7 @@ impl Run<'_> {
     fn needs(&self) -> Option<&'static str> {
         match self.contender {
             _ if self.cluster.is_some() => Some("rabbitmq"),
-            _ if self.work.usage.is_some() => Some("sql-peers"),
+            _ if self.work.usage.is_some() => Some("chdb"),
             name if name.starts_with("redis") => Some("redis"),
             "postgres" => Some("postgresql"),
             _ => None,

@@ -38,7 +38,11 @@ const FILES: [(&str, &str, &str); 14] = {
         ("tenants.js", JS, include_str!("../../assets/tenants.js")),
         ("csv.js", JS, include_str!("../../assets/csv.js")),
         ("usage.js", JS, include_str!("../../assets/usage.js")),
-        ("usage-form.js", JS, include_str!("../../assets/usage-form.js")),
+        (
+            "usage-form.js",
+            JS,
+            include_str!("../../assets/usage-form.js"),
+        ),
         ("period.js", JS, include_str!("../../assets/period.js")),
         ("bars.js", JS, include_str!("../../assets/bars.js")),
         (
