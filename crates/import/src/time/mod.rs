@@ -185,7 +185,7 @@ pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
     }
 }
 
-/// Names the formats that fit a text, if any do. `20250501` is a Unix time too, but not a valid one.
+/// Names the formats that fit a text, if any do. `20250501` is also a Unix time, but too early.
 fn with_formats(fault: TimeFault, text: &str) -> TimeFault {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     if fault != TimeFault::Form && !is_number {
