@@ -1,4 +1,4 @@
-"""Extends schemathesis by NDJSON, which it cannot derive from the API's description."""
+"""Extends schemathesis by what it cannot derive from the API's description: NDJSON, and two rules of events."""
 
 import json
 
@@ -10,3 +10,17 @@ def ndjson(ctx, value):
     """One element per line. Other values become an array, since one object would be a valid line."""
     lines = value if isinstance(value, list) else [[value]]
     return "".join(json.dumps(line, default=str) + "\n" for line in lines).encode()
+
+
+@schemathesis.hook
+def before_call(ctx: schemathesis.HookContext, case: schemathesis.Case, kwargs: dict[str, object]) -> None:
+    """Makes events that fit their schema valid: a time is at most a day ahead, and source and id share a limit."""
+    if case.path != "/events" or case.meta is None or not case.meta.generation.mode.is_positive:
+        return
+    for event in case.body if isinstance(case.body, list) else [case.body]:
+        if not isinstance(event, dict):
+            continue
+        if event.get("time") is not None:
+            event["time"] = "2025-05-01T12:00:00Z" if isinstance(event["time"], str) else 1746100800
+        if "specversion" in event:
+            event["id"] = event["id"][: 511 - len(event["source"])]

@@ -1,4 +1,4 @@
-//! Parses arbitrary bytes as events in every format, and their lines as the headers of a CloudEvent:
+//! Parses arbitrary bytes as events in every format, and their lines as headers of a CloudEvent:
 //! parsing never panics, and each event is either kept with a valid time or named in an error.
 
 #![no_main]

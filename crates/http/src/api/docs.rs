@@ -147,7 +147,7 @@ mod tests {
         for (path, operations) in paths {
             let operation = operations.as_object().and_then(|of| of.values().next());
             let parameters = operation.expect("one")["parameters"].as_array();
-            let described: Vec<_> = parameters
+            let mut described: Vec<_> = parameters
                 .into_iter()
                 .flatten()
                 .filter(|parameter| parameter["in"] == "query")
@@ -164,6 +164,9 @@ mod tests {
                 "/readyz" => READY_PARAMS,
                 _ => &[],
             };
+            let mut taken = taken.to_vec();
+            described.sort_unstable();
+            taken.sort_unstable();
             assert_eq!(described, taken, "{path}");
         }
     }

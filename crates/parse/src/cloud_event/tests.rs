@@ -170,6 +170,7 @@ fn a_header_is_unquoted_and_decoded_once() {
         ("%22a%22", "\"a\""),
         (r#"" a \"b\\ %41""#, r#" a "b\ A"#),
         (r"a\b", r"a\b"),
+        (r#""a"\b"#, r"a\b"),
         ("é", "é"),
     ] {
         let parsed = binary(&[("ce-subject", header.as_bytes())]);
