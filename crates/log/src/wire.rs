@@ -353,7 +353,8 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        COMPLETED_PER_RECORD_MAX, GroupedItems, Quarter, SEQUENCE_MAX, TenantName, item_count,
+        COMPLETED_PER_RECORD_MAX, GroupedItems, Partitioning, Quarter, SEQUENCE_MAX, TenantName,
+        item_count,
     };
 
     /// Valid sequences, including the extremes.
@@ -732,6 +733,24 @@ mod tests {
                 all.extend_from_slice(decode(&bytes).expect("a batch").tenants());
             }
             prop_assert_eq!(Batch::new(batch.id(), batch.accepted_at_ms(), all), batch);
+        }
+
+        /// A counter derives the id of an event in the partition of its batch.
+        #[test]
+        fn an_event_is_in_a_batch_of_the_partition_of_its_id(
+            batch in batches(),
+            count in 2_u16..20,
+        ) {
+            let partitioning = Partitioning::new(count).expect("valid");
+            let posted = GroupedItems::from(batch.tenants().to_vec());
+            for (partition, part) in posted.split(partitioning) {
+                for TenantItems { tenant, hashes } in part.iter() {
+                    for name in [tenant.tenant().as_str(), tenant.as_str()] {
+                        let of_tenant = partitioning.of_tenant(name);
+                        prop_assert!(hashes.iter().all(|hash| of_tenant.of(hash) == partition));
+                    }
+                }
+            }
         }
 
         #[test]
