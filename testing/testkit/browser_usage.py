@@ -65,7 +65,7 @@ def follow_advice(page: Page, key: str = "") -> None:
     """Runs the command that the page shows, which gives the tenant its first event."""
     expect(page.get_by_text(NO_EVENTS)).to_be_visible()
     command = page.locator("pre").inner_text()
-    subprocess.run(["sh", "-c", command], env={**os.environ, "HEADCOUNT_API_KEY": key}, check=True, capture_output=True)
+    subprocess.run(["sh", "-c", command], env={**os.environ, "HEADCOUNT_KEY": key}, check=True, capture_output=True)
     page.get_by_role("button", name="Show").click()
     expect(total(page)).to_contain_text("1 distinct id ·")
     expect(page.get_by_text(NO_EVENTS)).to_have_count(0)
@@ -125,11 +125,11 @@ def labels_times_in_the_zone(page: Page, url: str) -> None:
     page.get_by_role("button", name="Download CSV").focus()
     for key in ["Tab", "ArrowRight", "ArrowRight"]:
         page.keyboard.press(key)
-    expect(reading).to_have_text("26 Oct 2025, 02:00 UTC+02:00 – 02:00 UTC+01:00: 1")
+    expect(reading).to_have_text("26 Oct 2025, 02:00 UTC+02:00 – 02:00 UTC+01:00 · 1 id")
     page.keyboard.press("ArrowRight")
-    expect(chart).to_have_attribute("aria-valuetext", "26 Oct 2025, 02:00 – 03:00 UTC+01:00: 2")
+    expect(chart).to_have_attribute("aria-valuetext", "26 Oct 2025, 02:00 – 03:00 UTC+01:00 · 2 ids")
     page.locator(".u-over").hover()
-    expect(reading).to_have_text("26 Oct 2025, 11:00 – 12:00 UTC+01:00: 0")
+    expect(reading).to_have_text("26 Oct 2025, 11:00 – 12:00 UTC+01:00 · 0 ids")
 
 
 def shows_only_the_latest_answer(page: Page, url: str) -> None:
@@ -268,14 +268,14 @@ def run_usage_keys(browser: Browser, url: str, write: str, read: str) -> None:
 def run_usage_pictures(browser: Browser, url: str, directory: str) -> None:
     """Posts four months of a growing product that people use at work, and draws three."""
     chance = random.Random(1)
-    habits = [chance.betavariate(0.9, 1.6) for _ in range(6_000)]
+    habits = [chance.betavariate(0.9, 1.6) for _ in range(9_000)]
     for number in range(122):
         day = datetime(2025, 3, 1, 12, tzinfo=timezone.utc) + timedelta(days=number)
         share = [0.96, 1, 1, 0.97, 0.85, 0.33, 0.38][day.weekday()] * chance.uniform(0.95, 1.05)
-        users = enumerate(habits[: 3_000 + 22 * number])
+        users = list(enumerate(habits))[20 * number : 3_000 + 42 * number]
         post(url, "acme", [(f"user-{n}", day.isoformat()) for n, habit in users if chance.random() < habit * share])
     for scheme in ["light", "dark"]:
-        page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 836})
+        page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 832})
         visit(page, url, "from=2025-04-01&to=2025-07-01&step=day&tz=Europe/Berlin")
         expect(page.get_by_text("Live")).to_be_visible()
         expect(page.locator("canvas")).to_be_visible()

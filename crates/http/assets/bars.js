@@ -40,7 +40,8 @@ export function bars() {
   const choose = (/** @type {number} */ index) => {
     chosen = Math.max(0, Math.min(index, buckets.length - 1));
     plot.ariaValueNow = String(chosen + 1);
-    plot.ariaValueText = `${labelOf(buckets[chosen])}: ${count(buckets[chosen].count)}`;
+    const bucket = buckets[chosen];
+    plot.ariaValueText = `${labelOf(bucket)} · ${count(bucket.count)} ${bucket.count === 1 ? "id" : "ids"}`;
     return plot.ariaValueText;
   };
   const point = (/** @type {number} */ index) => {
@@ -71,7 +72,12 @@ export function bars() {
       height: HEIGHT,
       padding: [8, 20, 0, 0],
       legend: { show: false },
-      cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
+      cursor: {
+        y: false,
+        drag: { x: false, y: false },
+        points: { show: false },
+        move: (chart, left, y) => [left < 0 ? left : chart.valToPos(chart.posToIdx(left), "x"), y],
+      },
       scales: { x: { time: false, range: () => [-0.5, buckets.length - 0.5] }, y: { range: [0, top] } },
       axes: [
         { ...axis, size: 44, grid: { show: false }, splits, values: (_, all) => axisLabels(all.map((at) => buckets[at].from), step) },

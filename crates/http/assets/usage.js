@@ -43,7 +43,7 @@ function howToSend(tenant, hasKey) {
   const time = new Date(Date.now() - (Date.now() % QUARTER_MS)).toISOString().replace(".000", "");
   const body = JSON.stringify({ id: "user-1", tenant, time }).replace(/(?! )['\p{C}\p{Z}]/gu, escape);
   const url = new URL("events", document.baseURI).href.replaceAll("'", "%27");
-  const key = hasKey ? ' -H "Authorization: Bearer $HEADCOUNT_API_KEY"' : "";
+  const key = hasKey ? ' -H "Authorization: Bearer $HEADCOUNT_KEY"' : "";
   return [
     h("p", {}, h("strong", {}, "This tenant has no events yet."), " Only items with a time are in a period. ",
       `This command counts the id user-1${hasKey ? ", with a key that has the scope write" : ""}:`),
@@ -62,7 +62,7 @@ export function usage(tenant, address, session) {
   let running = new AbortController();
   /** @type {Usage | undefined} */
   let shown;
-  /** @type {Map<string, Span>} The months with events, by zone. Finding them scans everything, so it is done once. */
+  /** @type {Map<string, Span | null>} The months with events, by zone. Finding them scans everything, so it is done once. */
   const months = new Map();
 
   const chart = bars();
@@ -91,8 +91,8 @@ export function usage(tenant, address, session) {
       // Without an exact answer, the page does not claim that there are no events.
       const all = await read(ever, signal).catch(() => null);
       signal.throwIfAborted();
-      if (all?.total) months.set(tz, spanOf(all.buckets.filter((bucket) => bucket.count)));
-      else if (all?.exact) return refill(empty, howToSend(tenant, session.key != null));
+      if (all?.exact && all.total === 0) return refill(empty, howToSend(tenant, session.key != null));
+      months.set(tz, all?.total ? spanOf(all.buckets.filter((bucket) => bucket.count)) : null);
     }
     const span = months.get(tz);
     if (!span) return refill(empty, h("p", {}, none));

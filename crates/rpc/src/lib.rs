@@ -46,7 +46,9 @@ pub type Answering<'a, Q> = BoxFuture<'a, Result<Answer<<Q as Query>::Value>, Qu
 
 /// A counter that coordinators can query. The module documents the contract.
 pub trait Replica:
-    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery> + 'static
+    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery>
+where
+    Self: 'static,
 {
     /// The counter's name.
     fn name(&self) -> &str;

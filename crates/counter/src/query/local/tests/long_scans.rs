@@ -12,7 +12,7 @@ use headcount_rpc::{Scanned, UsageQuery};
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::{Snapshot, StoreError, StoreStats, TenantCounts};
 
-/// A reader whose scans tell when they begin (`true`) and end. The sightings of `new` are countless.
+/// A reader whose scans tell when they begin (`true`) and end. One for `new` is too large.
 #[derive(Clone)]
 struct Endless(MemoryReader, UnboundedSender<bool>);
 
