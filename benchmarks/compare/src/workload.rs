@@ -75,7 +75,7 @@ impl Workload {
         let tenants: Vec<u32> = groups.clone().map(|group| group[0].0).collect();
         let items = groups.zip(&tenants).map(|(group, tenant)| {
             Ok(TenantItems {
-                tenant: tenant_name(*tenant)?,
+                tenant: tenant_name(*tenant)?.into(),
                 hashes: group.iter().map(|(_, hash)| *hash).collect(),
             })
         });

@@ -35,7 +35,7 @@ const PAUSE_MS: u64 = 400;
 const TORN_BODIES: u64 = 8;
 /// One client in this number that sends such a body disconnects after the first part.
 const DISCONNECTS: u64 = 4;
-/// In a run with events, the percentage of posts that have some, and of reads that are of usage.
+/// In a run with events, the percentage of posts that have events, and of reads that are of usage.
 const EVENTS_PERCENT: u64 = 50;
 
 /// Whether the next request is about events. Without events, it draws no number.

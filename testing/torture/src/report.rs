@@ -43,6 +43,8 @@ fn text(analysis: &Analysis, plot: &str) -> String {
         1 => "one node".to_owned(),
         count => format!("{count} nodes"),
     };
+    let (sightings, reads) = (analysis.sightings, analysis.exact_usage_reads);
+    let events = format!("{sightings} sightings, {reads} exact answers about usage");
     let mut text = format!(
         "# Torture with RabbitMQ {}\n\n{verdict}\n\n```sh\n{}\n```\n\n| | |\n|---|---|\n",
         start.rabbitmq, start.command
@@ -78,13 +80,7 @@ fn text(analysis: &Analysis, plot: &str) -> String {
                 analysis.exact_reads, analysis.other_reads
             ),
         ),
-        (
-            "events",
-            format!(
-                "{} sightings, {} exact answers about usage",
-                analysis.sightings, analysis.exact_usage_reads
-            ),
-        ),
+        ("events", events),
         ("**lost items**", compared(analysis, analysis.lost)),
         ("**doubled items**", compared(analysis, analysis.doubled)),
         (

@@ -110,10 +110,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         before: before.transpose()?,
         present: build(workspace, options)?,
         peers: workspace.root.join("benchmarks/compare/peers"),
-        usage: [
-            workspace.target.join("tools/chdb/bin/python"),
-            workspace.root.join("benchmarks/usage/usage.py"),
-        ],
+        usage: usage_script(workspace),
         scratch: workspace.target.join("xtask/bench"),
         seconds: options.seconds,
         stop: stop_signal()?,
@@ -150,6 +147,12 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         true => Ok(()),
         false => Err(failures.join("\n")),
     }
+}
+
+/// The Python that has the peers of usage, and the script that it runs.
+fn usage_script(workspace: &Workspace) -> [PathBuf; 2] {
+    let python = workspace.target.join("tools/chdb/bin/python");
+    [python, workspace.root.join("benchmarks/usage/usage.py")]
 }
 
 /// State of one run of the command.
