@@ -2,7 +2,8 @@
 //!
 //! Invariant: every partition has as many different counters as it can have, and the counters hold
 //! the same number of partitions, or one more or less. A change moves little more than that
-//! requires.
+//! requires. Keeping most replicas of a partition in place goes before balance, so a removal can
+//! leave a larger difference until the next change.
 
 pub(crate) mod counter_history;
 pub(crate) mod division;
@@ -133,7 +134,7 @@ impl Placement {
     }
 
     /// Moves a partition from a counter with many to one with few, unless all differ by one at
-    /// most. Returns whether it did.
+    /// most or none is [movable](Self::movable). Returns whether it did.
     fn even_out(
         &mut self,
         before: &Self,
@@ -195,12 +196,28 @@ mod tests {
     }
 
     fn check(placement: &Placement, counters: &BTreeSet<CounterName>, replicas: usize) {
-        for held in &placement.replicas {
+        check_after(placement, placement, counters, replicas);
+    }
+
+    /// A counter has two partitions more than another only if each that it could hand over has a
+    /// new replica since `before`.
+    fn check_after(
+        placement: &Placement,
+        before: &Placement,
+        counters: &BTreeSet<CounterName>,
+        replicas: usize,
+    ) {
+        let loads = counters.iter().map(|it| (placement.load(it), it));
+        let (few, to) = loads.clone().min().expect("a counter");
+        let (many, from) = loads.max().expect("a counter");
+        for (held, held_before) in placement.replicas.iter().zip(&before.replicas) {
             assert_eq!(held.len(), replicas.min(counters.len()));
             assert!(held.is_subset(counters));
+            if many > few + 1 && held.contains(from) && !held.contains(to) {
+                assert_eq!(many, few + 2);
+                assert!(held_before.contains(from) && !held.is_subset(held_before));
+            }
         }
-        let loads = || counters.iter().map(|counter| placement.load(counter));
-        assert!(loads().max() <= loads().min().map(|least| least + 1));
     }
 
     /// Some replicas of each partition stay where they are; of three or more, a majority does.
@@ -234,8 +251,24 @@ mod tests {
         check_overlap(&before.changed(&names([1, 2, 4, 5]), 3), &before);
     }
 
+    /// Every node computes the placement from the changes, so a better result would move data.
+    #[test]
+    fn a_removal_may_leave_a_difference_of_two_until_the_next_change() {
+        let mut counters = names(0..3);
+        let mut placement = Placement::new(Partitioning::new(6).expect("valid"), &counters, 4);
+        for number in [6, 1, 7, 10, 4, 9, 0] {
+            counters = &counters ^ &names([number]);
+            let next = placement.changed(&counters, 4);
+            check_after(&next, &placement, &counters, 4);
+            placement = next;
+        }
+        let loads = Vec::from_iter(counters.iter().map(|it| placement.load(it)));
+        assert_eq!(loads, [4, 5, 4, 3, 4, 4]);
+        check(&placement.changed(&counters, 4), &counters, 4);
+    }
+
     proptest! {
-        /// Whatever joins and leaves, all hold equally much, and little moves.
+        /// Whatever joins and leaves, all hold about equally much, and little moves.
         #[test]
         fn changes_keep_the_balance_and_move_little(
             partitions in 1_u16..100,
@@ -257,7 +290,10 @@ mod tests {
                     continue;
                 }
                 placement = before.changed(&counters, replicas);
-                check(&placement, &counters, replicas);
+                match counters.contains(&name) {
+                    true => check(&placement, &counters, replicas),
+                    false => check_after(&placement, &before, &counters, replicas),
+                }
                 check_overlap(&placement, &before);
                 let all = placement.replicas.iter().map(BTreeSet::len).sum::<usize>();
                 let share = all.div_ceil(counters.len());
