@@ -10,7 +10,6 @@ mod times;
 use std::io::{self, Read};
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::*;
 
@@ -168,8 +167,6 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
     #[test]
     fn what_is_written_is_read(
         table in prop::collection::vec(("x[a\",;| é\\\\]{0,6}x", "[a\",;\t\r\n é]{0,6}"), 1..6),

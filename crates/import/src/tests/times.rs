@@ -222,8 +222,6 @@ fn the_dates_of_a_sheet_are_local() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
     #[test]
     fn any_text_is_a_time_or_a_problem(
         text in "[0-9]{0,4}[-+0-9:./ eTZé]{0,20}",
