@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::{KeyArgs, UrlArgs};
-use headcount_calendar::{TimeError, event_quarter, parse_time, parse_unix};
+use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
@@ -57,10 +57,9 @@ pub struct AddArgs {
 /// Parses `--time` to Unix seconds. `now` is read once, so that a retry has the same time.
 fn event_time(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().as_second();
-    let seconds = match parse_time(text) {
-        _ if text == "now" => Ok(now),
-        Err(TimeError::Form) => parse_unix(text),
-        parsed => parsed,
+    let seconds = match text {
+        "now" => Ok(now),
+        _ => parse_instant(text, Numbers::Json),
     };
     let checked = seconds.and_then(|seconds| event_quarter(seconds, now).map(|_| seconds));
     checked.map_err(|error| match error {

@@ -58,7 +58,21 @@ pub fn event_quarter(seconds: i64, now: i64) -> Result<Quarter, TimeError> {
 ///
 /// # Errors
 /// If it is no such number, or negative.
+#[inline]
 pub fn parse_unix(text: &str) -> Result<i64, TimeError> {
+    // An integer of a time after 2001 has the seconds in its first ten digits, in every unit.
+    let digits = text.as_bytes();
+    let is_usual = matches!(digits.len(), 10 | 13 | 16 | 19)
+        && digits[0] != b'0'
+        && digits.iter().all(u8::is_ascii_digit);
+    let add = |sum, digit: &u8| sum * 10 + i64::from(digit - b'0');
+    match is_usual {
+        true => Ok(digits[..10].iter().fold(0, add)),
+        false => parse_any_number(text),
+    }
+}
+
+fn parse_any_number(text: &str) -> Result<i64, TimeError> {
     let unsigned = text.strip_prefix('-');
     let number = unsigned.unwrap_or(text);
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
@@ -94,6 +108,30 @@ pub fn parse_time(text: &str) -> Result<i64, TimeError> {
     instant
         .map(Timestamp::as_second)
         .map_err(|_| TimeError::Late)
+}
+
+/// Which numbers in a text are Unix times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Numbers {
+    /// Digits, with or without a fraction.
+    Plain,
+    /// All that JSON has, also with an exponent.
+    Json,
+}
+
+/// Reads what [`parse_time`] reads, or else a Unix number. Returns Unix seconds.
+///
+/// # Errors
+/// Those of `parse_time` and of [`parse_unix`].
+#[inline]
+pub fn parse_instant(text: &str, numbers: Numbers) -> Result<i64, TimeError> {
+    if text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) {
+        return parse_unix(text);
+    }
+    match parse_time(text) {
+        Err(TimeError::Form) if numbers == Numbers::Json => parse_unix(text),
+        parsed => parsed,
+    }
 }
 
 /// A date as it is written, with its time of day and offset if it has them.
@@ -282,7 +320,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_instant_is_a_time_or_a_number() {
+        let read = |text| [Numbers::Plain, Numbers::Json].map(|it| parse_instant(text, it));
+        assert_eq!(read("2025-05-01T12:00Z"), [Ok(NOON); 2]);
+        assert_eq!(read("1746100800.5"), [Ok(NOON); 2]);
+        assert_eq!(read("2025-05-01"), [Err(TimeError::NoOffset); 2]);
+        assert_eq!(read("1.7461008e9"), [Err(TimeError::Form), Ok(NOON)]);
+    }
+
     proptest! {
+        #[test]
+        fn the_shortcut_for_numbers_changes_no_time(text in "-?0{0,4}[0-9]{6,19}([.e][0-9])?") {
+            prop_assert_eq!(parse_unix(&text), parse_any_number(&text));
+        }
+
         #[test]
         fn what_jiff_writes_reads_back(seconds in EARLIEST..4_000_000_000, minutes in -900..900) {
             let instant = Timestamp::from_second(seconds).expect("valid");

@@ -14,7 +14,7 @@ use crate::faults::{Faults, Place, REPEATED};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, NameSeed, Written, field};
 use crate::sightings::Sightings;
-use headcount_calendar::{TimeError, event_quarter, parse_time, parse_unix};
+use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant, parse_unix};
 use headcount_model::{Quarter, TenantItems};
 
 /// Why an event must not have a field `value`.
@@ -90,35 +90,13 @@ impl EventShape {
 
 fn seconds_of_json(json: &RawValue) -> Result<i64, TimeFault> {
     if let Some(b'-' | b'0'..=b'9') = json.get().as_bytes().first() {
-        return Ok(seconds_of_number(json.get())?);
+        return Ok(parse_unix(json.get())?);
     }
     match field(json) {
-        Field::Text(text) => Ok(seconds_of_text(&text)?),
+        // Many writers of JSON put integers of 64 bits in quotes.
+        Field::Text(text) => Ok(parse_instant(&text, Numbers::Plain)?),
         Field::Other(found) => Err(TimeFault::Other(found)),
         _ => Err(TimeError::Form.into()),
-    }
-}
-
-/// Equals [`parse_unix`], with a shortcut for the usual number: an integer of a time after 2001,
-/// whose first ten digits are the seconds in every unit.
-pub(crate) fn seconds_of_number(text: &str) -> Result<i64, TimeError> {
-    let digits = text.as_bytes();
-    let is_usual = matches!(digits.len(), 10 | 13 | 16 | 19)
-        && digits[0] != b'0'
-        && digits.iter().all(u8::is_ascii_digit);
-    let add = |sum, digit: &u8| sum * 10 + i64::from(digit - b'0');
-    match is_usual {
-        true => Ok(digits[..10].iter().fold(0, add)),
-        false => parse_unix(text),
-    }
-}
-
-/// Reads a time that is a string. It may be a Unix number: many writers of JSON put integers of 64
-/// bits in quotes.
-pub(crate) fn seconds_of_text(text: &str) -> Result<i64, TimeError> {
-    match text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) {
-        true => seconds_of_number(text),
-        false => parse_time(text),
     }
 }
 

@@ -179,12 +179,6 @@ fn borrowed(events: &[(String, String, i64)]) -> Vec<(&str, &str, i64)> {
 
 proptest! {
     #[test]
-    fn the_shortcut_for_numbers_changes_no_time(text in "-?0{0,4}[0-9]{6,19}([.e][0-9])?") {
-        let expected = headcount_calendar::parse_unix(&text);
-        prop_assert_eq!(crate::event::seconds_of_number(&text), expected);
-    }
-
-    #[test]
     fn events_in_any_order_are_grouped_as_by_the_model(
         sent in prop::collection::vec(event(), 0..60),
     ) {

@@ -7,7 +7,7 @@ mod format;
 
 use std::fmt;
 
-use headcount_calendar::{TimeError, event_quarter, parse_time, parse_unix};
+use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
@@ -177,10 +177,9 @@ impl<'a> Times<'a> {
 
 /// Reads what `POST /events` reads, and the same without an offset or without a time of day.
 pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
-    match parse_time(text) {
+    match parse_instant(text, Numbers::Json) {
         Ok(seconds) => Ok(Moment::Instant(seconds)),
         Err(TimeError::NoOffset) => text.parse().map(Moment::Local).or(Err(TimeFault::Form)),
-        Err(TimeError::Form) => Ok(Moment::Instant(parse_unix(text)?)),
         Err(error) => Err(error.into()),
     }
 }

@@ -16,12 +16,12 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::collector::Shape;
-use crate::event::{NOT_SUMMED, seconds_of_text};
+use crate::event::NOT_SUMMED;
 use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
 use crate::json::{Field, FieldName, NameSeed, field};
 use crate::sightings::Sightings;
 use crate::{ItemError, ParseError};
-use headcount_calendar::{TimeError, event_quarter};
+use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_model::{
     BYTE_ORDER_MARK, CheckedTenant, ITEM_ID_CHARS_MAX, NameError, Quarter, TenantItems,
     check_item_id,
@@ -139,7 +139,7 @@ impl<'a> Attributes<'a> {
     fn quarter(&self, now: i64) -> Result<Quarter, Fault> {
         match self.text(Name::Time) {
             Err(Fault::Missing) => Ok(Quarter::nearest(now)),
-            text => Ok(event_quarter(seconds_of_text(text?)?, now)?),
+            text => Ok(event_quarter(parse_instant(text?, Numbers::Plain)?, now)?),
         }
     }
 }
