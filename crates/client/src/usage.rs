@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
@@ -155,9 +156,5 @@ impl PublicClient {
 
 /// A name as one segment of a path. `Url` would drop its tabs, and so ask for another tenant.
 fn segment(name: &str) -> String {
-    let encoded = name.bytes().map(|byte| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    });
-    encoded.collect()
+    utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
