@@ -14,6 +14,12 @@ use super::cause;
 /// The retryable statuses below 500: request timeout and too many requests.
 const TRY_AGAIN: [u16; 2] = [408, 429];
 
+/// The type of the problem that refuses a scan.
+const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
+/// What this client puts before the detail of that problem. A field for the type would break the
+/// patterns of callers.
+const SCAN_TOO_LARGE: &str = "The scan is too large. ";
+
 /// Why a request failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -76,6 +82,12 @@ impl ClientError {
         matches!(self, Self::NoAnswer(_) | Self::Unavailable { .. })
     }
 
+    /// Whether a read of usage was refused because it has too many events.
+    #[must_use]
+    pub fn is_scan_too_large(&self) -> bool {
+        matches!(self, Self::Refused { detail, .. } if detail.starts_with(SCAN_TOO_LARGE))
+    }
+
     /// Adds to the `detail` of a refusal what the user of a command can do about it. A node can
     /// only name the header that it misses.
     #[must_use]
@@ -111,6 +123,8 @@ impl ClientError {
 /// Problem details (RFC 9457), decoded from a response.
 #[derive(Deserialize)]
 struct Problem {
+    #[serde(default, rename = "type")]
+    kind: Option<String>,
     detail: String,
     #[serde(default)]
     errors: Vec<ItemError>,
@@ -138,14 +152,18 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
         };
     }
     let problem: Problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {
+        kind: None,
         detail: reason.to_owned(),
         errors: Vec::new(),
         request_id: None,
     });
-    let detail = match problem.request_id {
+    let mut detail = match problem.request_id {
         Some(id) => format!("{} (request {id})", problem.detail),
         None => problem.detail,
     };
+    if problem.kind.as_deref() == Some(SCAN_TOO_LARGE_TYPE) {
+        detail.insert_str(0, SCAN_TOO_LARGE);
+    }
     if status >= 500 || TRY_AGAIN.contains(&status) {
         return ClientError::Unavailable {
             status,

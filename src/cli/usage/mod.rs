@@ -165,10 +165,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// A scan of too many events is refused with 400, and one that takes too long ends with 5xx.
+/// A scan of too many events is refused, and one that takes too long ends with 5xx.
 fn smaller_page_may_help(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Refused { status: 400, .. } | ClientError::Unavailable { status: 500.., .. }
-    )
+    error.is_scan_too_large() || matches!(error, ClientError::Unavailable { status: 500.., .. })
 }

@@ -109,9 +109,17 @@ fn a_mistake_is_explained() {
 }
 
 #[test]
+fn a_bad_parameter_is_sent_once() {
+    let (url, targets) = scripted(vec![problem(400), page("a", true, false)]);
+    failure(&url, "usage --from May", "rejected with 400");
+    assert_eq!(targets.try_iter().count(), 1);
+}
+
+#[test]
 fn later_pages_end_where_the_first_did_and_shrink_only_for_a_while() {
     let (first, last) = (page("a", true, true), page("b", true, false));
-    let (url, targets) = scripted(vec![problem(400), problem(503), first, last]);
+    let too_large = json!({"type": "urn:headcount:problem:scan-too-large", "detail": "no"});
+    let (url, targets) = scripted(vec![(400, too_large), problem(503), first, last]);
     assert_eq!(output(&url, "usage --format ndjson").lines().count(), 2);
     let targets: Vec<String> = targets.try_iter().collect();
     for (target, limit) in targets.iter().zip([1000, 100, 10, 20]) {
