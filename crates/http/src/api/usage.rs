@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use super::counts::read_with;
 use super::tenants::{self, PageParams};
@@ -18,7 +19,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PARAMS};
 use crate::response::Whole;
-use headcount_calendar::{Asked, Schedule, zone};
+use headcount_calendar::{Asked, Schedule, Step, zone};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{Measure, Partition, Usage};
 use headcount_rpc::{Scanned, UsageQuery};
@@ -52,17 +53,16 @@ struct PeriodParams {
     measure: Option<MeasureParam>,
 }
 
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-enum StepParam {
-    #[schema(rename = "15m")]
-    Quarter,
-    Hour,
-    Day,
-    Week,
-    Month,
-    Year,
+/// Describes [`Step`], whose crate knows nothing of OpenAPI.
+struct StepParam;
+
+impl ToSchema for StepParam {}
+
+impl PartialSchema for StepParam {
+    fn schema() -> RefOr<Schema> {
+        let text = ObjectBuilder::new().schema_type(Type::String);
+        text.enum_values(Some(Step::ALL.map(Step::as_str))).into()
+    }
 }
 
 #[derive(ToSchema)]
