@@ -189,6 +189,18 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
             "{doubled} items had counted twice, and now count once."
         );
     }
+    let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
+    if restored > 0 {
+        let _ = writeln!(text, "{restored} items were restored from their events.");
+    }
+    if events > 0 {
+        let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
+    }
+    let lost = salvaged.items_lost.saturating_sub(restored);
+    let kind = match salvaged.is_loss_mixed {
+        true => "items or events",
+        false => "items",
+    };
     let more = match salvaged.damaged.is_empty() {
         true => "",
         false => ", and an unknown number more is lost with what was committed later",
@@ -198,10 +210,10 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
         Some(_) => "the service, with this partition in the place of the damaged one".to_owned(),
     };
     let to = args.to.display();
-    let (items, tenants, lost) = (found.items, found.tenants, salvaged.items_lost);
+    let (items, tenants) = (found.items, found.tenants);
     let _ = writeln!(
         text,
-        "{to} has {items} items of {tenants} tenants; {lost} items could not be read{more}. Post \
+        "{to} has {items} items of {tenants} tenants; {lost} {kind} could not be read{more}. Post \
          the missing ones again if you can: no item counts twice. Then start {start}."
     );
     Ok(print(&text))

@@ -152,6 +152,11 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
     }
     let verdict = match report.differences.len() {
         0 if report.misplaced > 0 => format!("{} belong to other partitions", report.misplaced),
+        0 if report.orphans > 0 => format!(
+            "{} events lack their items; `headcount salvage` restores these, and a counter of a \
+             cluster can start with an empty data directory",
+            report.orphans
+        ),
         0 => "all counts agree".to_owned(),
         differing => format!("{differing} differ"),
     };

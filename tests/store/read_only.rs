@@ -6,11 +6,11 @@
 use std::fs;
 use std::path::Path;
 
-use headcount_model::{Generation, ItemHash, KeptGeneration};
+use headcount_model::{Generation, ItemHash, KeptGeneration, Partition, Partitioning, Quarter};
 use headcount_store::data_dir::{DataDir, ReadOnlyDir};
-use headcount_store::disk::DiskReader;
+use headcount_store::disk::{DiskReader, DiskStore};
 use headcount_store::verify::{Recount, recount};
-use headcount_store::{Store, StoreError, StoreReader};
+use headcount_store::{Store, StoreError, StoreReader, StoreShape};
 
 use super::harness::{batch, count, files, insert, open_disk, owner, shape, tenant, tiny};
 
@@ -151,4 +151,22 @@ fn an_open_store_is_not_read() {
     );
     drop((first, second));
     open_disk(dir.path()).expect("free again");
+}
+
+#[test]
+fn a_sighting_without_its_id_fails_verification() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut owner, partitioning) = (owner(), Partitioning::SINGLE);
+    owner.partitioning = partitioning;
+    let opened = DataDir::open(dir.path(), &owner).expect("made");
+    let mut store = DiskStore::open(opened, StoreShape { partitioning }, tiny()).expect("opened");
+    let (group, hash) = (tenant("a").sightings(Quarter::LAST), ItemHash::of_id("1"));
+    store
+        .insert(Partition(0), &group, &[hash])
+        .expect("inserted");
+    store.commit().expect("committed");
+    drop(store);
+    let verified = headcount::node::verify(dir.path(), 1 << 20).expect("read");
+    let found = verified.expect("no file is damaged");
+    assert_eq!((found.orphans, found.is_right()), (1, false));
 }

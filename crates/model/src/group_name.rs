@@ -70,6 +70,13 @@ impl GroupName {
         is_sightings(&self.0)
     }
 
+    /// Whether the group has a tenant's ids. Each key of any other kind needs its id there.
+    #[inline]
+    #[must_use]
+    pub fn is_ids(&self) -> bool {
+        !self.0.starts_with(|first: char| first.is_ascii_control())
+    }
+
     /// The quarter-hour of a group of sightings.
     #[inline]
     #[must_use]
@@ -195,6 +202,7 @@ mod tests {
             let name = one.0.sightings(one.1);
             prop_assert_eq!(name.cmp(&other.0.sightings(other.1)), one.cmp(&other));
             prop_assert!(name < *other.0);
+            prop_assert!(!name.is_ids() && other.0.is_ids());
         }
 
         #[test]

@@ -33,6 +33,9 @@ pub struct Recount {
     pub checksum: u64,
     /// Number of items that belong to another partition than the store's.
     pub misplaced: u64,
+    /// Number of keys that lack their id. A recount leaves it to
+    /// [`count_orphans`](crate::disk::count_orphans), which reads them once more.
+    pub orphans: u64,
     /// All tenants with a difference, ascending.
     pub differences: Vec<Difference>,
 }
@@ -41,7 +44,13 @@ impl Recount {
     /// Whether nothing is wrong.
     #[must_use]
     pub fn is_right(&self) -> bool {
-        self.differences.is_empty() && self.misplaced == 0
+        self.differences.is_empty() && self.misplaced == 0 && self.orphans == 0
+    }
+
+    /// Number of keys of all kinds that were read.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.items + self.sightings
     }
 
     /// Adds items that were read from the store of `partition`.
@@ -116,7 +125,7 @@ pub fn recount_part(
             known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;
         }
-        report.tenants += u64::from(!tenant.is_sightings());
+        report.tenants += u64::from(tenant.is_ids());
         if known != recounted {
             report.differences.push(Difference {
                 tenant,
@@ -161,7 +170,10 @@ pub fn finer_part(
             .hashes
             .iter()
             .step_by(group.hashes.len() / SAMPLED_MAX + 1);
-        sampled += sample.len();
+        // The other keys of an id are in its partition by rule, not by chance.
+        if group.tenant.is_ids() {
+            sampled += sample.len();
+        }
         candidates.retain_mut(|(partition, finer)| {
             let of_tenant = finer.of_tenant(group.tenant.as_str());
             let mut found = sample.clone().map(|hash| of_tenant.of(hash));

@@ -22,7 +22,8 @@ use headcount_log::Deliveries;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
-    DiskOptions, DiskReader, DiskStore, Examination, Salvaged, examine, salvage as salvage_store,
+    DiskOptions, DiskReader, DiskStore, Examination, Salvaged, count_orphans, examine,
+    salvage as salvage_store,
 };
 use headcount_store::verify::{Recount, finer_part, recount, recount_part};
 use headcount_store::{Store, StoreError, StoreReader, StoreShape, origin};
@@ -177,7 +178,8 @@ pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examin
         return Ok(Err(examined));
     }
     let reader = open_reader(&dir, options)?;
-    let found = recount_part(&reader, place_of(path))?;
+    let mut found = recount_part(&reader, place_of(path))?;
+    found.orphans = count_orphans(&reader)?;
     if found.is_right() {
         refuse_finer(path, &reader)?;
     }

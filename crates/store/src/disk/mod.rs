@@ -200,6 +200,7 @@ pub use backup::{
 pub use engine::reader::DiskReader;
 pub use engine::writer::DiskStore;
 pub use repair::examine::{Examination, examine};
+pub use repair::orphans::count_orphans;
 pub use repair::salvage::{Salvaged, salvage};
 
 use std::time::Duration;

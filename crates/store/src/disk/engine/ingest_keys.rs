@@ -59,7 +59,7 @@ impl KeyBuffer {
     }
 
     /// Memory that it takes, as a number of keys.
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         self.keys.len() + self.tenants.len() * TENANT_KEYS + self.names_bytes / KEY_BYTES
     }
 
@@ -183,7 +183,7 @@ fn write(
 }
 
 /// Writes all keys of a stream.
-fn copy(keys: &mut MergeIter, writer: &mut RunWriter) -> Result<(), StoreError> {
+pub(crate) fn copy(keys: &mut MergeIter, writer: &mut RunWriter) -> Result<(), StoreError> {
     let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
     while let Some(tenant) = keys.next(&mut hashes)? {
         writer.push(tenant, &hashes)?;

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::loss::Intact;
 use super::salvage::{open_segment, read_intact};
 use crate::StoreError;
 use crate::data_dir::ReadOnlyDir;
@@ -36,6 +37,10 @@ pub struct Examination {
     pub items: u64,
     /// The number of items in damaged blocks.
     pub items_lost: u64,
+    /// The number of sightings in damaged blocks.
+    pub sightings_lost: u64,
+    /// Whether lost sightings count as lost items, because the checkpoint is damaged too.
+    pub is_loss_mixed: bool,
     /// The first damage of the journal, which costs an unknown number of items in addition.
     pub journal_damage: Option<StoreError>,
     /// The number of damaged places.
@@ -61,9 +66,14 @@ impl fmt::Display for Examination {
             Some(_) => ", nor those that the journal has after its damage",
             None => "",
         };
+        let what = match (self.is_loss_mixed, self.sightings_lost) {
+            (true, _) => format!("{lost} items or events"),
+            (false, 0) => format!("{lost} of {all} items"),
+            (false, events) => format!("{events} events and {lost} of {all} items"),
+        };
         writeln!(
             f,
-            "{damaged} {places} damaged; {lost} of {all} items cannot be read{later}."
+            "{damaged} {places} damaged; {what} cannot be read{later}."
         )
     }
 }
@@ -91,18 +101,19 @@ pub(crate) fn examine_files(
     let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
+    let mut intact = Intact::default();
     for entry in &manifest.runs {
-        let items_before = found.items;
         match Run::open(Arc::clone(files), entry.number, entry.keys) {
-            Ok(run) => found.examine_run(&run, part_bytes),
+            Ok(run) => found.examine_run(&run, part_bytes, &mut intact),
             Err(error) => {
                 found.note(error);
-                found.examine_without_index(&**files, entry.number);
+                found.examine_without_index(&**files, entry.number, &mut intact);
             }
         }
-        let intact = found.items - items_before;
-        found.items_lost += entry.keys.saturating_sub(intact);
     }
+    let loss = intact.loss(&**files, &manifest);
+    (found.items, found.items_lost) = (intact.items, loss.items);
+    (found.sightings_lost, found.is_loss_mixed) = (loss.sightings, loss.is_mixed);
     found.examine_position(&**files, &manifest);
     let mut base = Some(manifest.commit.saturating_add(1));
     for segment in manifest.first_segment..=last_segment(&**files)?.max(manifest.first_segment) {
@@ -152,9 +163,9 @@ impl Examination {
     }
 
     /// Examines the blocks of a run that does not open, by their own checksums.
-    fn examine_without_index(&mut self, files: &dyn Files, number: u64) {
-        let damaged = read_intact(files, number, |_, hashes| {
-            self.items += hashes.len() as u64;
+    fn examine_without_index(&mut self, files: &dyn Files, number: u64, intact: &mut Intact) {
+        let damaged = read_intact(files, number, |group, hashes| {
+            intact.add(group, hashes.len());
             Ok(())
         });
         // An error is the one that kept the run from opening.
@@ -167,7 +178,7 @@ impl Examination {
         }
     }
 
-    fn examine_run(&mut self, run: &Run, part_bytes: u64) {
+    fn examine_run(&mut self, run: &Run, part_bytes: u64, intact: &mut Intact) {
         let filter_bytes = match run.read_filter(0, || false) {
             Ok(_) => run.stored_share().bytes,
             Err(error) => {
@@ -189,6 +200,7 @@ impl Examination {
                     first: from as usize / filter::BLOCK_BYTES,
                     bytes: &bytes,
                 },
+                intact,
             );
             from += part_bytes;
             if from >= filter_bytes {
@@ -199,7 +211,7 @@ impl Examination {
 
     /// Compares every key with a part of the filter. With the first part, it also checks that the
     /// blocks are intact and that the index leads to their keys.
-    fn examine_blocks(&mut self, run: &Run, part: &FilterPart<'_>) {
+    fn examine_blocks(&mut self, run: &Run, part: &FilterPart<'_>, intact: &mut Intact) {
         let is_first = part.first == 0;
         let (mut bytes, mut keys) = (Vec::new(), DecodedKeys::default());
         let mut last = None;
@@ -216,7 +228,9 @@ impl Examination {
                 Err(_) => continue,
                 Ok(()) if !is_first => {}
                 Ok(()) if is_in_place(run, number, &keys, last.as_ref()) => {
-                    self.items += keys.hashes.len() as u64;
+                    for (group, hashes) in keys.groups() {
+                        intact.add(group, hashes.len());
+                    }
                 }
                 Ok(()) => self.note(run.wrong_block(number, MISPLACED)),
             }
@@ -260,12 +274,19 @@ fn is_in_place(
 
 /// What a block had, from the index.
 fn describe_lost(run: &Run, number: u64) -> String {
-    let name = |block| run.index.begin(block).map(|(tenant, _)| tenant.to_string());
+    let group = |block| run.index.begin(block).map(|(group, _)| group);
+    let keys = run.index.keys_of(number);
+    let kind = match [number, number + 1].map(|it| group(it).is_none_or(GroupName::is_ids)) {
+        [true, _] => "items",
+        [false, false] => "events",
+        // The names begin anew with the ids, so they have no range.
+        [false, true] => return format!("it had {keys} items or events"),
+    };
+    let name = |block| group(block).map(|group| group.tenant().as_str());
     let tenants = match (name(number), name(number + 1)) {
         (Some(first), Some(next)) if first == next => format!("the tenant {first:?}"),
         (Some(first), Some(next)) => format!("tenants from {first:?} to {next:?}"),
         (first, _) => format!("tenants from {:?} on", first.unwrap_or_default()),
     };
-    let items = run.index.keys_of(number);
-    format!("it had {items} items, of {tenants}")
+    format!("it had {keys} {kind}, of {tenants}")
 }

@@ -1,7 +1,7 @@
 //! Salvage: makes a store again without the blocks that cannot be read.
 //!
 //! Invariant: the damaged store is only read. The new one has every item of its intact blocks and
-//! of its journal, and a manifest only once all of it is on disk.
+//! of its journal, the id of every other key there, and a manifest only once all of it is on disk.
 //!
 //! Blocks have checksums of their own, so a damaged index, filter or footer loses nothing. Of the
 //! journal, the commits before its first damage are kept, because later ones build on earlier ones.
@@ -15,6 +15,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::loss::Intact;
+use super::restored_ids::Unfinished;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
 use crate::disk::DiskOptions;
 use crate::disk::engine::ingest_keys::KeyBuffer;
@@ -41,6 +43,12 @@ const COPIED_BYTES: u64 = 1 << 20;
 pub struct Salvaged {
     /// The number of items in damaged blocks.
     pub items_lost: u64,
+    /// The number of sightings in damaged blocks.
+    pub sightings_lost: u64,
+    /// Whether lost sightings count as lost items, because the checkpoint is damaged too.
+    pub is_loss_mixed: bool,
+    /// The number of lost items that were restored from their other keys.
+    pub items_restored: u64,
     /// The number of keys that were dropped because the store had their item twice.
     pub items_doubled: u64,
     /// Why the checkpoint or the cold epochs could not be read, which costs no item.
@@ -82,61 +90,73 @@ pub fn salvage(
 
 pub(crate) fn salvage_files(
     from: &Arc<dyn Files>,
-    manifest: Manifest,
+    mut manifest: Manifest,
     to: &Arc<dyn Files>,
     options: &DiskOptions,
 ) -> Result<Salvaged, StoreError> {
     let mut journaled = Journaled::default();
     let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
-    journaled
-        .keys
-        .values_mut()
-        .for_each(|hashes| hashes.sort_unstable());
+    let mut copies = Copies::new(journaled.keys, &manifest);
     let filters = Filters::new(options.filters_bytes_max());
-    let mut copies = Copies {
-        journaled: journaled.keys,
-        runs: Vec::new(),
-        lookups: Lookups::default(),
-        committed: CommittedState::new(manifest.partitioning),
-        keys_read: 0,
-    };
     for entry in &manifest.runs {
         let filter = filters.make(entry.keys);
         let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
         let run = copies.copy(&**from, entry.number, writer)?;
         match run.keys {
             0 => to.remove_file(&run::name(entry.number))?,
-            _ => copies.runs.push(run),
+            _ => copies.runs.push(Arc::new(run)),
         }
     }
-    let runs = copies.runs.iter().map(RunEntry::from).collect();
-    let mut committed = copies.committed;
-    let keys: u64 = manifest.runs.iter().map(|run| run.keys).sum();
-    let mut salvaged = Salvaged {
-        items_lost: keys.saturating_sub(copies.keys_read),
-        items_doubled: copies.keys_read - committed.keys(),
-        position_lost: None,
-        damaged: of_journal.into_iter().collect(),
+    let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
+    let items_doubled = copies.intact.items - committed.items();
+    let unfinished = Unfinished {
+        files: to,
+        filters: &filters,
+        journaled: &copies.journaled,
+        runs: &mut copies.runs,
+        committed: &mut committed,
+        next_number: &mut manifest.next_number,
     };
-    let mut epochs = 0;
+    let items_restored = unfinished.restore_ids(options)?;
+    manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
+    let position_lost = finish(&**from, &**to, manifest, committed, &journaled.position)?;
+    Ok(Salvaged {
+        items_lost: loss.items,
+        sightings_lost: loss.sightings,
+        is_loss_mixed: loss.is_mixed,
+        items_restored,
+        items_doubled,
+        position_lost,
+        damaged: of_journal.into_iter().collect(),
+    })
+}
+
+/// Writes the checkpoint and the manifest. Returns the damage that cost the position.
+fn finish(
+    from: &dyn Files,
+    to: &dyn Files,
+    mut manifest: Manifest,
+    mut committed: CommittedState,
+    of_journal: &Position,
+) -> Result<Option<StoreError>, StoreError> {
+    let mut damage = None;
     if manifest.checkpoint > 0 {
-        match copy_position(&**from, &**to, &manifest, &mut committed)? {
-            None => epochs = manifest.epochs,
-            Some(damage) => {
-                salvaged.position_lost = Some(damage);
-                // The runs have the batches before those of the journal.
-                committed.end_ingest(&journaled.position, true)?;
-            }
-        }
-        Image::of(&committed, manifest.commit).write(&**to, manifest.checkpoint)?;
+        damage = copy_position(from, to, &manifest, &mut committed)?;
+    } else if !manifest.runs.is_empty() {
+        // Restored ids are the first run, whose totals need a checkpoint.
+        manifest.checkpoint = manifest.next_number;
+        manifest.next_number += 1;
     }
-    Manifest {
-        runs,
-        epochs,
-        ..manifest
+    if damage.is_some() {
+        manifest.epochs = 0;
+        // The runs have the batches before those of the journal.
+        committed.end_ingest(of_journal, true)?;
     }
-    .write(&**to)?;
-    Ok(salvaged)
+    if manifest.checkpoint > 0 {
+        Image::of(&committed, manifest.commit).write(to, manifest.checkpoint)?;
+    }
+    manifest.write(to)?;
+    Ok(damage)
 }
 
 /// What the intact commits of the journal have.
@@ -151,14 +171,24 @@ struct Journaled {
 struct Copies {
     /// The keys of the journal, ascending.
     journaled: BTreeMap<GroupName, Vec<ItemHash>>,
-    runs: Vec<Run>,
+    runs: Vec<Arc<Run>>,
     lookups: Lookups,
     committed: CommittedState,
-    /// The number of keys in intact blocks.
-    keys_read: u64,
+    intact: Intact,
 }
 
 impl Copies {
+    fn new(mut journaled: BTreeMap<GroupName, Vec<ItemHash>>, manifest: &Manifest) -> Self {
+        journaled.values_mut().for_each(|it| it.sort_unstable());
+        Self {
+            journaled,
+            runs: Vec::new(),
+            lookups: Lookups::default(),
+            committed: CommittedState::new(manifest.partitioning),
+            intact: Intact::default(),
+        }
+    }
+
     /// Writes the intact keys of the run `number` that neither the journal nor an earlier run has.
     fn copy(
         &mut self,
@@ -168,7 +198,7 @@ impl Copies {
     ) -> Result<Run, StoreError> {
         let mut buffer = KeyBuffer::default();
         read_intact(from, number, |tenant, hashes| {
-            self.keys_read += hashes.len() as u64;
+            self.intact.add(tenant, hashes.len());
             let journaled = self.journaled.get(tenant).map_or(&[][..], Vec::as_slice);
             let mut hashes = hashes.to_vec();
             hashes.retain(|hash| journaled.binary_search(hash).is_err());
@@ -189,8 +219,9 @@ impl Copies {
         writer: &mut RunWriter,
     ) -> Result<(), StoreError> {
         let mut keys = std::mem::take(&mut buffer.keys);
+        let runs = self.runs.iter().map(|run| &**run);
         self.lookups
-            .remove_known(&buffer.asked(), &mut keys, &self.runs)?;
+            .remove_known(&buffer.asked(), &mut keys, runs)?;
         buffer.keys = keys;
         for (tenant, hashes) in buffer.groups() {
             self.committed.add_ingested(tenant, hashes.len() as u64);

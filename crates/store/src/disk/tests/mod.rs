@@ -7,6 +7,7 @@
 mod checkpoint;
 mod cold_epochs;
 mod crash;
+mod events;
 mod examine;
 mod garbage;
 mod journal;

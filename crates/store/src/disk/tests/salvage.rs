@@ -17,7 +17,7 @@ use crate::fs::vfs::Files;
 use crate::verify::recount;
 use crate::{Store, StoreReader};
 
-fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
+pub(super) fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let from: Arc<dyn Files> = Arc::new(damaged.clone());
     let made = SimFiles::new();
     let to: Arc<dyn Files> = Arc::new(made.clone());
@@ -27,6 +27,7 @@ fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let has_no_items = |place: &String| place.ends_with("it has no items");
     let is_position_lost = told.places.iter().any(has_no_items);
     assert_eq!(told.items_lost, salvaged.items_lost, "the cost was told");
+    assert_eq!(told.sightings_lost, salvaged.sightings_lost);
     assert_eq!(told.journal_damage.iter().count(), salvaged.damaged.len());
     assert_eq!(is_position_lost, salvaged.position_lost.is_some());
     assert_eq!(examine_files(&to, 1 << 20).expect("read").damaged, 0);
@@ -41,7 +42,7 @@ fn recounted(reader: &DiskReader) -> u64 {
 }
 
 /// Flips a bit in every file whose name begins so, at this offset.
-fn damage(files: &SimFiles, family: &str, at: u64) {
+pub(super) fn damage(files: &SimFiles, family: &str, at: u64) {
     let names = files.list().expect("listed").into_iter();
     for name in names.filter(|name| name.starts_with(family)) {
         let file = files.open(&name).expect("there");

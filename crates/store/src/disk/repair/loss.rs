@@ -1,0 +1,50 @@
+//! What the damaged blocks of a store had: its totals, less what can be read.
+//!
+//! Invariant: no lost item is taken for a key of another kind.
+
+use crate::disk::files::manifest::Manifest;
+use crate::fs::vfs::Files;
+use crate::state::checkpoint;
+use headcount_model::GroupName;
+
+/// The numbers of keys in intact blocks.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Intact {
+    pub(super) items: u64,
+    keys: u64,
+}
+
+/// The numbers of keys in damaged blocks.
+pub(super) struct Loss {
+    pub(super) items: u64,
+    pub(super) sightings: u64,
+    /// Whether `items` may include sightings.
+    pub(super) is_mixed: bool,
+}
+
+impl Intact {
+    pub(super) fn add(&mut self, group: &GroupName, keys: usize) {
+        self.keys += keys as u64;
+        if group.is_ids() {
+            self.items += keys as u64;
+        }
+    }
+
+    /// What the runs of `manifest` lack. Only the checkpoint knows how many keys were items.
+    pub(super) fn loss(self, files: &dyn Files, manifest: &Manifest) -> Loss {
+        let all = manifest.runs.iter().map(|run| run.keys);
+        let keys = all.fold(0, u64::saturating_add).saturating_sub(self.keys);
+        let (number, commit) = (manifest.checkpoint, manifest.commit);
+        let items = match manifest.is_dated && keys > 0 {
+            true => checkpoint::read(files, number, commit, manifest.partitioning)
+                .map(|before| before.items().saturating_sub(self.items).min(keys))
+                .ok(),
+            false => Some(keys),
+        };
+        Loss {
+            items: items.unwrap_or(keys),
+            sightings: items.map_or(0, |items| keys - items),
+            is_mixed: items.is_none(),
+        }
+    }
+}

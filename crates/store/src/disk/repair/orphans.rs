@@ -1,0 +1,84 @@
+//! Orphans: keys of any other kind than ids, whose id the store lacks.
+//!
+//! Invariant: it holds about as many keys as a memtable, however many the store has.
+//!
+//! Ids are looked up in sorted batches, so a batch reads a block once and not once for each key.
+
+use std::sync::Arc;
+
+use crate::disk::engine::ingest_keys::KeyBuffer;
+use crate::disk::run::Run;
+use crate::disk::run::lookup::Lookups;
+use crate::disk::run::merge_iter::KEYS_AT_ONCE;
+use crate::disk::{DiskOptions, DiskReader};
+use crate::{StoreError, StoreReader};
+use headcount_model::{GroupName, ItemHash};
+
+/// A batch of ids that other keys need, once for each such key.
+#[derive(Default)]
+pub(super) struct NeededIds(KeyBuffer);
+
+impl NeededIds {
+    pub(super) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
+        self.0.push(&group.tenant().into(), hashes);
+    }
+
+    pub(super) fn is_full(&self, options: &DiskOptions) -> bool {
+        self.0.weight() >= options.memtable_keys_max()
+    }
+
+    /// Empties the batch. Returns those that are neither in `runs` nor in memory.
+    pub(super) fn take_missing(
+        &mut self,
+        runs: &[Arc<Run>],
+        is_in_memory: impl Fn(&GroupName, &ItemHash) -> bool,
+    ) -> Result<KeyBuffer, StoreError> {
+        let mut batch = std::mem::take(&mut self.0);
+        batch.keys.sort_unstable();
+        let (tenants, mut lookups, mut missing) = (batch.asked(), Lookups::default(), Vec::new());
+        for needed in batch.keys.chunks(KEYS_AT_ONCE) {
+            let mut absent = needed.to_vec();
+            absent.dedup();
+            absent.retain(|key| !is_in_memory(tenants[key.tenant().0 as usize].name, &key.hash()));
+            lookups.remove_known(&tenants, &mut absent, runs.iter().map(|run| &**run))?;
+            missing.extend(
+                needed
+                    .iter()
+                    .filter(|key| absent.binary_search(key).is_ok()),
+            );
+        }
+        batch.keys = missing;
+        Ok(batch)
+    }
+}
+
+/// Counts the keys of the last commit that lack their id. With any, usage can exceed a count.
+///
+/// # Errors
+/// When the disk cannot be read.
+pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
+    let groups = reader.snapshot()?.items;
+    // After the snapshot, so that it has all ids of that commit.
+    let version = reader.shared.version();
+    let is_in_memory = |tenant: &GroupName, hash: &ItemHash| {
+        let mut memtables = version.frozen.iter().chain([&version.memtable]);
+        memtables.any(|memtable| memtable.read().contains(tenant, hash))
+    };
+    let count = |needed: &mut NeededIds| {
+        let missing = needed.take_missing(&version.runs, is_in_memory);
+        missing.map(|missing| missing.keys.len() as u64)
+    };
+    let (mut needed, mut orphans) = (NeededIds::default(), 0);
+    for group in groups {
+        let group = group?;
+        // Ids sort after all other kinds.
+        if group.tenant.is_ids() {
+            break;
+        }
+        needed.push(&group.tenant, &group.hashes);
+        if needed.is_full(&reader.shared.options) {
+            orphans += count(&mut needed)?;
+        }
+    }
+    Ok(orphans + count(&mut needed)?)
+}

@@ -1,0 +1,86 @@
+//! Gives the [orphans](super::orphans) of a salvaged store their ids back, in new runs.
+//!
+//! Invariant: no id is written that a run or the journal has. Each new run has more than twice the
+//! keys of the next, so they are few however much was lost.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::orphans::NeededIds;
+use crate::disk::DiskOptions;
+use crate::disk::engine::ingest_keys::copy;
+use crate::disk::memtable::sorting::sort_keys;
+use crate::disk::run::Run;
+use crate::disk::run::filters::Filters;
+use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::writer::RunWriter;
+use crate::fs::vfs::Files;
+use crate::{CommittedState, StoreError};
+use headcount_model::{GroupName, ItemHash};
+
+/// A store that has no manifest yet.
+pub(super) struct Unfinished<'a> {
+    pub(super) files: &'a Arc<dyn Files>,
+    pub(super) filters: &'a Filters,
+    /// The keys of its journal, ascending.
+    pub(super) journaled: &'a BTreeMap<GroupName, Vec<ItemHash>>,
+    pub(super) runs: &'a mut Vec<Arc<Run>>,
+    /// The totals of the runs.
+    pub(super) committed: &'a mut CommittedState,
+    pub(super) next_number: &'a mut u64,
+}
+
+impl Unfinished<'_> {
+    /// Adds the ids that other keys need. Returns their number.
+    pub(super) fn restore_ids(mut self, options: &DiskOptions) -> Result<u64, StoreError> {
+        let (copied, items) = (self.runs.len(), self.committed.items());
+        let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
+        let (journaled, mut needed) = (self.journaled, NeededIds::default());
+        let mut need = |group: &GroupName, hashes: &[ItemHash]| {
+            needed.push(group, hashes);
+            match needed.is_full(options) {
+                true => self.write_missing(&mut needed, copied),
+                false => Ok(()),
+            }
+        };
+        let mut hashes = Vec::new();
+        // Ids sort after all other kinds.
+        while let Some(group) = in_runs.next(&mut hashes)?.filter(|it| !it.is_ids()) {
+            need(group, &hashes)?;
+        }
+        for (group, hashes) in journaled.iter().filter(|(it, _)| !it.is_ids()) {
+            need(group, hashes)?;
+        }
+        self.write_missing(&mut needed, copied)?;
+        Ok(self.committed.items() - items)
+    }
+
+    /// Writes the missing ids as a run, merged with smaller ones after the first `copied`.
+    fn write_missing(&mut self, needed: &mut NeededIds, copied: usize) -> Result<(), StoreError> {
+        let missing = needed.take_missing(self.runs, |tenant, hash| {
+            let ids = self.journaled.get(tenant);
+            ids.is_some_and(|ids| ids.binary_search(hash).is_ok())
+        })?;
+        if missing.keys.is_empty() {
+            return Ok(());
+        }
+        let ids = sort_keys(&missing.tenants, &missing.keys);
+        for (tenant, hashes) in ids.groups() {
+            self.committed.add_ingested(tenant, hashes.len() as u64);
+        }
+        let (mut keys, mut sources) = (ids.hashes.len() as u64, vec![Source::memory(ids)]);
+        while self.runs.len() > copied
+            && let Some(run) = self.runs.pop_if(|run| run.keys <= 2 * keys)
+        {
+            keys += run.keys;
+            run.retire();
+            sources.push(Source::run(run));
+        }
+        let (files, filter) = (Arc::clone(self.files), self.filters.make(keys));
+        let mut writer = RunWriter::create(files, *self.next_number, filter)?;
+        *self.next_number += 1;
+        copy(&mut MergeIter::new(sources)?, &mut writer)?;
+        self.runs.push(Arc::new(writer.finish()?));
+        Ok(())
+    }
+}
