@@ -257,12 +257,9 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != it.counter)
         });
-        let items_min = before.map_or(0, |label| label.items);
+        let keys_min = before.map_or(0, |label| label.keys);
         for replica in replicas {
-            match self
-                .replica(replica, (set, part), items_min, progress)
-                .await
-            {
+            match self.replica(replica, (set, part), keys_min, progress).await {
                 Ok(summary) => return Ok(summary),
                 Err(error) => errors.push(format!("{}: {error}", replica.counter)),
             }
@@ -274,7 +271,7 @@ impl<'a> Run<'a> {
         &self,
         replica: &PlannedStore,
         (set, part): (&Path, Place),
-        items_min: u64,
+        keys_min: u64,
         progress: Progress<'_>,
     ) -> Result<BackupSummary, CopyError> {
         let failed = |error| unusable(set.display(), error);
@@ -286,12 +283,12 @@ impl<'a> Run<'a> {
         }
         // The files of two stores have the same names, and nothing else in common.
         let summary = self.store(&source, &set::next_dir(&dir), progress).await?;
-        // A label counts keys of all kinds.
         let keys = summary.items + summary.sightings;
-        if keys < items_min {
+        if keys < keys_min {
             let why = format!(
-                "it has {items_min} items, but the service only {keys}; keep this backup, and use \
-                 an empty directory"
+                "it has {} items or events more than the service; keep this backup, and use an \
+                 empty directory",
+                keys_min - keys
             );
             set::dir_to_write(set, part).map_err(failed)?;
             return Err(unusable(dir.display(), why));

@@ -296,7 +296,7 @@ fn origin_of(
         dir,
         Service::default(),
         Some(Restored {
-            epoch: epoch_of(&format!("{name} {}", label.taken_at_ms), label.items),
+            epoch: epoch_of(&format!("{name} {}", label.taken_at_ms), label.keys),
             taken_at_ms: label.taken_at_ms,
             is_identified: false,
         }),
@@ -304,9 +304,10 @@ fn origin_of(
 }
 
 /// The epoch for the history of a store that has none. Each restore from it gets the same, so that
-/// its replicas need no snapshots of each other.
-fn epoch_of(store: &str, items: u64) -> Epoch {
-    let hash = ItemHash::of_id(&format!("{store} {items}")).0;
+/// its replicas need no snapshots of each other. All `keys` count: an event of a known id makes
+/// another history, with as many items.
+fn epoch_of(store: &str, keys: u64) -> Epoch {
+    let hash = ItemHash::of_id(&format!("{store} {keys}")).0;
     Epoch(
         hash.iter()
             .fold(0, |all, &byte| all << 8 | u128::from(byte)),
@@ -387,14 +388,14 @@ fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
     let stopped_at_ms = last_written_ms(&Vec::from_iter(sources.iter().map(|it| it.path.clone())));
     let input = |source: Source| {
         let mut origin = as_history(&source.path, stopped_at_ms)?;
-        let items = source.reader.committed().items();
+        let keys = source.reader.committed().keys();
         if let Some(restored) = &mut origin.restored {
-            restored.epoch = epoch_of(&source.dir.identity().cluster.to_string(), items);
+            restored.epoch = epoch_of(&source.dir.identity().cluster.to_string(), keys);
         }
         let label = BackupLabel {
             taken_at_ms: origin.restored.map_or(stopped_at_ms, |it| it.taken_at_ms),
             counter: LOCAL_COUNTER.to_owned(),
-            items,
+            keys,
             origin: Some(origin),
         };
         Ok(Input {

@@ -94,7 +94,7 @@ impl Index {
         BackupLabel {
             taken_at_ms: self.taken_at_ms,
             counter: self.identity.counter.clone(),
-            items: keys.fold(0, u64::saturating_add),
+            keys: keys.fold(0, u64::saturating_add),
             origin: None,
         }
     }

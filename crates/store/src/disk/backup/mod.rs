@@ -102,8 +102,8 @@ pub struct BackupLabel {
     pub taken_at_ms: u64,
     /// The counter that it is of.
     pub counter: String,
-    /// Its items and sightings together, which were not recounted for this.
-    pub items: u64,
+    /// Its keys of all kinds, not recounted. Its index does not tell how many are items.
+    pub keys: u64,
     /// The origin of a store that is restored from it. Backups of earlier releases have none.
     pub origin: Option<headcount_model::Origin>,
 }
