@@ -2,7 +2,7 @@
 //!
 //! Invariant: it changes nothing that exists.
 
-use indicatif::ProgressBar;
+use indicatif::{ProgressBar, ProgressStyle};
 
 use super::RepartitionArgs;
 use super::backup::start_of;
@@ -17,6 +17,10 @@ use crate::node::{self, RepartitionError};
 pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     // It is drawn on a terminal only.
     let bar = ProgressBar::no_length();
+    // Numbers of keys would pass for numbers of items.
+    if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent} %") {
+        bar.set_style(style);
+    }
     let progress = |done, all| {
         if bar.position() == 0 {
             bar.set_length(all);

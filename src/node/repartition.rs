@@ -62,6 +62,7 @@ const NOT_NEW: &str = "exists: name a directory that does not";
 const INSIDE: &str = "is inside of the old directory, and would be deleted with it: name another";
 const CALLED_A_PART: &str = "is called like one partition: choose another name";
 const LEFT_OVER: &str = "is of another run of this command: if none runs any more, delete it";
+const ORPHANS: &str = "would have events without their items: verify the old directory";
 const DIFFERS: &str = "did not have the items that were written to it: check the disk";
 
 fn refuse_if(is_wrong: bool, path: &Path, why: &'static str) -> Result<(), RepartitionError> {
@@ -86,7 +87,7 @@ pub(super) struct Source {
 }
 
 /// Makes the data directory `to` with the items and API keys of a stopped service, in
-/// `partitioning`. Returns their number and checksum. `progress` gets the items so far, and of all.
+/// `partitioning`. Returns their number and checksum. `progress` gets the keys so far, and of all.
 ///
 /// # Errors
 /// [`RepartitionError`].
@@ -189,7 +190,7 @@ fn divide(
         stores.push(store);
     }
     let read = copy_items(sources, &mut stores, partitioning, progress)?;
-    let (mut items, mut checksum) = (0, 0_u64);
+    let (mut keys, mut checksum) = (0, 0_u64);
     for (number, (mut store, dir)) in stores.into_iter().zip(&dirs).enumerate() {
         // A token names partitions by their numbers. All its items are there from the start.
         let before = sources
@@ -197,13 +198,19 @@ fn divide(
             .map(|source| source.reader.committed().position().whole());
         store.finish_ingest(&before.transpose()?.unwrap_or_default(), true)?;
         store.close()?;
-        let found = verify(dir, memory_bytes)?.ok().filter(Recount::is_right);
+        let found = verify(dir, memory_bytes)?.ok();
+        refuse_if(
+            found.as_ref().is_some_and(|it| it.orphans > 0),
+            dir,
+            ORPHANS,
+        )?;
+        let found = found.filter(Recount::is_right);
         refuse_if(found.is_none(), dir, DIFFERS)?;
         let found = found.unwrap_or_default();
-        (items, checksum) = (items + found.items, checksum.wrapping_add(found.checksum));
+        (keys, checksum) = (keys + found.keys(), checksum.wrapping_add(found.checksum));
     }
     refuse_if(
-        (items, checksum) != (read.items, read.checksum),
+        (keys, checksum) != (read.keys(), read.checksum),
         to,
         DIFFERS,
     )?;
@@ -233,11 +240,11 @@ fn copy_items(
 ) -> Result<Recount, RepartitionError> {
     let all = sources
         .iter()
-        .map(|source| source.reader.committed().items())
+        .map(|source| source.reader.committed().keys())
         .sum();
     let mut read = Recount::default();
     for source in sources {
-        let expected = read.items + source.reader.committed().items();
+        let expected = read.keys() + source.reader.committed().keys();
         for group in source.reader.snapshot()?.items {
             let group = group?;
             read.add(&group, source.part);
@@ -248,10 +255,10 @@ fn copy_items(
             {
                 stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)?;
             }
-            progress(read.items, all);
+            progress(read.keys(), all);
         }
         refuse_if(read.misplaced > 0, &source.path, MISPLACED)?;
-        refuse_if(read.items != expected, &source.path, INCOMPLETE)?;
+        refuse_if(read.keys() != expected, &source.path, INCOMPLETE)?;
     }
     Ok(read)
 }
