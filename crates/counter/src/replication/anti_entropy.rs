@@ -486,10 +486,8 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             decoder.push(&bytes).map_err(broken)?;
             while let Some(part) = decoder.next().map_err(broken)? {
                 if let Some(keys) = collector.take(part) {
-                    let items = collector.items;
-                    self.tell(format!(
-                        "receives a snapshot of {name}: {items} items so far"
-                    ));
+                    let arrived = collector.progress();
+                    self.tell(format!("receives a snapshot of {name}: {arrived} so far"));
                     self.control.send(Command::Keys(keys)).await?;
                 }
             }

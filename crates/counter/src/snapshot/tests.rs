@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::encode::checksum;
 use super::*;
+use crate::task::control::SnapshotCollector;
 use headcount_model::{
     Epoch, EpochPosition, ItemHash, Partition, SEQUENCE_MAX, Sequences, TenantItems,
 };
@@ -48,12 +49,11 @@ fn snapshot(items: &Items, epochs: &[(u128, u64, u64)]) -> Snapshot {
 }
 
 fn items() -> impl Strategy<Value = Items> {
-    prop::collection::btree_map(
-        "[a-zé]{1,9}",
-        prop::collection::vec(0_u32..50, 1..20),
-        0..12,
-    )
-    .prop_map(|tenants| {
+    let groups = |names: &'static str| {
+        prop::collection::btree_map(names, prop::collection::vec(0_u32..50, 1..20), 0..12)
+    };
+    let with_sightings = groups("[a-zé]{1,9}|\x10[ab]\x01[0-9]{4}");
+    prop_oneof![groups("[a-zé]{1,9}"), with_sightings].prop_map(|tenants| {
         let hashes = |ids: Vec<u32>| ids.iter().map(|id| hash(*id)).collect();
         let tenants = tenants.into_iter();
         tenants.map(|(name, ids)| (name, hashes(ids))).collect()
@@ -105,7 +105,10 @@ fn gather(parts: Vec<Part>) -> (Position, Items) {
         assert!(!ended, "nothing follows the end");
         match part {
             Part::Keys { tenant, hashes } => {
-                items.entry(tenant.to_string()).or_default().extend(hashes);
+                items
+                    .entry(tenant.as_str().to_owned())
+                    .or_default()
+                    .extend(hashes);
             }
             Part::End => ended = true,
             Part::Head { .. } => panic!("two heads"),
@@ -265,4 +268,18 @@ fn a_snapshot_that_cannot_be_read_never_ends() {
         let bytes: Vec<u8> = frames.into_iter().flatten().flatten().collect();
         assert_eq!(decode(&bytes, 64), Err(SnapshotError::Truncated));
     }
+}
+
+#[test]
+fn sightings_raise_the_version_and_arrive_as_no_items() {
+    let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
+    let plain = encode(&items, &[]).concat();
+    items.insert("\x10a\x017IZ@".to_owned(), vec![hash(1)]);
+    let dated = encode(&items, &[]).concat();
+    assert_ne!(plain[..PREAMBLE_BYTES], dated[..PREAMBLE_BYTES]);
+    let mut collector = SnapshotCollector::default();
+    for part in decode(&dated, 7).expect("intact") {
+        collector.take(part);
+    }
+    assert_eq!(collector.progress(), "1 events and 2 items");
 }

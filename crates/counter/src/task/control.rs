@@ -138,16 +138,28 @@ pub(crate) struct SnapshotCollector {
     pub keys: SnapshotKeys,
     waiting: usize,
     pub items: u64,
+    sightings: u64,
 }
 
 impl SnapshotCollector {
+    /// What has arrived, for operators. Sightings come first, so items alone would stand still.
+    pub(crate) fn progress(&self) -> String {
+        match self.sightings {
+            0 => format!("{} items", self.items),
+            events => format!("{events} events and {} items", self.items),
+        }
+    }
+
     /// Adds a part. Returns the keys to send, once there are enough.
     pub(crate) fn take(&mut self, part: Part) -> Option<SnapshotKeys> {
         match part {
             Part::Head { position, .. } => self.position = Some(position),
             Part::Keys { tenant, hashes } => {
                 self.waiting += hashes.len();
-                self.items += hashes.len() as u64;
+                match tenant.is_ids() {
+                    true => self.items += hashes.len() as u64,
+                    false => self.sightings += hashes.len() as u64,
+                }
                 self.keys.push((tenant, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {
                     self.waiting = 0;
