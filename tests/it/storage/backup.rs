@@ -172,7 +172,7 @@ const SERVE: &str = "serve --listen 127.0.0.1:0 --partitions auto --data-dir";
 
 /// Runs a command in `dir`, which must end with `code` and print `text`.
 #[track_caller]
-fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
+pub(super) fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
     let ran = process::run(headcount().current_dir(dir).args(args.split(' ')), "");
     let told = ran.stdout + &ran.stderr;
     assert!(
@@ -182,7 +182,7 @@ fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
     told
 }
 
-fn shell(dir: &Path, script: &str) {
+pub(super) fn shell(dir: &Path, script: &str) {
     let ran = process::run(
         process::command("sh")
             .current_dir(dir)

@@ -5,6 +5,7 @@
 pub(crate) mod backup;
 pub(crate) mod crash;
 pub(crate) mod data_dir;
+pub(crate) mod events;
 pub(crate) mod full_disk;
 pub(crate) mod partitions;
 pub(crate) mod repartition;
