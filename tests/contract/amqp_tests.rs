@@ -262,6 +262,18 @@ async fn what_cannot_be_read_ends_the_consuming_and_stays() {
     assert_eq!(counter.takes(1).await, [behind]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_intact_batch_of_a_later_release_is_not_skipped() {
+    let cluster = Cluster::new();
+    append(&cluster.coordinator(&["c1"]), 1, 1).await;
+    let mut batch = b"HCB\x63 from the future".to_vec();
+    batch.extend(crc32fast::hash(&batch).to_le_bytes());
+    cluster.publish(&batch).await;
+    let refused = skip_poison(cluster.options.clone(), &name("c1"), |_| true).await;
+    assert!(refused.is_err_and(|why| why.to_string().contains("upgrade this counter")));
+    cluster.is_idle_with("c1", 2).await;
+}
+
 /// Ends the consuming of `c1`, which has stopped at a message, and waits until that message and the
 /// batch behind it are back in the queue.
 async fn leaves_two_messages(cluster: &Cluster, counter: &mut Counter) {

@@ -203,12 +203,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
     if !(VERSION..=VERSION_READ_MAX).contains(&version) {
         return Err(BatchDecodeError::Version(version));
     }
-    let (body, checksum) = bytes
-        .split_last_chunk::<CHECKSUM_BYTES>()
-        .ok_or(BatchDecodeError::NotABatch)?;
-    if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-        return Err(BatchDecodeError::Checksum);
-    }
+    let body = checked_body(bytes)?;
     let mut fields = Fields(body.get(MAGIC.len() + 1..).unwrap_or_default());
     let id = BatchId {
         partition: Partition(u16::from_le_bytes(fields.take()?)),
@@ -251,6 +246,26 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
             "both items and a loss acceptance",
         )),
     }
+}
+
+/// The bytes before the checksum, if they match it.
+fn checked_body(bytes: &[u8]) -> Result<&[u8], BatchDecodeError> {
+    let (body, checksum) = bytes
+        .split_last_chunk::<CHECKSUM_BYTES>()
+        .ok_or(BatchDecodeError::NotABatch)?;
+    match crc32fast::hash(body) == u32::from_le_bytes(*checksum) {
+        true => Ok(body),
+        false => Err(BatchDecodeError::Checksum),
+    }
+}
+
+/// Whether `bytes` are an intact batch of a later release. Every version has the magic, its number
+/// and the checksum in the same places.
+#[must_use]
+pub fn is_of_later_release(bytes: &[u8]) -> bool {
+    let body = checked_body(bytes).ok();
+    let version = body.and_then(|body| body.strip_prefix(&MAGIC)?.first());
+    version.is_some_and(|version| *version > VERSION_READ_MAX)
 }
 
 /// Decodes a batch from a queue that contains only batches of `partition`.

@@ -258,7 +258,7 @@ pub enum SkipOutcome {
 /// of the delivery.
 ///
 /// # Errors
-/// [`OperatorError::Refused`] while the counter runs.
+/// [`OperatorError::Refused`] while the counter runs, and for an intact batch of a later release.
 pub async fn skip_poison(
     options: AmqpOptions,
     name: &CounterName,
@@ -310,6 +310,12 @@ async fn first_poison(
             Ok(Some(Err(error))) => return Err(BrokerError::from(error).into()),
             Ok(Some(Ok(delivery))) => delivery,
         };
+        if wire::is_of_later_release(&delivery.data) {
+            return Err(OperatorError::Refused(format!(
+                "the batch in {queue} is intact, and a later release wrote it: upgrade this \
+                 counter. Nothing was skipped"
+            )));
+        }
         if let Err(error) = wire::decode_of(partition, &delivery.data) {
             let poison = Poison {
                 queue,
