@@ -18,6 +18,7 @@
 mod amqp;
 mod conflicts;
 mod copies;
+mod events;
 mod faults;
 mod full_disk;
 mod lagging;

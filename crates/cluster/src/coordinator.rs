@@ -96,6 +96,7 @@ impl CoordinatorNode {
             settings.options,
             &supervisor,
         );
+        coordinator.set_agreement(log.status().borrow().agreement.clone());
         let remotes = Remotes::new(settings.connect);
         let membership = Membership {
             coordinator: coordinator.clone(),
@@ -335,6 +336,7 @@ async fn follow_log(
                     state.queue_messages = Some(*messages);
                 });
             }
+            coordinator.set_agreement(status.agreement.clone());
             log_state(&status, queue_messages_max)
         };
         if state != coordinator.log_state() {

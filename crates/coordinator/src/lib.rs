@@ -24,7 +24,7 @@ pub use write::admission::{AdmissionLimits, LogState};
 
 use parking_lot::Mutex;
 
-use headcount_log::Log;
+use headcount_log::{Agreement, Log};
 use headcount_model::{BarrierEpochs, Epoch, GroupedItems, Growth, Partitioning};
 use headcount_rpc::{Answers, Replica};
 use headcount_runtime::supervisor::{Supervisor, UnaskedEnd};
@@ -152,6 +152,12 @@ impl Coordinator {
     /// far behind.
     pub fn set_log_state(&self, state: LogState) {
         self.inner.writer.admission.lock().log = state;
+    }
+
+    /// Sets which batch formats the log may carry; at first, all. Posts that need others are
+    /// rejected.
+    pub fn set_agreement(&self, agreement: Agreement) {
+        self.inner.writer.admission.lock().agreement = agreement;
     }
 
     /// The state of the log.

@@ -118,7 +118,7 @@ problems! {
     no_counter: 503 "no-counter", "No counter can answer";
     no_majority: 503 "no-majority", "No majority of the counters answered";
     not_ready: 503 "not-ready", "The node is not ready";
-    older_counter: 503 "older-counter", "A counter must be upgraded";
+    older_counter: 503 "older-counter", "A node must be upgraded";
     outcome_unknown: 503 "outcome-unknown", "The outcome is unknown";
     overloaded: 503 "overloaded", "A limit of waiting requests is reached";
     store_unreadable: 503 "store-unreadable", "The counter's store can't be read";
@@ -257,7 +257,11 @@ impl From<WriteError> for Problem {
                 "No items were accepted: {error}. Resend the request later; see GET /counters."
             )),
             WriteError::OlderCounter(_) => Self::older_counter(format!(
-                "No events were accepted: {error}. Upgrade all nodes, then resend the request."
+                "Nothing was accepted: {error}. Upgrade and start them, or remove counters that \
+                 are gone, then resend the request."
+            )),
+            WriteError::FormatUnknown => Self::not_ready(format!(
+                "Nothing was accepted: {error}. Resend the request in a few seconds."
             )),
             WriteError::DiskFull => Self::disk_full(format!(
                 "No items were accepted: {error}. Resend the request; posts are accepted again \

@@ -22,7 +22,8 @@ impl PartitionedCoordinator {
     /// unknown outcome.
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
         if has_events(&items) {
-            self.check_readers().inspect_err(count_rejected)?;
+            self.check_format(VERSION_EVENTS)
+                .inspect_err(count_rejected)?;
         }
         if !self.several() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;
@@ -56,14 +57,11 @@ impl PartitionedCoordinator {
         })
     }
 
-    /// Checks that the known counters of all partitions read batches with events.
-    fn check_readers(&self) -> Result<(), WriteError> {
-        let older = self.parts.iter().find_map(|part| {
-            let neighbours = part.inner.members.neighbours.lock();
-            let older = neighbours.cannot_read(VERSION_EVENTS);
-            older.map(|node| node.name.clone())
-        });
-        older.map_or(Ok(()), |name| Err(WriteError::OlderCounter(name)))
+    /// Checks that all partitions may carry batches of this format, so that whether a post is
+    /// rejected does not depend on its ids.
+    fn check_format(&self, version: u8) -> Result<(), WriteError> {
+        let mut writers = self.parts.iter().map(|part| &part.inner.writer);
+        writers.try_for_each(|writer| writer.admission.lock().check_format(version))
     }
 }
 

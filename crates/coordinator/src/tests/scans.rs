@@ -61,21 +61,19 @@ async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact(
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_are_rejected_while_a_counter_of_an_earlier_release_is_known() {
+async fn events_are_rejected_until_all_nodes_have_agreed() {
     let world = World::new(1);
     let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
     let mut events = items(1);
     events[0].tenant = tenant().sightings(Quarter::FIRST);
-    for (version, outcome) in [(2, Err(WriteError::OlderCounter("c0".into()))), (3, Ok(()))] {
-        world.coordinator.note_neighbours(vec![Neighbour {
-            name: "c0".into(),
-            release: "0.1.0".into(),
-            url: String::new(),
-            seen_at: Instant::now(),
-            role: NeighbourRole::Reads(version),
-            named: Vec::new(),
-            reaches: None,
-        }]);
+    let names = vec!["c0".to_owned(), "k1".to_owned()];
+    for (version, awaited, outcome) in [
+        (0, Vec::new(), Err(WriteError::FormatUnknown)),
+        (0, names, Err(WriteError::OlderCounter("c0, k1".into()))),
+        (3, Vec::new(), Ok(())),
+    ] {
+        let agreement = headcount_log::Agreement { version, awaited };
+        world.coordinator.set_agreement(agreement);
         assert_eq!(
             coordinator.write(events.clone().into()).await.map(drop),
             outcome

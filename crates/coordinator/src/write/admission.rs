@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::WriteError;
+use headcount_log::Agreement;
 use headcount_model::{ITEM_HASH_BYTES, TenantItems};
 
 /// Limits on admitted posts that are not durable yet.
@@ -54,6 +55,7 @@ pub(crate) struct Admission {
     /// `false` once the process shuts down: everything is rejected.
     pub is_open: bool,
     pub log: LogState,
+    pub agreement: Agreement,
 }
 
 impl Admission {
@@ -65,6 +67,7 @@ impl Admission {
             posts: 0,
             is_open: true,
             log: LogState::default(),
+            agreement: Agreement::COMPLETE,
         }
     }
 
@@ -77,6 +80,16 @@ impl Admission {
             return Err(WriteError::LogBlocked);
         }
         Ok(())
+    }
+
+    /// Checks whether the log may carry batches of this format.
+    pub(crate) fn check_format(&self, needed: u8) -> Result<(), WriteError> {
+        let Agreement { version, awaited } = &self.agreement;
+        match (needed <= *version, awaited.is_empty()) {
+            (true, _) => Ok(()),
+            (false, true) => Err(WriteError::FormatUnknown),
+            (false, false) => Err(WriteError::OlderCounter(awaited.join(", "))),
+        }
     }
 
     /// Admits a post of `bytes`, which must be released later, or rejects it without a change.

@@ -41,9 +41,12 @@ pub enum WriteError {
     /// Rejected: the named counter is too far behind.
     #[error("the counter {0} is too far behind")]
     CountersLag(String),
-    /// Rejected: it has events, at which the named counter would halt.
-    #[error("the counter {0} runs a release without events")]
+    /// Rejected: it needs a batch format that the named nodes have not announced.
+    #[error("these nodes run an earlier release, or are not heard: {0}")]
     OlderCounter(String),
+    /// Rejected: it needs a batch format of which it is not known yet whether all nodes read it.
+    #[error("this node does not know yet which releases the others run")]
+    FormatUnknown,
     /// Rejected: the disk is full.
     #[error("the disk is full")]
     DiskFull,
@@ -71,12 +74,13 @@ impl WriteError {
             | Self::LogBlocked
             | Self::CountersLag(_)
             | Self::OlderCounter(_)
+            | Self::FormatUnknown
             | Self::DiskFull => true,
             Self::TooLarge(_) | Self::PartlyRejected | Self::TimedOut | Self::LogEnded => false,
         }
     }
 
-    /// One error of each kind.
+    /// One error for each label.
     const KINDS: [Self; 10] = [
         Self::Overloaded,
         Self::Closed,
@@ -106,7 +110,7 @@ impl WriteError {
             Self::Closed => "closed",
             Self::LogBlocked => "log_blocked",
             Self::CountersLag(_) => "counters_lag",
-            Self::OlderCounter(_) => "older_counter",
+            Self::OlderCounter(_) | Self::FormatUnknown => "older_counter",
             Self::DiskFull => "disk_full",
             Self::TooLarge(_) => "too_large",
             Self::PartlyRejected => "partly_rejected",

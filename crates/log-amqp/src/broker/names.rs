@@ -37,6 +37,8 @@ pub(crate) enum Marker {
     SealedBy(String),
     /// The cluster has several partitions, or this is one of them: see `identity::layout`.
     Partitions,
+    /// Batches may have this format version: see `identity::formats`.
+    Format(u8),
 }
 
 /// The names that derive from the prefix of the options.
@@ -102,6 +104,7 @@ impl Names {
             Marker::Sealed => format!("{prefix}.sealed"),
             Marker::SealedBy(secret) => format!("{prefix}.sealed.{secret}"),
             Marker::Partitions => format!("{prefix}.partitions"),
+            Marker::Format(version) => format!("{prefix}.format.{version}"),
         }
     }
 }
@@ -158,6 +161,7 @@ mod tests {
             (Marker::Founding(c1.clone()), "headcount.founding.c1"),
             (Marker::Started(c1.clone()), "headcount.started.c1"),
             (Marker::Lost(c1.clone()), "headcount.lost.c1"),
+            (Marker::Format(3), "headcount.format.3"),
             (Marker::Replaced, "headcount.replaced"),
             (Marker::Removed(c1), "headcount.removed.c1"),
         ] {

@@ -4,6 +4,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_probe;
+pub(crate) mod formats;
 pub(crate) mod generation;
 pub(crate) mod generation_queue;
 pub(crate) mod layout;

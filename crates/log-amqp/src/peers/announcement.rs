@@ -19,7 +19,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// of its process.
 pub(crate) const LIVES_FOR: Duration = Duration::from_secs(10);
 /// How long to listen until every node that is alive must have been heard.
-const HEARD_ALL_AFTER: Duration = Duration::from_secs(3);
+pub(crate) const HEARD_ALL_AFTER: Duration = Duration::from_secs(3);
 /// The most bytes of an announcement; a longer one is ignored.
 const ANNOUNCEMENT_BYTES_MAX: usize = 32 * 1024;
 /// The most nodes that are remembered. Without a secret, anybody who may publish on the broker can
@@ -248,7 +248,7 @@ pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> 
 }
 
 /// The coordinators that are taken to be alive at `now`.
-fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &Sighting> {
+pub(crate) fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &Sighting> {
     nodes.values().filter(move |sighting| {
         now.duration_since(sighting.seen_at) < LIVES_FOR
             && sighting.announcement.role == Role::Coordinator

@@ -21,6 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use super::state::{AmqpRole, LogStatus, Publishing, Rename, set};
 use crate::broker::{Broker, BrokerError, Dialer, Marker};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
+use crate::identity::formats::{self, FormatKeeper};
 use crate::identity::sealing::{self, SealKeeper, Sealing};
 use crate::identity::{bootstrap, layout};
 use crate::options::{AmqpOptions, NamedCounters};
@@ -113,6 +114,38 @@ impl QueueMonitor {
 
     fn is_declared(&self) -> bool {
         *self.publishing.declared.borrow()
+    }
+
+    /// Lets publishing begin. A coordinator that is ready knows which formats it may append.
+    async fn report_declared(&self, broker: &mut Broker) -> Result<(), BrokerError> {
+        if self.publishing.is_coordinator {
+            let version = formats::marked(broker).await?;
+            set(
+                &self.publishing.status,
+                |it| &mut it.agreement.version,
+                version,
+            );
+        }
+        self.publishing.declared.send_replace(true);
+        Ok(())
+    }
+
+    /// Reports which formats a coordinator may append, and marks a new one when all agree.
+    async fn agree(
+        &self,
+        keeper: &mut FormatKeeper,
+        broker: &mut Broker,
+    ) -> Result<(), BrokerError> {
+        let AmqpRole::Coordinator { nodes, .. } = &self.role else {
+            return Ok(());
+        };
+        let status = &self.publishing.status;
+        let known = status.borrow().agreement.version;
+        let nodes = Arc::clone(&nodes.borrow());
+        let queues = self.publishing.targets.borrow().clone();
+        let agreement = keeper.keep(broker, known, &nodes, &queues).await?;
+        set(status, |it| &mut it.agreement, agreement);
+        Ok(())
     }
 
     /// Declares the `replaced` marker if this broker replaced another one: the cluster was
@@ -217,8 +250,7 @@ impl QueueMonitor {
         self.take(stored, broker);
         // Before the first batch, because reads must count on the counters that get it.
         set(&self.publishing.status, |it| &mut it.named, self.named());
-        self.publishing.declared.send_replace(true);
-        Ok(())
+        self.report_declared(broker).await
     }
 
     /// After a long absence: takes the names that were asked for, if the broker has moved on.
@@ -318,7 +350,7 @@ async fn work(
     let removed = monitor.publishing.status.borrow().removed.clone();
     let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;
     recheck_removed(monitor, broker, queues.existing()).await?;
-    let mut seal = SealKeeper::default();
+    let (mut seal, mut formats) = (SealKeeper::default(), FormatKeeper::default());
     let mut ticks = tokio::time::interval(broker.options.depth_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while monitor.publishing.status.borrow().fatal.is_none() {
@@ -339,6 +371,7 @@ async fn work(
                 recheck_removed(monitor, broker, back).await?;
                 watch_queues(monitor, broker, Declaring::WhenMissing).await?;
                 monitor.rename(broker).await?;
+                monitor.agree(&mut formats, broker).await?;
                 if seal.keep(broker).await? == Sealing::ByAnother {
                     monitor.refuse(sealing::OF_ANOTHER.to_owned());
                 }
@@ -381,8 +414,7 @@ async fn prepare(monitor: &mut QueueMonitor, broker: &mut Broker) -> Result<(), 
             }
         }
     }
-    monitor.publishing.declared.send_replace(true);
-    Ok(())
+    monitor.report_declared(broker).await
 }
 
 /// When a check of the queues declares missing ones.

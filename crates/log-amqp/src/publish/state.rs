@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::Nodes;
-use headcount_log::AppendError;
+use headcount_log::{Agreement, AppendError};
 use headcount_model::{Batch, CounterName, Partition};
 use headcount_telemetry as telemetry;
 
@@ -71,6 +71,8 @@ pub struct LogStatus {
     pub reached: BTreeSet<CounterName>,
     /// The names that a coordinator uses, once they are declared and reached.
     pub named: Option<NamedCounters>,
+    /// Which batch formats a coordinator may append.
+    pub agreement: Agreement,
 }
 
 pub(super) struct Append {

@@ -1,0 +1,183 @@
+//! The agreement of a cluster to a batch format, which a marker records.
+//!
+//! Invariant: a format is marked only in a cluster that this release founds, or after every counter
+//! with a queue and every running coordinator has announced it. A silent counter has not agreed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::broker::{Broker, BrokerError, Marker};
+use crate::peers::announcement::{HEARD_ALL_AFTER, coordinators_alive};
+use crate::peers::{Announcement, Nodes, Role};
+use headcount_log::Agreement;
+use headcount_log::wire::{VERSION_EVENTS, VERSION_READ_MAX};
+use headcount_model::CounterName;
+
+/// How often a coordinator looks for a marker that another one may have declared. Each check in
+/// vain costs a channel and a line in the broker's log.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Marks the newest format in a cluster that this node bootstraps. Not on a broker that replaced
+/// another one, which may have happened during an upgrade.
+pub(super) async fn mark_new(broker: &mut Broker) -> Result<(), BrokerError> {
+    match broker.has(&Marker::Replaced).await? {
+        true => Ok(()),
+        false => broker.mark(&Marker::Format(VERSION_READ_MAX)).await,
+    }
+}
+
+/// The newest format that is marked, or 0.
+pub(crate) async fn marked(broker: &mut Broker) -> Result<u8, BrokerError> {
+    for version in (VERSION_EVENTS..=VERSION_READ_MAX).rev() {
+        if broker.has(&Marker::Format(version)).await? {
+            return Ok(version);
+        }
+    }
+    Ok(0)
+}
+
+/// The nodes that have not announced the newest format by `now`. `queues` are the counters that
+/// this coordinator publishes to; others may know more.
+fn awaited(nodes: &Nodes, queues: &BTreeSet<CounterName>, now: Instant) -> Vec<String> {
+    let agrees = |node: &Announcement| node.wire_version >= VERSION_READ_MAX;
+    let coordinators = || coordinators_alive(nodes, now).map(|it| &it.announcement);
+    let reached = coordinators().flat_map(|node| node.reaches.iter().flatten());
+    let mut names: BTreeSet<&str> = queues.iter().map(CounterName::as_str).collect();
+    names.extend(reached.map(String::as_str));
+    for node in nodes.values().map(|it| &it.announcement) {
+        if node.role == Role::Counter && !node.is_unmet && agrees(node) {
+            names.remove(node.name.as_str());
+        }
+    }
+    let older = coordinators().filter(|node| !agrees(node));
+    names.extend(older.map(|node| node.name.as_str()));
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// Keeps the marker on the broker, over one connection.
+#[derive(Debug, Default)]
+pub(crate) struct FormatKeeper {
+    checked_at: Option<Instant>,
+    /// Since when no node is awaited.
+    unanimous_since: Option<Instant>,
+}
+
+impl FormatKeeper {
+    /// Returns the agreement, which was to the version `known` so far.
+    pub(crate) async fn keep(
+        &mut self,
+        broker: &mut Broker,
+        known: u8,
+        nodes: &Nodes,
+        queues: &BTreeSet<CounterName>,
+    ) -> Result<Agreement, BrokerError> {
+        let mut version = known;
+        let is_due = |at: Instant| known < VERSION_READ_MAX && at.elapsed() >= CHECK_INTERVAL;
+        if self.checked_at.is_none_or(is_due) {
+            let marked = marked(broker).await?;
+            if marked < known {
+                // The broker was replaced, or is an older copy.
+                broker.mark(&Marker::Format(known)).await?;
+            }
+            version = known.max(marked);
+            self.checked_at = Some(Instant::now());
+        }
+        if version == VERSION_READ_MAX {
+            return Ok(Agreement::COMPLETE);
+        }
+        if let Err(awaited) = self.poll(nodes, queues) {
+            return Ok(Agreement { version, awaited });
+        }
+        broker.mark(&Marker::Format(VERSION_READ_MAX)).await?;
+        tracing::info!(
+            version = VERSION_READ_MAX,
+            "all nodes agree to a new batch format"
+        );
+        Ok(Agreement::COMPLETE)
+    }
+
+    /// Succeeds once nobody has been awaited for so long that every running node was heard.
+    fn poll(&mut self, nodes: &Nodes, queues: &BTreeSet<CounterName>) -> Result<(), Vec<String>> {
+        // While no announcement arrives, no time passes: a coordinator may be unheard, not gone.
+        let now = nodes
+            .values()
+            .map(|it| it.seen_at)
+            .max()
+            .ok_or(Vec::new())?;
+        let awaited = awaited(nodes, queues, now);
+        let since = self.unanimous_since.unwrap_or(now);
+        self.unanimous_since = awaited.is_empty().then_some(since);
+        match awaited.is_empty() && now >= since + HEARD_ALL_AFTER {
+            true => Ok(()),
+            false => Err(awaited),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::Sighting;
+    use crate::peers::announcement::LIVES_FOR;
+
+    const NEW: u8 = VERSION_READ_MAX;
+
+    /// Hears a counter, or a coordinator (`k…`) that publishes to `c2`. Then polls as one that
+    /// publishes to `c1`.
+    fn hear(
+        (keeper, nodes): &mut (FormatKeeper, Nodes),
+        (name, wire_version): (&str, u8),
+        seen_at: Instant,
+    ) -> Result<(), String> {
+        let (role, reaches) = match name.starts_with('k') {
+            true => (Role::Coordinator, Some(vec!["c2".to_owned()])),
+            false => (Role::Counter, None),
+        };
+        let announcement = Announcement {
+            role,
+            name: name.to_owned(),
+            wire_version,
+            reaches,
+            ..Announcement::default()
+        };
+        let announcement = announcement.into();
+        nodes.insert(
+            name.to_owned(),
+            Sighting {
+                announcement,
+                seen_at,
+            },
+        );
+        let queues = CounterName::new("c1").into_iter().collect();
+        keeper.poll(nodes, &queues).map_err(|names| names.join(" "))
+    }
+
+    #[test]
+    fn silent_counters_and_older_nodes_are_awaited() {
+        let (mut it, start) = (Default::default(), Instant::now());
+        let (gone, late) = (start + LIVES_FOR, start + LIVES_FOR * 100);
+        assert_eq!(
+            hear(&mut it, ("k0", NEW - 1), start),
+            Err("c1 c2 k0".into())
+        );
+        assert_eq!(
+            hear(&mut it, ("c1", NEW - 1), start),
+            Err("c1 c2 k0".into())
+        );
+        assert_eq!(hear(&mut it, ("c1", NEW), start), Err("c2 k0".into()));
+        assert_eq!(hear(&mut it, ("k1", NEW), gone), Err("c2".into()));
+        assert_eq!(hear(&mut it, ("k1", NEW), late), Err("c2".into()));
+        assert_eq!(hear(&mut it, ("c2", NEW), late), Err(String::new()));
+        assert_eq!(hear(&mut it, ("k1", NEW), late + HEARD_ALL_AFTER), Ok(()));
+    }
+
+    #[test]
+    fn an_older_coordinator_that_is_heard_last_prevents_the_agreement() {
+        let (mut it, start) = (Default::default(), Instant::now());
+        assert_eq!(hear(&mut it, ("c1", NEW), start), Err(String::new()));
+        let soon = start + HEARD_ALL_AFTER;
+        assert_eq!(hear(&mut it, ("k0", NEW - 1), soon), Err("c2 k0".into()));
+    }
+}

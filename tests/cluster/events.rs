@@ -1,0 +1,81 @@
+//! Events through RabbitMQ, and the agreement of an upgraded cluster to their batches.
+//!
+//! Invariant: the checker accepts every answer about usage, and no counter gets events before all
+//! have announced that they read them.
+
+use headcount_log::wire::VERSION_READ_MAX;
+use lapin::options::ExchangeDeleteOptions;
+use serde_json::json;
+
+use crate::cluster::{Cluster, Setup};
+use crate::invariant_checker::Load;
+use crate::node::{ApiResponse, items};
+use crate::wait;
+
+async fn post_event(cluster: &mut Cluster, id: &str) -> ApiResponse {
+    let url = format!("{}/events", cluster.coordinator(0).process.url());
+    let event = json!({"tenant": "asd", "id": id, "time": "2025-05-01T12:00:00Z"});
+    ApiResponse::of(cluster.http.post(url).json(&event)).await
+}
+
+/// Posts an event until the answer contains `wanted`.
+async fn post_until(cluster: &mut Cluster, id: &str, wanted: &str) -> ApiResponse {
+    wait::until(wanted, async || {
+        let answer = post_event(cluster, id).await;
+        match answer.text.contains(wanted) {
+            true => Ok(answer),
+            false => Err(answer.text),
+        }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_survive_a_kill_and_a_lost_disk_in_partitions() {
+    let mut cluster = Cluster::start(Setup::new().partitions(2, 2)).await;
+    let mut load = Load::start(&cluster).await;
+    load.add_events();
+    load.flows().await;
+    cluster.destroy_disk("c1");
+    cluster.counter("c1").process.restart();
+    cluster.coordinator(0).process.kill();
+    cluster.coordinator(0).process.restart();
+    load.flows().await;
+    load.finish(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
+    let mut cluster = Cluster::prepare(Setup::new().counters(&["c1", "c2"]).patient());
+    cluster.start_coordinators();
+    // A new cluster waits for no counter.
+    post_until(&mut cluster, "ann", "token").await;
+
+    // Earlier releases found a cluster without the marker.
+    cluster.coordinator(0).process.kill();
+    let url = cluster.amqp_url();
+    let connection = lapin::Connection::connect(&url, Default::default()).await;
+    let connection = connection.unwrap();
+    let channel = connection.create_channel().await.unwrap();
+    let marker = format!("headcount.format.{VERSION_READ_MAX}");
+    let deleted = channel.exchange_delete(marker.into(), ExchangeDeleteOptions::default());
+    deleted.await.unwrap();
+    cluster.coordinator(0).process.restart();
+    cluster.start_counter("c1", &[]);
+    let refused = post_until(&mut cluster, "refused", "not heard: c2.").await;
+    refused.assert_problem(503, "older-counter");
+    cluster.post_surely(0, &items("asd", 0, 10)).await;
+    cluster.start_counter("c2", &[]);
+    post_until(&mut cluster, "bob", "token").await;
+
+    // The agreement outlives every process.
+    cluster.members().for_each(|(_, it)| it.process.kill());
+    cluster.coordinator(0).process.restart();
+    post_until(&mut cluster, "cy", "token").await;
+    for name in ["c1", "c2"] {
+        cluster.counter(name).process.restart();
+    }
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 13);
+    let usage = "/items/asd/usage?from=2025-05-01&timeout_ms=30000";
+    assert_eq!(cluster.get(0, usage).await.json["total"], 3);
+}
