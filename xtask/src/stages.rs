@@ -81,7 +81,7 @@ const VARIANTS: [&str; 12] = [
 /// threads: one more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 20] = [
+const STAGES: [Stage; 21] = [
     (
         "fmt",
         &[],
@@ -107,6 +107,12 @@ const STAGES: [Stage; 20] = [
         else echo "docker-compose.yml was NOT rendered: docker-compose 2 is not installed"; fi"#,
     ),
     ("web", &["web"], r#"sh xtask/web/check.sh "$TOOLS/web""#),
+    (
+        "python",
+        &["ruff", "mypy"],
+        r#"ruff check --no-cache
+        mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks"#,
+    ),
     (
         "clippy",
         &["cc"],
