@@ -7,6 +7,12 @@ use std::path::Path;
 use crate::node::headcount;
 use crate::process::{self, Ran};
 
+/// A page of the checkout. It is read at run time, because this crate's package does not have it.
+pub(crate) fn page(path: &str) -> String {
+    let path = format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(&path).unwrap_or_else(|why| panic!("{path}: {why}"))
+}
+
 /// The shell commands below a heading of these pages, up to the next heading.
 #[track_caller]
 pub fn commands(heading: &str) -> Vec<String> {
@@ -19,13 +25,8 @@ pub fn commands(heading: &str) -> Vec<String> {
 /// one.
 #[track_caller]
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
-    let text = [
-        include_str!("../../../docs/proxies.md"),
-        include_str!("../../../docs/secrets.md"),
-        include_str!("../../../docs/backup.md"),
-    ]
-    .concat()
-    .replace("\\\n", "");
+    let pages = ["docs/proxies.md", "docs/secrets.md", "docs/backup.md"];
+    let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);
     assert!(lines.next().is_some(), "the pages have no {heading}");
     let (mut blocks, mut open) = (Vec::new(), None);

@@ -2,12 +2,12 @@
 //!
 //! Invariant: only the address and the tokens may differ.
 
-use crate::process;
+use crate::{docs, process};
 
 /// Asserts that the node at `url` answers every curl command of the README as the comment below
 /// that command says. The response has the number of new items only if the node runs `alone`.
 pub fn assert_answers(url: &str, alone: bool) {
-    let readme = include_str!("../../../README.md").replace("\\\n", "");
+    let readme = docs::page("README.md").replace("\\\n", "");
     let lines: Vec<&str> = readme.lines().collect();
     let mut checked = 0;
     for pair in lines.windows(2).filter(|pair| pair[0].starts_with("curl ")) {
