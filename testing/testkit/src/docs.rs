@@ -6,12 +6,7 @@ use std::path::Path;
 
 use crate::node::headcount;
 use crate::process::{self, Ran};
-
-/// A page of the checkout. It is read at run time, because this crate's package does not have it.
-pub(crate) fn page(path: &str) -> String {
-    let path = format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(&path).unwrap_or_else(|why| panic!("{path}: {why}"))
-}
+use crate::readme::page;
 
 /// The shell commands below a heading of these pages, up to the next heading.
 #[track_caller]

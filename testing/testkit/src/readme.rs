@@ -2,12 +2,18 @@
 //!
 //! Invariant: only the address and the tokens may differ.
 
-use crate::{docs, process};
+use crate::process;
+
+/// A page of the checkout. It is read at run time, because this crate's package does not have it.
+pub(crate) fn page(path: &str) -> String {
+    let path = format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(&path).unwrap_or_else(|why| panic!("{path}: {why}"))
+}
 
 /// Asserts that the node at `url` answers every curl command of the README as the comment below
 /// that command says. The response has the number of new items only if the node runs `alone`.
 pub fn assert_answers(url: &str, alone: bool) {
-    let readme = docs::page("README.md").replace("\\\n", "");
+    let readme = page("README.md").replace("\\\n", "");
     let lines: Vec<&str> = readme.lines().collect();
     let mut checked = 0;
     for pair in lines.windows(2).filter(|pair| pair[0].starts_with("curl ")) {
