@@ -207,11 +207,12 @@ pub(crate) fn hashes_of<'b>(
 }
 
 /// Passes each group of a block to `take`: its name, the offset of its hashes, and these. `name` is
-/// a buffer. `None` if the bytes cannot be decoded.
+/// a buffer. `None` if the bytes cannot be decoded, or `take` returns it.
+#[inline]
 pub(crate) fn each_group(
     bytes: &[u8],
     name: &mut Vec<u8>,
-    mut take: impl FnMut(&[u8], usize, &[[u8; ITEM_HASH_BYTES]]),
+    mut take: impl FnMut(&[u8], usize, &[[u8; ITEM_HASH_BYTES]]) -> Option<()>,
 ) -> Option<()> {
     let mut groups = Groups::new(bytes)?;
     name.clear();
@@ -220,7 +221,7 @@ pub(crate) fn each_group(
         name.truncate(group.shared);
         name.extend_from_slice(group.rest);
         let end = bytes.len() - groups.cursor.remaining();
-        take(name, end - size_of_val(group.hashes), group.hashes);
+        take(name, end - size_of_val(group.hashes), group.hashes)?;
     }
     Some(())
 }
@@ -283,19 +284,13 @@ impl DecodedKeys {
 
     /// Appends the keys of a block. `None` if the bytes cannot be decoded.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Option<()> {
-        let mut groups = Groups::new(bytes)?;
-        let mut name = Vec::new();
-        while let Some(group) = groups.next()? {
-            (group.shared <= name.len()).then_some(())?;
-            name.truncate(group.shared);
-            name.extend_from_slice(group.rest);
-            let tenant = GroupName::new(str::from_utf8(&name).ok()?).ok()?;
-            self.hashes
-                .extend(group.hashes.iter().copied().map(ItemHash));
-            (!group.hashes.is_empty()).then_some(())?;
+        each_group(bytes, &mut Vec::new(), |name, _, hashes| {
+            let tenant = GroupName::new(str::from_utf8(name).ok()?).ok()?;
+            self.hashes.extend(hashes.iter().copied().map(ItemHash));
+            (!hashes.is_empty()).then_some(())?;
             self.ends.push((tenant, self.hashes.len()));
-        }
-        Some(())
+            Some(())
+        })
     }
 }
 

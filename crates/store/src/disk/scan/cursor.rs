@@ -110,6 +110,7 @@ impl Cursor {
                     self.pieces
                         .push((quarter, byte(places.start)..byte(places.end)));
                 }
+                Some(())
             });
             decoded.ok_or_else(|| run.bad_block(blocks.start + at as u64))?;
         }
