@@ -52,8 +52,9 @@ fn awaited(nodes: &Nodes, queues: &BTreeSet<CounterName>, now: Instant) -> Vec<S
         }
     }
     let older = coordinators().filter(|node| !agrees(node));
-    names.extend(older.map(|node| node.name.as_str()));
-    names.into_iter().map(str::to_owned).collect()
+    // The name of a coordinator is random.
+    let older = older.map(|node| format!("{} at {}", node.name, node.url));
+    names.into_iter().map(str::to_owned).chain(older).collect()
 }
 
 /// Keeps the marker on the broker, over one connection.
@@ -138,6 +139,7 @@ mod tests {
         let announcement = Announcement {
             role,
             name: name.to_owned(),
+            url: "url".to_owned(),
             wire_version,
             reaches,
             ..Announcement::default()
@@ -160,13 +162,16 @@ mod tests {
         let (gone, late) = (start + LIVES_FOR, start + LIVES_FOR * 100);
         assert_eq!(
             hear(&mut it, ("k0", NEW - 1), start),
-            Err("c1 c2 k0".into())
+            Err("c1 c2 k0 at url".into())
         );
         assert_eq!(
             hear(&mut it, ("c1", NEW - 1), start),
-            Err("c1 c2 k0".into())
+            Err("c1 c2 k0 at url".into())
         );
-        assert_eq!(hear(&mut it, ("c1", NEW), start), Err("c2 k0".into()));
+        assert_eq!(
+            hear(&mut it, ("c1", NEW), start),
+            Err("c2 k0 at url".into())
+        );
         assert_eq!(hear(&mut it, ("k1", NEW), gone), Err("c2".into()));
         assert_eq!(hear(&mut it, ("k1", NEW), late), Err("c2".into()));
         assert_eq!(hear(&mut it, ("c2", NEW), late), Err(String::new()));
@@ -178,6 +183,9 @@ mod tests {
         let (mut it, start) = (Default::default(), Instant::now());
         assert_eq!(hear(&mut it, ("c1", NEW), start), Err(String::new()));
         let soon = start + HEARD_ALL_AFTER;
-        assert_eq!(hear(&mut it, ("k0", NEW - 1), soon), Err("c2 k0".into()));
+        assert_eq!(
+            hear(&mut it, ("k0", NEW - 1), soon),
+            Err("c2 k0 at url".into())
+        );
     }
 }
