@@ -152,17 +152,6 @@ impl Index {
             .map(|search| (search.range.end as u64).checked_sub(1))
     }
 
-    /// The last block that begins at the same name as `block`, which must exist.
-    pub(crate) fn last_of_name(&self, block: u64) -> u64 {
-        self.first_of(self.begins[block as usize].tenant as usize + 1) as u64 - 1
-    }
-
-    /// The last of these that begins at the hash with this [`number`] or before; at least `block`.
-    pub(crate) fn last_up_to(&self, block: u64, hash: u128) -> u64 {
-        let later = &self.begins[block as usize..=self.last_of_name(block) as usize][1..];
-        block + later.partition_point(|begin| number(begin.hash) <= hash) as u64
-    }
-
     /// The first block that begins at the name with this place.
     fn first_of(&self, place: usize) -> usize {
         let first = self.firsts.get(place);

@@ -43,23 +43,6 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
     !is_adjacent || begins_before_end || ends_after_start
 }
 
-/// Takes blocks up to the first that may have hashes of `slice`. It leaps within a group: a look at
-/// each block for each slice would take a time that grows with the square of the ids.
-fn first_needed(run: &Run, blocks: &mut Range<u64>, slice: &Slice) -> Option<u64> {
-    loop {
-        let block = blocks.next()?;
-        if may_have(run, block, slice) {
-            return Some(block);
-        }
-        let is_past = |(_, first)| number(first) >= slice.0.end;
-        let next = match run.index.begin(block).is_some_and(is_past) {
-            true => run.index.last_of_name(block),
-            false => run.index.last_up_to(block, slice.0.start),
-        };
-        blocks.start = blocks.start.max(next);
-    }
-}
-
 /// What is read of a run.
 pub(super) struct Wanted<'w> {
     pub(super) names: &'w Range<GroupName>,
@@ -92,7 +75,7 @@ impl Cursor {
     ) -> Result<Option<Quarter>, StoreError> {
         while self.pieces.is_empty() {
             let is_needed = |block: &u64| may_have(run, *block, wanted.slice);
-            let Some(first) = first_needed(run, &mut self.blocks, wanted.slice) else {
+            let Some(first) = self.blocks.find(is_needed) else {
                 return Ok(None);
             };
             let further = self.blocks.clone().take(BLOCKS_AT_ONCE as usize - 1);
