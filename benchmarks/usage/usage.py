@@ -7,6 +7,7 @@ answer comes from a cache of results. `cargo xtask bench` runs this; the last li
 import argparse
 import contextlib
 import http.client
+import importlib
 import json
 import socket
 import statistics
@@ -247,10 +248,9 @@ def in_sql(run: Callable[[str], list[list[int]]], distinct: str, events: Events)
 
 
 def clickhouse(events: Events) -> Figures:
-    from chdb.session import Session
-
     np.column_stack([events.times, events.ids]).astype("<u4").tofile("events.bin")
-    session = Session("data")
+    # Imported by name, because the package declares types but has none for this class.
+    session = importlib.import_module("chdb.session").Session("data")
     columns = "tenant LowCardinality(String), time UInt32, id UInt64"
     session.query(f"create table events ({columns}) engine MergeTree order by (tenant, time)")
     source = "file('events.bin', RowBinary, 'time UInt32, id UInt32')"
