@@ -1,0 +1,103 @@
+"""The requests of reads, and what their answers mean."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from datetime import date, datetime
+from typing import Generic, TypeVar
+from urllib.parse import quote
+
+from ._transport import Json
+from ._types import Bucket, InexactError, Lookup, Measure, RequestError, Step, TenantCount, Usage
+
+T = TypeVar("T")
+
+
+@dataclass
+class Read(Generic[T]):
+    path: str
+    decode: Callable[[Json], T]
+    params: Json = field(default_factory=dict)
+    has_more: bool = True
+
+    def accept(self, answer: Json) -> T:
+        """Return the result if it is exact, and move to the next page."""
+        try:
+            result = self.decode(answer)
+        except (KeyError, TypeError, ValueError) as error:
+            raise RequestError("the response is not from Headcount", 200) from error
+        if answer.get("exact") is not True:
+            raise InexactError(result)
+        cursor = answer.get("next_cursor")
+        self.has_more = cursor is not None
+        if self.has_more:
+            if cursor == self.params.get("cursor"):
+                raise RequestError("a page repeats; check that no proxy ignores the query", 200)
+            self.params["cursor"] = cursor
+            # The default end of a period moves every quarter of an hour.
+            if answer["tenants"] and (buckets := answer["tenants"][0].get("buckets")):
+                self.params["to"] = buckets[-1]["to"]
+        return result
+
+
+def count(tenant: str) -> Read[int]:
+    return Read(f"/items/{_segment(tenant)}/count", lambda answer: answer["count"])
+
+
+def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
+    if isinstance(tenants, str):
+        raise TypeError("give a list of tenants, or call count()")
+    names = list(tenants)
+    return Read("/counts", lambda answer: _counts(answer["counts"]), {"tenant": names}, has_more=bool(names))
+
+
+def lookup(tenant: str, id: str | int) -> Read[Lookup]:
+    return Read(f"/items/{_segment(tenant)}/ids/{_segment(id)}", lambda answer: Lookup(answer["counted"]))
+
+
+def usage(tenant: str, period: Json) -> Read[Usage]:
+    return Read(f"/items/{_segment(tenant)}/usage", _usage, period)
+
+
+def tenants(prefix: str, limit: int | None) -> Read[list[TenantCount]]:
+    return Read("/tenants", lambda page: _counts(page["tenants"]), {"prefix": prefix, "limit": limit})
+
+
+def usage_by_tenant(prefix: str, limit: int | None, period: Json) -> Read[list[Usage]]:
+    params = {**period, "prefix": prefix, "limit": limit}
+    return Read("/usage", lambda page: [_usage(row) for row in page["tenants"]], params)
+
+
+def period(start: date | str, end: date | str | None, step: Step | None, tz: str, measure: Measure) -> Json:
+    first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
+    return {"from": first, "to": last, "step": step, "tz": tz, "measure": measure}
+
+
+def text(name: str | int) -> str:
+    """Refuse other types: `str` would count `None`, or `5.0` apart from `5`."""
+    if isinstance(name, str):
+        return name
+    if isinstance(name, int) and not isinstance(name, bool):
+        return f"{name:d}"
+    raise TypeError(f"a tenant or id must be str or int, not {type(name).__name__}")
+
+
+def _segment(name: str | int) -> str:
+    # With these, a URL would lead to another path.
+    if name in ("", ".", ".."):
+        raise RequestError(f"{name!r} cannot be a tenant or an id", 400)
+    return quote(text(name), safe="")
+
+
+def _counts(rows: list[Json]) -> list[TenantCount]:
+    return [TenantCount(row["tenant"], row["count"]) for row in rows]
+
+
+def _usage(row: Json) -> Usage:
+    buckets = [Bucket(_instant(it["from"]), _instant(it["to"]), it["count"]) for it in row["buckets"]]
+    return Usage(row["tenant"], row["total"], buckets)
+
+
+def _instant(rfc3339: str) -> datetime:
+    return datetime.fromisoformat(rfc3339.replace("Z", "+00:00"))

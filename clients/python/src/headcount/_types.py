@@ -1,0 +1,107 @@
+"""Items, answers and errors. Errors keep their fields in `args`, so that they can be pickled."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal, NamedTuple
+
+Step = Literal["15m", "hour", "day", "week", "month", "year"]
+Measure = Literal["distinct", "new"]
+
+
+class Item(NamedTuple):
+    """The arguments of `add`: `client.add(*item)` adds it again."""
+
+    tenant: str
+    id: str
+    time: datetime | None = None
+
+
+@dataclass(frozen=True)
+class Failure:
+    """An item that was not acknowledged. It may count nevertheless; adding it again is safe."""
+
+    item: Item
+    error: RequestError
+
+
+@dataclass(frozen=True)
+class TenantCount:
+    """The number of distinct ids of a tenant."""
+
+    tenant: str
+    count: int
+
+
+@dataclass(frozen=True)
+class Lookup:
+    """What the service knows of an id. It is true if the id is counted."""
+
+    counted: bool
+
+    def __bool__(self) -> bool:
+        return self.counted
+
+
+@dataclass(frozen=True)
+class Bucket:
+    """The ids of a part of a period, which excludes `end`."""
+
+    start: datetime
+    end: datetime
+    count: int
+
+
+@dataclass(frozen=True)
+class Usage:
+    """The ids of a period. `total` has each once, so it may be less than the sum of the buckets."""
+
+    tenant: str
+    total: int
+    buckets: list[Bucket]
+
+
+class HeadcountError(Exception):
+    """The base of this package's errors."""
+
+
+class RequestError(HeadcountError):
+    """A request was refused, or failed for as long as it was retried. `status` is None if there was no response."""
+
+    def __init__(self, detail: str, status: int | None = None, type: str | None = None) -> None:
+        super().__init__(detail, status, type)
+        self.detail = detail
+        self.status = status
+        self.type = type
+
+    @property
+    def retryable(self) -> bool:
+        """Whether the same request may succeed later."""
+        return self.status is None or self.status in (408, 429) or self.status >= 500
+
+    def __str__(self) -> str:
+        return self.detail if self.status is None else f"{self.status}: {self.detail}"
+
+
+class DeliveryError(HeadcountError):
+    """Items were not delivered, and the client no longer tries. `failures` has each with its reason."""
+
+    def __init__(self, failures: list[Failure]) -> None:
+        super().__init__(failures)
+        self.failures = failures
+
+    def __str__(self) -> str:
+        first = "".join(f", first {f.item.id!r:.80} of {f.item.tenant!r:.80}: {f.error}" for f in self.failures[:1])
+        return f"{len(self.failures)} item(s) not delivered{first}"
+
+
+class InexactError(HeadcountError):
+    """The service has only an `answer` that may lack items. It has the type of the read's result, or of a page."""
+
+    def __init__(self, answer: Any) -> None:
+        super().__init__(answer)
+        self.answer = answer
+
+    def __str__(self) -> str:
+        return "the answer is not exact and may lack items; ask again later"

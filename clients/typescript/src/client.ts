@@ -1,0 +1,170 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
+import { Queue } from "./queue.js";
+import { Transport } from "./transport.js";
+import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } from "./types.js";
+
+/** Above the length of any valid item. This bounds memory; the service checks the rest. */
+const ITEM_CHARS_MAX = 3072;
+/** How long the service may scan for a read of usage. */
+const SCAN_TIMEOUT_MS = 60_000;
+
+type Answer<T> = T & { exact: boolean };
+
+/**
+ * A client that batches, retries and fails over.
+ *
+ * Reads flush first and are exact, or reject with a `DeliveryError`, a `RequestError` or an `InexactError`.
+ */
+export class Client {
+  readonly #transport: Transport;
+  readonly #queue: Queue;
+  readonly #strong: boolean;
+  #closed = false;
+
+  /** @param url The service, or the coordinators of one cluster. */
+  constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
+    this.#transport = new Transport([url].flat(), options);
+    this.#queue = new Queue(this.#transport, options);
+    this.#strong = options.strong ?? false;
+  }
+
+  /**
+   * Queues an item, or with `time` an event. Await it: it waits while the queue is full.
+   *
+   * @throws {DeliveryError} with this item, if it is far too long, or too many calls wait or failures are uncollected.
+   */
+  async add(tenant: string, id: Id, time?: Date | string): Promise<void> {
+    this.#checkOpen();
+    const item = { tenant: text(tenant), id: text(id), time: time === undefined ? time : instant(time) };
+    if (item.tenant.length + item.id.length + (item.time?.length ?? 0) > ITEM_CHARS_MAX) {
+      const error = new RequestError("a tenant has at most 256 characters, and an id 512", { status: 422 });
+      throw new DeliveryError([{ item, error }]);
+    }
+    return this.#queue.add(item);
+  }
+
+  /**
+   * Waits until everything added so far is durable.
+   *
+   * @throws {DeliveryError} with the items that are not.
+   */
+  flush(): Promise<void> {
+    return this.#queue.flush();
+  }
+
+  /** Flushes, and refuses further calls. */
+  close(): Promise<void> {
+    this.#closed = true;
+    return this.flush();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Returns the number of distinct ids of a tenant. */
+  async count(tenant: string): Promise<number> {
+    const answer = await this.#read<TenantCount>(`/items/${segment(tenant)}/count`);
+    return exact(answer, answer.count);
+  }
+
+  /** Returns the counts of up to 1,000 tenants at one moment. */
+  async counts(tenants: readonly string[]): Promise<TenantCount[]> {
+    if (tenants.length === 0) return [];
+    const query = new URLSearchParams(tenants.map((tenant) => ["tenant", tenant]));
+    const answer = await this.#read<{ counts: TenantCount[] }>("/counts", query);
+    return exact(answer, answer.counts);
+  }
+
+  /** Looks up an id. */
+  async lookup(tenant: string, id: Id): Promise<Lookup> {
+    const answer = await this.#read<Lookup>(`/items/${segment(tenant)}/ids/${segment(id)}`);
+    return exact(answer, answer);
+  }
+
+  /** Returns the usage of a tenant in a period. */
+  async usage(tenant: string, period: Period): Promise<Usage> {
+    const answer = await this.#read<Usage>(`/items/${segment(tenant)}/usage`, toQuery({ ...period }));
+    return exact(answer, answer);
+  }
+
+  /** Iterates over the tenants in byte order, reading page by page. */
+  tenants({ prefix, pageSize }: Paging = {}): AsyncGenerator<TenantCount, void> {
+    return this.#pages("/tenants", toQuery({ prefix, limit: pageSize }));
+  }
+
+  /** Iterates over the usage of all tenants in one period, reading page by page. */
+  async *usageByTenant({ pageSize, ...rest }: Period & Paging): AsyncGenerator<Usage, void> {
+    const query = toQuery({ ...rest, limit: pageSize });
+    for await (const usage of this.#pages<Usage>("/usage", query)) {
+      // The default end of a period moves every quarter of an hour.
+      const last = usage.buckets.at(-1);
+      if (last && !query.has("to")) query.set("to", last.to);
+      yield usage;
+    }
+  }
+
+  async *#pages<T>(path: string, query: URLSearchParams): AsyncGenerator<T, void> {
+    for (;;) {
+      const page = await this.#read<{ tenants: T[]; next_cursor?: string }>(path, query);
+      if (page.next_cursor && page.next_cursor === query.get("cursor")) {
+        throw new RequestError("a page repeats; check that no proxy ignores the query", { status: 200 });
+      }
+      yield* exact(page, page.tenants);
+      if (!page.next_cursor) return;
+      query.set("cursor", page.next_cursor);
+    }
+  }
+
+  async #read<T>(path: string, query = new URLSearchParams()): Promise<Answer<T>> {
+    this.#checkOpen();
+    await this.flush();
+    const { session, coordinators } = this.#transport;
+    if (session.token) query.set("after", session.token);
+    if (session.needsStrong || this.#strong) query.set("consistency", "strong");
+    const extraTimeMs = query.has("from") ? SCAN_TIMEOUT_MS : 0;
+    for (let asked = 1; ; asked++) {
+      const answer = await this.#transport.request("GET", `${path}?${query.toString()}`, undefined, extraTimeMs);
+      if (!("exact" in answer)) throw new RequestError("the response is not from Headcount", { status: 200 });
+      if (answer.exact || asked === coordinators.length) return answer as Answer<T>;
+      this.#transport.demote(0);
+    }
+  }
+
+  #checkOpen(): void {
+    if (this.#closed) throw new HeadcountError("the client is closed");
+  }
+}
+
+function exact<T>(answer: Answer<unknown>, result: T): T {
+  if (!answer.exact) throw new InexactError(result);
+  return result;
+}
+
+/** Refuses other values: `String` would count `undefined`, or two large numbers as one. */
+function text(name: Id): string {
+  if (typeof name === "string") return name;
+  if (typeof name === "bigint" || Number.isSafeInteger(name)) return String(name);
+  throw new TypeError(`a tenant or id must be a string, a bigint or a safe integer, not ${String(name)}`);
+}
+
+function instant(time: Date | string): string {
+  return typeof time === "string" ? time : time.toISOString();
+}
+
+function segment(name: Id): string {
+  const encoded = encodeURIComponent(text(name));
+  // With these, a URL would lead to another path.
+  if (/^\.{0,2}$/.test(encoded)) throw new RequestError(`"${encoded}" cannot be a tenant or an id`, { status: 400 });
+  return encoded;
+}
+
+function toQuery(params: Record<string, string | number | Date | undefined>): URLSearchParams {
+  const query = new URLSearchParams();
+  for (const [name, value] of Object.entries(params)) {
+    if (value !== undefined) query.set(name, typeof value === "number" ? String(value) : instant(value));
+  }
+  return query;
+}

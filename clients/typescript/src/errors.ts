@@ -1,0 +1,51 @@
+import type { Item } from "./types.js";
+
+/** The base of this package's errors. */
+export class HeadcountError extends Error {
+  override name = "HeadcountError";
+}
+
+/** A request was refused, or failed for as long as it was retried. */
+export class RequestError extends HeadcountError {
+  override name = "RequestError";
+  /** The HTTP status, if there was a response. */
+  readonly status: number | undefined;
+  /** The stable type of the problem, such as `urn:headcount:problem:limited`. */
+  readonly type: string | undefined;
+
+  constructor(message: string, options: { status?: number; type?: string; cause?: unknown } = {}) {
+    super(message, options);
+    this.status = options.status;
+    this.type = options.type;
+  }
+
+  /** Whether the same request may succeed later. */
+  get retryable(): boolean {
+    return this.status === undefined || this.status === 408 || this.status === 429 || this.status >= 500;
+  }
+}
+
+/** An item that was not acknowledged. It may count nevertheless; adding it again is safe. */
+export interface Failure {
+  readonly item: Item;
+  readonly error: RequestError;
+}
+
+/** Items were not delivered, and the client no longer tries. */
+export class DeliveryError extends HeadcountError {
+  override name = "DeliveryError";
+
+  constructor(readonly failures: readonly Failure[]) {
+    const cause = failures[0]?.error;
+    super(`${String(failures.length)} item(s) not delivered: ${cause?.message ?? ""}`, { cause });
+  }
+}
+
+/** The service has only an `answer` that may lack items. It has the type of the read's result, or of a page. */
+export class InexactError extends HeadcountError {
+  override name = "InexactError";
+
+  constructor(readonly answer: unknown) {
+    super("the answer is not exact and may lack items; ask again later");
+  }
+}
