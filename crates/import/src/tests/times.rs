@@ -239,3 +239,34 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_time_that_a_spreadsheet_has_rounded_is_invalid() {
+    for time in [
+        "1.74869E+12",
+        "1.75E+09",
+        "1,75E+09",
+        "2E+18",
+        "0.174610080E+10",
+    ] {
+        check_times(&[time], "", &["2: time …export it again"]);
+    }
+    check_times(&["1.746100800E+09", "1.746100800E+12"], "", &[NOON; 2]);
+}
+
+#[test]
+fn a_format_that_names_utc_needs_no_zone_and_overrules_it() {
+    let check_end = |format, end, zone, told| {
+        let time = format!("2025-05-01T12:00:00{end}");
+        check_times(&[&time], &format!("as=%FT%T{format} {zone}"), &[told]);
+    };
+    for end in ["Z", "z", ".000Z", "UTC", "(GMT)", "GMT+00:00"] {
+        check_end(end, end, "", NOON);
+        check_end(end, end, BERLIN, NOON);
+    }
+    for end in ["MESZ", "Zurich", "GMT+02"] {
+        check_end(end, end, BERLIN, LOCAL_NOON);
+    }
+    check_end("%.fZ", ".5Z", BERLIN, NOON);
+    check_end("GMT%z", "GMT+0200", "", LOCAL_NOON);
+}

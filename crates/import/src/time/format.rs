@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use jiff::fmt::strtime::{self, BrokenDownTime};
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 
 use super::{Moment, TimeFault};
 
@@ -53,7 +53,11 @@ const TIMES: [&str; 12] = [
 
 /// A format of `strptime` that gives a whole date.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TimeFormat(String);
+pub struct TimeFormat {
+    text: String,
+    /// Whether its literal text says that the times are in UTC.
+    is_utc: bool,
+}
 
 impl TimeFormat {
     /// Parses the value of `--time-format`.
@@ -76,7 +80,10 @@ impl TimeFormat {
         let parts = strtime::parse(text, written).map_err(|why| unusable(&why))?;
         moment(&parts).map_err(|why| unusable(&why))?;
         match parts.hour().is_none_or(|hour| hour == sample.hour()) {
-            true => Ok(Self(text.to_owned())),
+            true => Ok(Self {
+                text: text.to_owned(),
+                is_utc: names_utc(text),
+            }),
             false => Err("hours from 1 to 12 need %p for AM or PM; those to 23 are %H".to_owned()),
         }
     }
@@ -84,13 +91,44 @@ impl TimeFormat {
     /// The format as it was given.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     pub(super) fn read(&self, text: &str) -> Result<Moment, TimeFault> {
-        let read = strtime::parse(&self.0, text).and_then(|parts| moment(&parts));
+        let read = strtime::parse(&self.text, text).and_then(|parts| match moment(&parts)? {
+            Moment::Local(civil) if self.is_utc => Ok(Moment::Instant(
+                Offset::UTC.to_timestamp(civil)?.as_second(),
+            )),
+            other => Ok(other),
+        });
         read.map_err(|error| TimeFault::Misfit(cause(&error)))
     }
+}
+
+/// Whether a format has `Z`, `UTC` or `GMT` as a literal word. `GMT+2` is another zone.
+fn names_utc(format: &str) -> bool {
+    let mut literal = String::new();
+    let mut letters = format.chars();
+    while let Some(letter) = letters.next() {
+        if letter == '%' {
+            // Skips the flags and the letter of the directive.
+            letters.find(|it| it.is_ascii_alphabetic() || *it == '%');
+        }
+        literal.push(letter.to_ascii_uppercase());
+    }
+    let names = ["Z", "UTC", "GMT"].into_iter();
+    names
+        .flat_map(|name| literal.match_indices(name))
+        .any(|(at, name)| {
+            let (before, after) = (&literal[..at], &literal[at + name.len()..]);
+            let offset = after.trim_start().strip_prefix(['+', '-']).unwrap_or("");
+            let is_shifted = offset
+                .trim_start_matches(['0', ':'])
+                .starts_with(char::is_numeric);
+            !before.ends_with(char::is_alphabetic)
+                && !after.starts_with(char::is_alphabetic)
+                && !is_shifted
+        })
 }
 
 fn moment(parts: &BrokenDownTime) -> Result<Moment, jiff::Error> {

@@ -66,6 +66,12 @@ pub enum TimeFault {
     /// It does not fit the given format, for this reason.
     #[error("does not fit --time-format: {0}")]
     Misfit(String),
+    /// It has a spreadsheet's exponent, and its digits end before the seconds.
+    #[error(
+        "has no digits for its seconds, as when a spreadsheet has rounded it; load the original \
+         file, or format the column as a number without decimals and export it again"
+    )]
+    Rounded,
     /// It is not in the calendar.
     #[error("names a day, a time of day or an offset that does not exist")]
     Impossible,
@@ -146,6 +152,7 @@ impl<'a> Times<'a> {
     pub(crate) fn of_text(&mut self, text: &str) -> Dated {
         let dated = match &self.options.format {
             Some(format) => format.read(text).and_then(|it| self.resolve(it)),
+            None if is_rounded(text) => Err(TimeFault::Rounded),
             None => standard(text)
                 .and_then(|it| self.resolve(it))
                 .map_err(|fault| with_formats(fault, text)),
@@ -182,6 +189,21 @@ pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
         Err(TimeError::NoOffset) => text.parse().map(Moment::Local).or(Err(TimeFault::Form)),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Whether a Unix time is like `1.74869E+12`, with fewer digits than its seconds have. Spreadsheets
+/// write `E+`. Writers of JSON mostly write `e` or no sign, and leave out only zeros.
+fn is_rounded(text: &str) -> bool {
+    // This spares nearly every row the search for two characters.
+    if !text.contains('E') {
+        return false;
+    }
+    text.split_once("E+").is_some_and(|(mantissa, _)| {
+        let digits = mantissa.bytes().filter(u8::is_ascii_digit);
+        let digits = digits.skip_while(|digit| *digit == b'0').count();
+        let seconds = parse_instant(&text.replace(',', "."), Numbers::Json);
+        seconds.is_ok_and(|seconds| digits < seconds.to_string().len())
+    })
 }
 
 /// Names the formats that fit a text, if any do. `20250501` is also a Unix time, but too early.
