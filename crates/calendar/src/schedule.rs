@@ -86,14 +86,14 @@ pub enum ScheduleError {
     #[error("step must be 15m, hour, day, week, month or year; without it there is one bucket")]
     Step,
     /// `from` or `to`, as named, has none of the forms.
-    #[error(
-        "{0} must be a date like 2025-05-01, or an instant like 2025-05-01T12:00:00Z; in a URL, \
-         the + of an offset is %2B"
-    )]
+    #[error("{0} must be a date like 2025-05-01, or an instant like 2025-05-01T12:00:00Z")]
     Form(&'static str),
     /// `from` or `to` is not in the calendar.
     #[error("{0} names a day, a time of day or an offset that does not exist")]
     Impossible(&'static str),
+    /// `from` or `to` is after the last quarter-hour that has a date in every zone.
+    #[error("{0} must be 9999-12-30T22:00:00Z at the latest; use an earlier date, like 9999-01-01")]
+    Late(&'static str),
     /// A boundary is not on a quarter-hour.
     #[error(
         "{name} is {boundary}, which is not on a quarter-hour of UTC; the nearest ones are \
@@ -204,16 +204,16 @@ impl Schedule {
 
 /// Reads `from` or `to`.
 fn moment(name: &'static str, text: &str, zone: &TimeZone) -> Result<Moment, ScheduleError> {
-    let impossible = |_| ScheduleError::Impossible(name);
+    let late = |_| ScheduleError::Late(name);
     let of_instant = |instant| (instant, zone.to_datetime(instant));
     let ((instant, civil), has_fraction) = match Written::read(&with_plus(text)) {
         Ok(it) => match it.offset {
             Some(offset) => (
-                of_instant(offset.to_timestamp(it.civil).map_err(impossible)?),
+                of_instant(offset.to_timestamp(it.civil).map_err(late)?),
                 it.has_fraction,
             ),
             None => (
-                (zone.to_timestamp(it.civil).map_err(impossible)?, it.civil),
+                (zone.to_timestamp(it.civil).map_err(late)?, it.civil),
                 it.has_fraction,
             ),
         },
@@ -221,7 +221,7 @@ fn moment(name: &'static str, text: &str, zone: &TimeZone) -> Result<Moment, Sch
         Err(_) => {
             let (seconds, has_fraction) = unix(text).ok_or(ScheduleError::Form(name))?;
             (
-                of_instant(Timestamp::from_second(seconds).map_err(impossible)?),
+                of_instant(Timestamp::from_second(seconds).map_err(late)?),
                 has_fraction,
             )
         }

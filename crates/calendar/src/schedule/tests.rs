@@ -147,6 +147,24 @@ fn a_period_may_reach_beyond_all_events() {
     );
 }
 
+#[test]
+fn a_boundary_beyond_the_last_one_is_refused_with_the_limit() {
+    let last = "9999-12-30T22:00:00Z";
+    assert_eq!(boundaries("2025-01-01", last, "", "UTC")[1], last);
+    for late in ["9999-12-31", "9999-12-30T22:15:00Z", "9999-12-31 23:59:59"] {
+        assert!(error("2025-01-01", late, "", "UTC").contains(last));
+        assert!(error(late, "", "", "America/New_York").contains(last));
+    }
+}
+
+#[test]
+fn no_error_advises_to_encode_a_plus_because_a_space_is_read_as_one() {
+    assert!(schedule("2025-04-03T12:00:00 02:00", "", "", "UTC").is_ok());
+    for from in ["03/04/2025", "03/04/2025 12:00"] {
+        assert!(!error(from, "", "", "UTC").contains("%2B"));
+    }
+}
+
 proptest! {
     #[test]
     fn no_date_causes_a_panic_and_boundaries_read_back(
