@@ -201,10 +201,7 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
         true => "items or events",
         false => "items",
     };
-    let more = match salvaged.damaged.is_empty() {
-        true => "",
-        false => ", and an unknown number more is lost with what was committed later",
-    };
+    let loss = loss(lost, kind, !salvaged.damaged.is_empty(), events > 0);
     let start = match node::whole_of(&args.to) {
         None => format!("`headcount serve --data-dir {}`", args.to.display()),
         Some(_) => "the service, with this partition in the place of the damaged one".to_owned(),
@@ -213,10 +210,22 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     let (items, tenants) = (found.items, found.tenants);
     let _ = writeln!(
         text,
-        "{to} has {items} items of {tenants} tenants; {lost} {kind} could not be read{more}. Post \
-         the missing ones again if you can: no item counts twice. Then start {start}."
+        "{to} has {items} items of {tenants} tenants; {loss} {start}."
     );
     Ok(print(&text))
+}
+
+/// What a salvaged directory lacks and what to do about it, up to the word "start".
+fn loss(lost: u64, kind: &str, lacks_commits: bool, lacks_events: bool) -> String {
+    const LATER: &str = "is lost with what was committed later";
+    let what = match (lost, lacks_commits) {
+        (0, false) if !lacks_events => return "nothing is missing. Start".to_owned(),
+        (0, false) => "only events are lost".to_owned(),
+        (0, true) => format!("an unknown number more {LATER}"),
+        (_, false) => format!("{lost} {kind} could not be read"),
+        (_, true) => format!("{lost} {kind} could not be read, and an unknown number more {LATER}"),
+    };
+    format!("{what}. Post the missing ones again if you can: no item counts twice. Then start")
 }
 
 fn content(copied: &Copied) -> String {
@@ -237,4 +246,18 @@ fn progress_bar() -> ProgressBar {
     }
     let style = ProgressStyle::with_template("{bytes} received, {bytes_per_sec}");
     ProgressBar::no_length().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::loss;
+
+    #[test]
+    fn salvage_asks_to_post_again_only_if_something_is_lost() {
+        assert_eq!(loss(0, "items", false, false), "nothing is missing. Start");
+        for (lost, commits, events) in [(5, false, false), (0, true, false), (0, false, true)] {
+            let told = loss(lost, "items", commits, events);
+            assert!(told.contains("Post") && !told.contains("0 items"), "{told}");
+        }
+    }
 }

@@ -121,7 +121,7 @@ async fn salvage_restores_items_from_their_events() {
         1,
         " of 500 items cannot be read",
     );
-    let told = "from their events.\nnew has 515 items of 1 tenants; 0 items could not be read";
+    let told = "from their events.\nnew has 515 items of 1 tenants; nothing is missing. Start";
     tells(dir, "salvage --data-dir folder --to new", 0, told);
     tells(dir, "verify --data-dir new", 0, "all counts agree");
     serve_fixture(&dir.join("new")).await;
