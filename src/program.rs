@@ -8,14 +8,17 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use headcount_net::SocketAddress;
 use headcount_runtime::clock::now_ms;
+use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::{self, ClusterCommand, Command, ErrorFormat};
-use crate::config::{CommonArgs, Reload, SecretArgs, TlsArgs, has_credentials};
+use crate::cli::{self, ClusterCommand, Command, Demo, DemoArgs, DemoError, ErrorFormat};
+use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_credentials};
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
 
@@ -59,8 +62,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
     match command {
         Command::Serve(args) => {
             let greet = start_logs(&args.common);
-            let reload = reload(&args.common, &args.secret);
-            ran(node::serve(*args, reload, greet).await, format)
+            ran(serve(*args, Box::new(greet)).await, format)
         }
         Command::Coordinator(args) => {
             let greet = start_logs(&args.common);
@@ -72,6 +74,10 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
             let reload = reload(&args.common, &args.cluster.secret);
             ran(node::counter(*args, reload, greet).await, format)
         }
+        Command::Demo(args) => match demo(&args).await {
+            Ok(ended) => ran(ended, format),
+            Err(error) => failed(error, format, 1),
+        },
         Command::RemoveCounter(args) => asked(cli::remove_counter(&args).await, format),
         Command::AcceptLoss(args) => asked(cli::accept_loss(&args).await, format),
         Command::SkipPoison(args) => asked(cli::skip_poison(&args).await, format),
@@ -104,6 +110,37 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         } => asked(cli::seal_cluster(&args).await, format),
         Command::Backup(args) => asked(cli::backup(&args).await, format),
         Command::Restore(args) => asked(cli::restore(&args), format),
+        Command::Completions(args) => ExitCode::from(u8::from(!cli::completions(&args))),
+        Command::Man(args) => done(cli::man(&args), format),
+    }
+}
+
+/// Runs the whole service. With the boxes it is compiled once for `serve` and `demo`.
+fn serve(
+    args: ServeArgs,
+    listening: Box<dyn FnOnce(Listening)>,
+) -> LocalBoxFuture<'static, Result<(), NodeError>> {
+    let reload = reload(&args.common, &args.secret);
+    node::serve(args, reload, listening).boxed_local()
+}
+
+/// Runs a service, and fills it once it listens. Returns how the service ended.
+async fn demo(args: &DemoArgs) -> Result<Result<(), NodeError>, DemoError> {
+    let demo = Demo::new()?;
+    let settings = demo.settings(args)?;
+    let common = &settings.common;
+    telemetry::start_logs(EnvFilter::new(&common.log), common.log_format);
+    let (tell, listening) = oneshot::channel();
+    let filled = async {
+        match listening.await {
+            Ok(Listening::Serve { address, .. }) => demo.fill(&address.url()).await,
+            // The service reports why it did not start.
+            _ => Ok(()),
+        }
+    };
+    tokio::select! {
+        ended = serve(settings, Box::new(|node| drop(tell.send(node)))) => Ok(ended),
+        Err(error) = filled => Err(error),
     }
 }
 

@@ -7,9 +7,11 @@ use clap::{Parser, Subcommand};
 
 use super::add::AddArgs;
 use super::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
+use super::demo::DemoArgs;
 use super::export::{ExportArgs, TenantsArgs};
 use super::keys::KeyCommand;
 use super::load::LoadArgs;
+use super::manuals::{CompletionsArgs, ManArgs};
 use super::operator_args::{
     AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs,
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
@@ -70,6 +72,12 @@ pub enum Command {
     /// result on disk, and answers coordinators and other counters. Its name and its data directory
     /// belong together.
     Counter(Box<CounterArgs>),
+    /// Run a throwaway service with generated events, to try the dashboard.
+    ///
+    /// Its tenants are named demo-..., and have made-up users for the last 120 days. The data are
+    /// in a temporary directory, which is deleted on SIGTERM or Ctrl-C. Settings in the environment
+    /// or in a file do not apply.
+    Demo(DemoArgs),
     /// Count ids for a tenant; safe to run again.
     ///
     /// The command prints how many ids were accepted and, if the service tells, how many were new.
@@ -284,6 +292,13 @@ Keep each backup as one file:
     /// can. Do not restore one counter of a cluster that has other complete counters: start it with
     /// an empty data directory instead.
     Restore(RestoreArgs),
+    /// Print a script that completes commands and flags in a shell.
+    #[command(after_help = "\
+Complete in this bash:
+  source <(headcount completions bash)")]
+    Completions(CompletionsArgs),
+    /// Write a man page for each command into a directory.
+    Man(ManArgs),
 }
 
 impl Command {

@@ -12,11 +12,13 @@ mod add;
 mod backup;
 mod client_args;
 mod command;
+mod demo;
 mod error_format;
 mod export;
 mod keys;
 mod listing;
 mod load;
+mod manuals;
 mod operator;
 mod operator_args;
 mod placement;
@@ -33,10 +35,13 @@ pub use add::{AddArgs, AddError, add};
 pub use backup::{backup, restore, salvage};
 pub use client_args::*;
 pub use command::*;
+pub use demo::DemoArgs;
+pub(crate) use demo::{Demo, DemoError};
 pub use error_format::ErrorFormat;
 pub use export::{ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants};
 pub use keys::{KeyCommand, key};
 pub use load::{LoadArgs, load};
+pub use manuals::{CompletionsArgs, ManArgs, completions, man};
 pub use operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };

@@ -25,7 +25,7 @@ pub use division::{DivisionArgs, PartitionsArgs, partitions};
 pub use reload::Reload;
 pub(crate) use sources::has_credentials;
 pub use sources::{InvalidSetting, Sources};
-pub(crate) use values::{check_private, counter};
+pub(crate) use values::{address, check_private, counter};
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -66,7 +66,7 @@ where
     move |text| (!text.is_empty()).then(|| parse(text)).transpose()
 }
 
-pub(super) fn address(text: &str) -> Parsed<SocketAddress> {
+pub(crate) fn address(text: &str) -> Parsed<SocketAddress> {
     text.parse().map_err(|_| {
         "it must be an address and port such as 127.0.0.1:3000 or [::1]:3000, or unix:/path of a \
          socket"

@@ -3,11 +3,13 @@
 //! Invariant: the commands report what happened, and it is safe to run them again.
 
 pub(crate) mod bench;
+pub(crate) mod demo;
 pub(crate) mod export;
 pub(crate) mod guides;
 pub(crate) mod load;
 pub(crate) mod load_files;
 pub(crate) mod load_times;
+pub(crate) mod manuals;
 pub(crate) mod refusals;
 pub(crate) mod usage;
 

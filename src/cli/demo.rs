@@ -1,0 +1,135 @@
+//! `headcount demo`: the settings and the generated events of a throwaway service.
+//!
+//! Invariant: generated events never reach real data, from which they could not be deleted. The
+//! service has a new temporary directory, whatever the environment says.
+
+use std::fmt::Write;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{Args, Command, FromArgMatches};
+use jiff::Timestamp;
+use tempfile::TempDir;
+use thiserror::Error;
+
+use super::print::print;
+use super::retry::{Retry, RetryArgs};
+use crate::config::{ServeArgs, address};
+use headcount_client::{ClientError, PublicClient};
+use headcount_net::SocketAddress;
+
+const HISTORY_DAYS: i64 = 120;
+const DAY_SECONDS: i64 = 86_400;
+
+/// Retries also let a service that is stopped while it is filled end without an error.
+const RETRY: RetryArgs = RetryArgs {
+    retry_for_s: Duration::from_secs(10),
+};
+
+/// Each tenant, with its number of users on the first day and today.
+const TENANTS: [(&str, i64, i64); 6] = [
+    ("demo-shop", 300, 1_200),
+    ("demo-chat", 20, 700),
+    ("demo-wiki", 250, 300),
+    ("demo-forum", 240, 60),
+    ("demo-helpdesk", 40, 90),
+    ("demo-trial", 0, 15),
+];
+
+/// The arguments of `headcount demo`.
+#[derive(Debug, Args)]
+pub struct DemoArgs {
+    /// Address to listen on; port 0 picks a free port.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000", value_parser = address)]
+    pub listen: SocketAddress,
+    /// Allow an address that others can reach, although the demo has no API keys.
+    #[arg(long)]
+    pub insecure: bool,
+}
+
+/// Why there is no demo.
+#[derive(Debug, Error)]
+pub(crate) enum DemoError {
+    #[error("can't make a temporary directory: {0}; set TMPDIR to a writable directory")]
+    Directory(#[from] std::io::Error),
+    #[error("the default settings are invalid: {0}")]
+    Settings(#[from] clap::Error),
+    #[error("the generated events were not accepted: {0}")]
+    Post(#[from] ClientError),
+}
+
+/// The data of a demo, which are deleted when it is dropped.
+pub(crate) struct Demo(TempDir);
+
+impl Demo {
+    pub(crate) fn new() -> Result<Self, DemoError> {
+        Ok(Self(TempDir::with_prefix("headcount-demo-")?))
+    }
+
+    /// The settings of its service.
+    pub(crate) fn settings(&self, args: &DemoArgs) -> Result<ServeArgs, DemoError> {
+        let defaults = ServeArgs::augment_args(Command::new("demo"))
+            .mut_args(|arg| arg.env(None::<&str>))
+            .try_get_matches_from(["demo", "--log", "warn"])?;
+        let mut settings = ServeArgs::from_arg_matches(&defaults)?;
+        settings.store.dir.data_dir = self.0.path().join("data");
+        settings.common.listen = args.listen.clone();
+        settings.api.insecure = args.insecure;
+        Ok(settings)
+    }
+
+    /// Posts the events to its service at `url`, then prints where to see them.
+    pub(crate) async fn fill(&self, url: &str) -> Result<(), DemoError> {
+        let client = PublicClient::past_proxies(url)?;
+        let now = Timestamp::now().as_second();
+        for day in 0..=HISTORY_DAYS {
+            let (body, mut retry) = (Bytes::from(events(day, now)), Retry::new(RETRY));
+            // Today has no events just after midnight.
+            while !body.is_empty()
+                && let Err(failed) = client.post_events(body.clone(), false).await
+            {
+                retry.after(failed.error, |_| ()).await?;
+            }
+        }
+        // The demo runs even if this can't be written.
+        let _ = print(&format!(
+            "This is a demo with {HISTORY_DAYS} days of generated events. None of them is real.\n\n\
+             Dashboard: {url}\n\
+             Or try:    headcount usage demo-shop --step day --url {url}\n\n\
+             Ctrl-C stops it and deletes {}, with everything that you post.\n",
+            self.0.path().display()
+        ));
+        Ok(())
+    }
+}
+
+/// The events of one day of the history that ends `now`, as NDJSON.
+fn events(day: i64, now: i64) -> String {
+    let date = now / DAY_SECONDS - HISTORY_DAYS + day;
+    // Day 0 of Unix time was a Thursday.
+    let is_weekend = matches!(date % 7, 2 | 3);
+    let mut lines = String::new();
+    for (tenant, first, last) in TENANTS {
+        for user in 0..first + (last - first) * day / HISTORY_DAYS {
+            let draw = |nth, below| noise([last, user, date, nth]) % below;
+            // Some users come rarely, so that a month has many more than a day.
+            let percent = (2 + user * 37 % 60) / if is_weekend { 2 } else { 1 };
+            // A sum of two draws peaks at noon.
+            let time = date * DAY_SECONDS + draw(0, DAY_SECONDS / 2) + draw(1, DAY_SECONDS / 2);
+            if draw(2, 100) < percent && time <= now {
+                // Writing to a `String` can't fail.
+                let _ = writeln!(
+                    lines,
+                    r#"{{"id":"user-{user}","tenant":"{tenant}","time":{time}}}"#
+                );
+            }
+        }
+    }
+    lines
+}
+
+/// A number from 0 that looks random, and depends only on `seed`.
+fn noise(seed: [i64; 4]) -> i64 {
+    (BuildHasherDefault::<DefaultHasher>::new().hash_one(seed) >> 1).cast_signed()
+}

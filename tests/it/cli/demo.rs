@@ -1,0 +1,57 @@
+//! `headcount demo`.
+//!
+//! Invariant: it touches no real service or data directory, and leaves nothing behind.
+
+use std::fs;
+
+use jiff::Timestamp;
+
+use crate::node::{Node, headcount, run};
+use headcount_testkit::process::{self, Process};
+
+#[test]
+fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
+    let [logs, scratch] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let entries = || fs::read_dir(&scratch).expect("a directory").count();
+    let mut command = headcount();
+    command
+        .args(["demo", "--listen", "127.0.0.1:0"])
+        .current_dir(&scratch)
+        .env("TMPDIR", scratch.path())
+        .env("HEADCOUNT_DATA_DIR", "real")
+        .env("HEADCOUNT_KEYS_FILE", "missing")
+        .env("KEYS_FILE", "missing");
+    let mut demo = Process::start("demo", command, logs.path());
+    let url = demo.url();
+    assert!(demo.output().contains("generated events"));
+    assert_eq!(entries(), 1);
+
+    let today = Timestamp::now().as_second() / 86_400;
+    let date = |ago: i64| Timestamp::from_second((today - ago) * 86_400).expect("a time");
+    for ago in [90, 7] {
+        let [from, to] = [ago, ago - 7].map(|ago| date(ago).to_string());
+        let ask = format!("usage --url {url} --from {from} --to {to} --format csv");
+        let usage = run(&ask.split(' ').collect::<Vec<_>>());
+        let rows: Vec<&str> = usage.stdout.lines().skip(1).collect();
+        assert!(rows.len() >= 5, "{}{}", usage.stdout, usage.stderr);
+        assert!(rows.iter().all(|row| row.starts_with("demo-")), "{rows:?}");
+        let shop = rows.iter().find(|row| row.starts_with("demo-shop,"));
+        let mut cells = shop.expect("a row").split(',');
+        assert!(cells.any(|cell| cell.parse().is_ok_and(|users: u64| users > 100)));
+    }
+    assert!(demo.terminate().success());
+    assert_eq!(entries(), 0);
+}
+
+#[test]
+fn a_demo_at_the_address_of_a_service_posts_nothing() {
+    let (node, scratch) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+    let mut demo = headcount();
+    demo.args(["demo", "--listen", node.url().trim_start_matches("http://")]);
+    let ran = process::run(demo.env("TMPDIR", scratch.path()), "");
+    assert_eq!(ran.status.code(), Some(1));
+    assert!(ran.stderr.contains("can't listen on"), "{}", ran.stderr);
+    let counted = run(&["count", "--url", node.url(), "demo-shop"]);
+    assert_eq!(counted.stdout, "demo-shop\t0\n");
+    assert_eq!(fs::read_dir(&scratch).expect("a directory").count(), 0);
+}
