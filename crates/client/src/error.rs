@@ -21,7 +21,7 @@ const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
 const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 
 /// Why a request failed.
-#[derive(Debug, Error)]
+#[derive(Debug, Clone, Error)]
 pub enum ClientError {
     /// The URL cannot be the URL of a coordinator.
     #[error(

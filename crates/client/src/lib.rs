@@ -1,8 +1,9 @@
-//! A client of the public API.
+//! Clients of the public API: [`Client`] for applications, [`PublicClient`] for single requests.
 //!
 //! Invariant: an unknown outcome is never reported as success, and every error says whether the
 //! request can be retried.
 
+mod batching;
 mod error;
 mod node_url;
 mod post;
@@ -10,6 +11,7 @@ mod public;
 mod tenants;
 mod usage;
 
+pub use batching::{Client, DeliveryError, Failure, Item, Lookup, Options, Pages, ReadError};
 pub use error::ClientError;
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, PostOutcome};

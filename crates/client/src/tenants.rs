@@ -42,7 +42,8 @@ pub(super) struct Row {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+pub(super) struct Listed {
+    #[serde(alias = "counts")]
     tenants: Vec<Row>,
     next_cursor: Option<String>,
     exact: bool,
@@ -69,17 +70,23 @@ impl PublicClient {
         let url = endpoint(&self.base, "tenants")?;
         let listed: Listed = self.ask(self.http.get(url).query(request)).await?;
         check_cursor(request.cursor.as_deref(), listed.next_cursor.as_deref())?;
+        Ok(listed.into())
+    }
+}
+
+impl From<Listed> for TenantsPage {
+    fn from(listed: Listed) -> Self {
         let tenants = listed.tenants.into_iter().map(|row| TenantCount {
             tenant: row.tenant,
             count: row.count,
             exact: listed.exact,
             missing_partitions: listed.missing_partitions.clone(),
         });
-        Ok(TenantsPage {
+        Self {
             tenants: tenants.collect(),
             next_cursor: listed.next_cursor,
             exact: listed.exact,
             missing_partitions: listed.missing_partitions,
-        })
+        }
     }
 }

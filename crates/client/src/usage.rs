@@ -96,7 +96,7 @@ struct Row {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+pub(super) struct Listed {
     measure: String,
     tz: String,
     tenants: Vec<Row>,
@@ -136,6 +136,12 @@ impl PublicClient {
         let asked = self.ask(get.query(request).query(page).timeout(USAGE_TIMEOUT));
         let listed: Listed = asked.await.map_err(|it| it.needing_events("GET /usage"))?;
         check_cursor(page.cursor.as_deref(), listed.next_cursor.as_deref())?;
+        Ok(listed.into())
+    }
+}
+
+impl From<Listed> for UsagePage {
+    fn from(listed: Listed) -> Self {
         let tenants = listed.tenants.into_iter().map(|row| TenantUsage {
             tenant: row.tenant,
             measure: listed.measure.clone(),
@@ -145,16 +151,16 @@ impl PublicClient {
             exact: listed.exact,
             missing_partitions: listed.missing_partitions.clone(),
         });
-        Ok(UsagePage {
+        Self {
             tenants: tenants.collect(),
             next_cursor: listed.next_cursor,
             exact: listed.exact,
             missing_partitions: listed.missing_partitions,
-        })
+        }
     }
 }
 
 /// A name as one segment of a path. `Url` would drop its tabs, and so ask for another tenant.
-fn segment(name: &str) -> String {
+pub(super) fn segment(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }

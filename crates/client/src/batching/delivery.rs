@@ -1,0 +1,120 @@
+//! Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+//!
+//! Invariant: every item is acknowledged or returned as a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use reqwest::header::CONTENT_TYPE;
+use serde::Deserialize;
+
+use super::transport::Transport;
+use super::types::{Failure, Item};
+use crate::error::{ClientError, ItemError, by_index};
+
+/// The default limit of nginx.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Deserialize)]
+struct Receipt {
+    accepted: usize,
+    token: Option<String>,
+    #[serde(default)]
+    errors: Vec<ItemError>,
+}
+
+pub(super) async fn deliver(transport: &Transport, items: &[Item]) -> Vec<Failure> {
+    let (events, plain): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.time.is_some());
+    let (mut groups, mut failures) = (vec![events, plain], Vec::new());
+    let mut size = transport.options.batch_size;
+    let mut outage: Option<ClientError> = None;
+    while let Some(group) = groups.pop() {
+        let mut rest = &group[..];
+        while !rest.is_empty() {
+            let (body, batch) = encode(&rest[..size.min(rest.len())]);
+            let outcome = match &outage {
+                // These items have waited as long as those that were retried.
+                Some(error) => Err(error.clone()),
+                None => post(transport, body, batch).await,
+            };
+            match outcome {
+                Ok(invalid) => failures.extend(invalid),
+                Err(ClientError::Refused { status: 413, .. }) if batch.len() > 1 => {
+                    size = batch.len() / 2;
+                    continue;
+                }
+                Err(ClientError::Refused { status: 403, .. })
+                    if batch.iter().any(|item| item.tenant != batch[0].tenant) =>
+                {
+                    groups.extend(halve_tenants(batch));
+                }
+                Err(error) => {
+                    failures.extend(batch.iter().map(|&item| Failure {
+                        item: item.clone(),
+                        error: error.clone(),
+                    }));
+                    outage = error.is_retryable().then_some(error);
+                }
+            }
+            rest = &rest[batch.len()..];
+        }
+    }
+    failures
+}
+
+fn halve_tenants<'a>(batch: &[&'a Item]) -> [Vec<&'a Item>; 2] {
+    let tenants: BTreeSet<_> = batch.iter().map(|item| &item.tenant).collect();
+    let half: BTreeSet<_> = tenants.into_iter().step_by(2).collect();
+    batch
+        .iter()
+        .partition(|item| half.contains(&item.tenant))
+        .into()
+}
+
+/// Returns a body, and the first items, which fit into it.
+fn encode<'a, 'b>(items: &'a [&'b Item]) -> (Bytes, &'a [&'b Item]) {
+    let mut body = Vec::new();
+    for (index, item) in items.iter().enumerate() {
+        let before = body.len();
+        // Writing strings and numbers to memory can't fail.
+        let _ = serde_json::to_writer(&mut body, item);
+        body.push(b'\n');
+        if body.len() > BODY_BYTES_MAX && index > 0 {
+            body.truncate(before);
+            return (body.into(), &items[..index]);
+        }
+    }
+    (body.into(), items)
+}
+
+/// Returns the invalid items. The others are durable.
+async fn post(
+    transport: &Transport,
+    body: Bytes,
+    batch: &[&Item],
+) -> Result<Vec<Failure>, ClientError> {
+    let path = match batch[0].time {
+        Some(_) => "events?partial=true",
+        None => "items?partial=true",
+    };
+    let posted = transport.request(path, |http, url| {
+        let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
+        request
+            .body(body.clone())
+            .timeout(transport.options.timeout)
+    });
+    let receipt: Receipt = posted.await?;
+    if let Some(token) = receipt.token {
+        transport.session.lock().record(token);
+    }
+    let invalid: Vec<_> = BTreeMap::from_iter(by_index(receipt.errors))
+        .into_iter()
+        .filter_map(|(index, why)| Some(Failure::invalid((*batch.get(index)?).clone(), why)))
+        .collect();
+    if receipt.accepted != batch.len() - invalid.len() {
+        return Err(ClientError::Unexpected(
+            "it does not account for every item".to_owned(),
+        ));
+    }
+    Ok(invalid)
+}

@@ -1,0 +1,123 @@
+//! The client for applications: it batches, retries, fails over, and reads its own writes.
+//!
+//! Invariant: an added item becomes durable or comes back in a [`DeliveryError`].
+
+mod delivery;
+mod queue;
+mod reads;
+mod session;
+mod transport;
+mod types;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+pub use reads::{Lookup, Pages};
+pub use types::{DeliveryError, Failure, Item, Options, ReadError};
+
+use crate::error::ClientError;
+use queue::Queue;
+use transport::Transport;
+
+/// A client of one service, for use on Tokio. Clones share one queue.
+///
+/// Call [`flush`](Self::flush) before the runtime ends. Items that were neither delivered nor
+/// returned in an error by then can only be reported on standard error.
+#[derive(Clone)]
+pub struct Client {
+    queue: Arc<Queue>,
+}
+
+impl Client {
+    /// Creates a client with the default options. It connects on first use.
+    ///
+    /// # Errors
+    /// If `url` is not that of a coordinator.
+    pub fn new(url: &str) -> Result<Self, ClientError> {
+        Self::with_options([url], Options::default())
+    }
+
+    /// Creates a client that fails over between the coordinators of one cluster.
+    ///
+    /// # Errors
+    /// If there is no URL, or a URL or the key is unusable.
+    pub fn with_options(
+        urls: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+    ) -> Result<Self, ClientError> {
+        let queue = Arc::new(Queue::new(Transport::new(urls, options)?));
+        Ok(Self { queue })
+    }
+
+    /// Queues an item, and waits while the queue is full. A cancelled call queues nothing.
+    ///
+    /// # Errors
+    /// The item is too long, or [`Options::max_pending`] failures are uncollected. The error has
+    /// this item too.
+    pub async fn add(
+        &self,
+        tenant: impl Into<String>,
+        id: impl Into<String>,
+    ) -> Result<(), DeliveryError> {
+        self.add_item(Item::new(tenant, id, None)).await
+    }
+
+    /// Queues an event, which is also in the usage of its time.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub async fn add_event(
+        &self,
+        tenant: impl Into<String>,
+        id: impl Into<String>,
+        time: impl Into<SystemTime>,
+    ) -> Result<(), DeliveryError> {
+        self.add_item(Item::new(tenant, id, Some(time.into())))
+            .await
+    }
+
+    /// Queues an item or event, such as that of a [`Failure`].
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub async fn add_item(&self, item: Item) -> Result<(), DeliveryError> {
+        self.queue.add(item).await
+    }
+
+    /// Waits until everything added so far is durable. Cancelling it loses nothing.
+    ///
+    /// # Errors
+    /// The items that failed since the last such error, whichever clone added them.
+    pub async fn flush(&self) -> Result<(), DeliveryError> {
+        self.queue.flush().await
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn items_come_back_if_their_runtime_ends() {
+        fn run<T>(call: impl Future<Output = T> + Send) -> T {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            runtime.expect("a runtime").block_on(call)
+        }
+        let client = Client::new("unix:/nonexistent/socket").expect("a URL");
+        run(client.add("acme", "5")).expect("room");
+        let Err(ReadError::Delivery(error)) = run(client.count("acme")) else {
+            panic!("the item is not reported");
+        };
+        assert_eq!(error.failures()[0].item, Item::new("acme", "5", None));
+        assert!(run(client.flush()).is_ok());
+    }
+}

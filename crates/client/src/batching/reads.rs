@@ -1,0 +1,249 @@
+//! The reads of the batching client. Each flushes first.
+//!
+//! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::Client;
+use super::types::ReadError;
+use crate::error::ClientError;
+use crate::public::TenantCount;
+use crate::tenants::{self, TenantsPage, check_cursor};
+use crate::usage::{self, TenantUsage, UsagePage, UsageRequest, segment};
+
+/// How long the service may scan for a read of usage.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Query = Vec<(&'static str, String)>;
+type Decode<T> = fn(&Value) -> Result<T, ClientError>;
+
+/// What the service knows of an id.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Lookup {
+    /// Whether it is in its tenant's count.
+    pub counted: bool,
+}
+
+impl Client {
+    /// Returns the number of distinct ids of a tenant.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
+        let path = format!("items/{}/count", name(tenant)?);
+        exact(&self.read(&path, Query::new()).await?, |it| {
+            decode(&it["count"])
+        })
+    }
+
+    /// Returns the counts of up to 1,000 tenants at one moment.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn counts(
+        &self,
+        tenants: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<Vec<TenantCount>, ReadError<Vec<TenantCount>>> {
+        let query: Query = tenants
+            .into_iter()
+            .map(|it| ("tenant", it.into()))
+            .collect();
+        if query.is_empty() {
+            return Ok(Vec::new());
+        }
+        exact(&self.read("counts", query).await?, counts)
+    }
+
+    /// Looks up an id.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn lookup(&self, tenant: &str, id: &str) -> Result<Lookup, ReadError<Lookup>> {
+        let path = format!("items/{}/ids/{}", name(tenant)?, name(id)?);
+        exact(&self.read(&path, Query::new()).await?, decode)
+    }
+
+    /// Returns the usage of a tenant in a period.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn usage(
+        &self,
+        tenant: &str,
+        period: &UsageRequest,
+    ) -> Result<TenantUsage, ReadError<TenantUsage>> {
+        let path = format!("items/{}/usage", name(tenant)?);
+        exact(&self.read(&path, query(period)).await?, decode)
+    }
+
+    /// Lists the tenants that begin with `prefix`, with their counts.
+    pub fn tenants(&self, prefix: &str) -> Pages<TenantCount> {
+        self.pages("tenants", prefix, Query::new(), counts)
+    }
+
+    /// Lists the usage of the tenants that begin with `prefix`. All pages have the same period.
+    pub fn usage_by_tenant(&self, prefix: &str, period: &UsageRequest) -> Pages<TenantUsage> {
+        self.pages("usage", prefix, query(period), |page| {
+            Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
+        })
+    }
+
+    fn pages<T>(
+        &self,
+        path: &'static str,
+        prefix: &str,
+        mut query: Query,
+        rows: Decode<Vec<T>>,
+    ) -> Pages<T> {
+        query.push(("prefix", prefix.to_owned()));
+        Pages {
+            client: self.clone(),
+            path,
+            query,
+            rows,
+            cursor: None,
+            is_done: false,
+        }
+    }
+
+    async fn read<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
+        self.flush().await?;
+        let transport = &self.queue.transport;
+        {
+            let session = transport.session.lock();
+            // A caller's token takes the place of this client's.
+            let has_token = has(&query, "after");
+            if transport.options.strong || session.needs_strong || has_token {
+                query.retain(|(name, _)| *name != "consistency");
+                query.push(("consistency", "strong".to_owned()));
+            }
+            if !has_token {
+                query.extend(session.token.clone().map(|token| ("after", token)));
+            }
+        }
+        let timeout = match has(&query, "from") {
+            true => transport.options.timeout.saturating_add(SCAN_TIMEOUT),
+            false => transport.options.timeout,
+        };
+        let mut answer = Value::Null;
+        for _ in &transport.nodes {
+            let asked = transport.request(path, |http, url| {
+                http.get(url).query(&query).timeout(timeout)
+            });
+            answer = asked.await?;
+            if answer["exact"] == true {
+                break;
+            }
+            transport.prefer_next();
+        }
+        Ok(answer)
+    }
+}
+
+/// A list of tenants in byte order, read page by page.
+#[derive(Debug)]
+#[must_use = "nothing is read before `next_page`"]
+pub struct Pages<T> {
+    client: Client,
+    path: &'static str,
+    query: Query,
+    rows: Decode<Vec<T>>,
+    cursor: Option<String>,
+    is_done: bool,
+}
+
+impl<T> Pages<T> {
+    /// Sets the maximum number of tenants in a page.
+    pub fn page_size(mut self, tenants: usize) -> Self {
+        self.query.retain(|(name, _)| *name != "limit");
+        self.query.push(("limit", tenants.to_string()));
+        self
+    }
+
+    /// Returns the next page, or `None` after the last.
+    ///
+    /// # Errors
+    /// [`ReadError`]. The next call asks for the same page.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<T>>, ReadError<Vec<T>>> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let mut query = self.query.clone();
+        query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
+        let page = self.client.read(self.path, query).await?;
+        let rows = exact(&page, self.rows)?;
+        let next = page["next_cursor"].as_str();
+        check_cursor(self.cursor.as_deref(), next)?;
+        // The default end of a period moves every quarter of an hour.
+        if let Some(last) = page["tenants"][0]["buckets"]
+            .as_array()
+            .and_then(|all| all.last())
+            && !has(&self.query, "to")
+        {
+            self.query.push(("to", decode(&last["to"])?));
+        }
+        self.cursor = next.map(str::to_owned);
+        self.is_done = next.is_none();
+        Ok(Some(rows))
+    }
+}
+
+fn has(query: &Query, parameter: &str) -> bool {
+    query.iter().any(|(name, _)| *name == parameter)
+}
+
+fn query(period: &UsageRequest) -> Query {
+    let UsageRequest {
+        from,
+        to,
+        step,
+        tz,
+        measure,
+        consistency,
+        after,
+    } = period.clone();
+    [
+        ("from", Some(from)),
+        ("to", to),
+        ("step", step),
+        ("tz", tz),
+        ("measure", measure),
+        ("consistency", consistency),
+        ("after", after),
+    ]
+    .into_iter()
+    .filter_map(|(name, value)| Some((name, value?)))
+    .collect()
+}
+
+/// Refuses the names with which a URL would lead to another path.
+fn name(text: &str) -> Result<String, ClientError> {
+    match text {
+        "" | "." | ".." => Err(ClientError::Refused {
+            status: 400,
+            detail: format!("{text:?} can't be a tenant or an id"),
+            item_errors: Vec::new(),
+        }),
+        _ => Ok(segment(text)),
+    }
+}
+
+fn counts(answer: &Value) -> Result<Vec<TenantCount>, ClientError> {
+    Ok(TenantsPage::from(decode::<tenants::Listed>(answer)?).tenants)
+}
+
+fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientError> {
+    T::deserialize(answer).map_err(|error| ClientError::Unexpected(error.to_string()))
+}
+
+fn exact<T>(answer: &Value, decode: Decode<T>) -> Result<T, ReadError<T>> {
+    match answer["exact"] == true {
+        true => Ok(decode(answer)?),
+        false => Err(ReadError::Inexact(decode(answer)?)),
+    }
+}
