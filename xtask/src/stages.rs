@@ -81,7 +81,7 @@ const VARIANTS: [&str; 12] = [
 /// threads: one more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 21] = [
+const STAGES: [Stage; 22] = [
     (
         "fmt",
         &[],
@@ -109,9 +109,11 @@ const STAGES: [Stage; 21] = [
     ("web", &["web"], r#"sh xtask/web/check.sh "$TOOLS/web""#),
     (
         "python",
-        &["ruff", "mypy"],
+        &["ruff", "mypy", "clients"],
         r#"ruff check --no-cache
-        mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks"#,
+        mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks
+        mypy --strict --python-executable "$TOOLS/clients/bin/python" \
+            --cache-dir "$TARGET/mypy-clients" clients/python/src"#,
     ),
     (
         "clippy",
@@ -146,6 +148,13 @@ const STAGES: [Stage; 21] = [
         "integration",
         &["cc", "http-clients", "cloudevents", "playwright"],
         "cargo test --locked --workspace --test it",
+    ),
+    (
+        "clients",
+        &["cc", "clients", "web"],
+        r#"cargo build --locked --workspace --bin headcount \
+            --example client_driver --example client_readme
+        "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider clients/tests"#,
     ),
     (
         "cluster",

@@ -48,7 +48,7 @@ fn cargo(name: &'static str, version: &str) -> Tool {
     }
 }
 
-/// The packages of npm that check the dashboard, as their lock file pins them.
+/// The packages of npm that check the dashboard and the client, as their lock file pins them.
 fn web() -> Tool {
     Tool {
         // Debian's npm conflicts with a Node.js from elsewhere, which brings its own.
@@ -95,6 +95,20 @@ fn python_library(name: &'static str, version: &str) -> Tool {
             "python3 python3-venv",
             &format!("{pip} freeze | grep -qxF {name}=={version}"),
         )
+    }
+}
+
+/// What builds the Python client and runs the tests of all clients.
+fn clients() -> Tool {
+    let pip = r#""$TOOLS/clients/bin/python" -m pip"#;
+    let pinned = "--requirement clients/tests/requirements.txt";
+    Tool {
+        name: "clients",
+        packages: "python3 python3-venv",
+        install: format!(
+            "python3 -m venv --clear \"$TOOLS/clients\"\n{pip} install --quiet {pinned}\n"
+        ),
+        probe: format!("{pip} install --dry-run --no-index {pinned}"),
     }
 }
 
@@ -153,6 +167,7 @@ fn all() -> Vec<Tool> {
             "ls /usr/lib/postgresql/*/bin/pgbench",
         ),
         web(),
+        clients(),
         cargo("cargo-deny", "0.20.2"),
         cargo("cargo-fuzz", "0.13.2"),
         python(

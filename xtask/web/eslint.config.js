@@ -1,6 +1,7 @@
-// The lints of the dashboard's modules. check.sh runs them.
+// The lints of the dashboard's modules and of the TypeScript client. check.sh runs them.
 
 import js from "@eslint/js";
+import ts from "typescript-eslint";
 
 export default [
   js.configs.recommended,
@@ -14,4 +15,9 @@ export default [
       "no-restricted-properties": ["error", ...["innerHTML", "outerHTML", "insertAdjacentHTML"].map((property) => ({ property }))],
     },
   },
+  ...ts.config({
+    files: ["client/**/*.ts"],
+    extends: [ts.configs.strictTypeChecked],
+    languageOptions: { parserOptions: { projectService: true } },
+  }),
 ];

@@ -1,0 +1,72 @@
+"""Each test gets an empty service, and the clients as their built packages have them."""
+
+import os
+import shutil
+import tempfile
+
+import pytest
+from harness import EXAMPLES, PYTHON, ROOT, Driver, Proxy, Service, run
+
+
+@pytest.fixture(scope="session")
+def app(tmp_path_factory):
+    """A directory in which both packages can be imported."""
+    app = tmp_path_factory.mktemp("app")
+    run("sh", ROOT / "clients/build.sh", app)
+    shutil.unpack_archive(next(app.glob("*.whl")), app, "zip")
+    (app / "node_modules/headcount").mkdir(parents=True)
+    run("tar", "-xf", next(app.glob("*.tgz")), "--strip-components=1", cwd=app / "node_modules/headcount")
+    for driver in ROOT.glob("clients/tests/driver.*"):
+        shutil.copy(driver, app)
+    os.environ["no_proxy"] = "127.0.0.1"
+    return app
+
+
+@pytest.fixture
+def service():
+    # The paths of `tmp_path` can be too long for a socket.
+    with tempfile.TemporaryDirectory() as directory:
+        service = Service(directory)
+        try:
+            service.start()
+            yield service
+        finally:
+            service.kill()
+
+
+@pytest.fixture
+def proxy(service):
+    with Proxy(service) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def second(service):
+    """Another way to the same counts, as a second coordinator is."""
+    with Proxy(service) as proxy:
+        yield proxy
+
+
+@pytest.fixture(scope="session")
+def drivers():
+    drivers = {}
+    yield drivers
+    for driver in drivers.values():
+        with driver:
+            driver.kill()
+
+
+@pytest.fixture(params=["python", "asyncio", "typescript", "rust"])
+def client(request, drivers, app, proxy):
+    name = request.param
+    commands = {
+        "python": [PYTHON, app / "driver.py", "Client"],
+        "asyncio": [PYTHON, app / "driver.py", "AsyncClient"],
+        "typescript": ["node", app / "driver.mjs"],
+        "rust": [EXAMPLES / "client_driver"],
+    }
+    driver = drivers[name] = drivers.get(name) or Driver(*commands[name])
+    driver.open(proxy)
+    yield driver
+    if driver.is_busy:
+        drivers.pop(name).kill()

@@ -1,0 +1,45 @@
+// Calls the TypeScript client, as harness.py describes.
+
+import { createInterface } from "node:readline";
+import { Client, DeliveryError, InexactError, RequestError } from "headcount";
+
+let client;
+
+async function all(rows) {
+  const list = [];
+  for await (const row of rows) list.push(row);
+  return list;
+}
+
+const methods = {
+  open(urls, { key, strong, batch_size: batchSize, max_pending: maxPending, max_age, timeout, retry_for }) {
+    const [maxAgeMs, timeoutMs, retryForMs] = [max_age, timeout, retry_for].map((seconds) => seconds && seconds * 1000);
+    client = new Client(urls, { key, strong, batchSize, maxPending, maxAgeMs, timeoutMs, retryForMs });
+  },
+  async fill(tenant, count) {
+    for (let n = 0; n < count; n++) await client.add(tenant, `user-${n}`);
+  },
+  add: (tenant, id, seconds) => client.add(tenant, id, seconds && new Date(seconds * 1000)),
+  flush: () => client.flush(),
+  count: (tenant) => client.count(tenant),
+  counts: (tenants) => client.counts(tenants),
+  lookup: async (tenant, id) => (await client.lookup(tenant, id)).counted,
+  usage: (tenant, from, to, step, tz) => client.usage(tenant, { from, to, step, tz }),
+  tenants: (prefix) => all(client.tenants({ prefix, pageSize: 2 })),
+  usage_by_tenant: (prefix, from) => all(client.usageByTenant({ prefix, from, pageSize: 2 })),
+};
+
+async function run([method, ...args]) {
+  try {
+    return (await methods[method](...args)) ?? null;
+  } catch (error) {
+    if (error instanceof DeliveryError) return { undelivered: error.failures.map((f) => [f.item.id, f.error.retryable]) };
+    if (error instanceof InexactError) return { inexact: error.answer };
+    if (error instanceof RequestError) return { status: error.status ?? null };
+    throw error;
+  }
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  console.log(JSON.stringify(await run(JSON.parse(line))));
+}

@@ -1,0 +1,223 @@
+"""The cases that every client passes."""
+
+import threading
+import time
+from email.utils import formatdate
+
+from harness import WAIT_MAX_S, until
+from httpx import Response
+
+# 2025-05-01T23:00:00Z, which is 2 May in Berlin.
+TIME = 1746140400
+
+
+def cut(forward):
+    return None
+
+
+def cut_after_commit(forward):
+    forward()
+
+
+def cut_in_response(forward):
+    return Response(200, content=forward().content[:5], headers={"Content-Length": "99"})
+
+
+def inexact(forward):
+    return Response(200, json={**forward().json(), "exact": False})
+
+
+def answer(status, **response):
+    return lambda forward: Response(status, **response)
+
+
+def hang_until(event):
+    def fault(forward):
+        event.wait(WAIT_MAX_S)
+
+    return fault
+
+
+def test_reads_include_what_was_added(client):
+    odd = 'a/b ?#%+&"\\é😀'
+    for id in (odd, odd, "😀" * 512, '"', "\\"):
+        client("add", odd, id)
+    assert client("count", odd) == 4
+    assert (client("lookup", odd, odd), client("lookup", odd, "other")) == (True, False)
+    assert [row["count"] for row in client("counts", [odd, "other"])] == [4, 0]
+    assert client("counts", []) == []
+    assert client("count", "..") == {"status": 400}
+
+
+def test_events_usage_and_pages(client, proxy):
+    tenants = [f"a +{n}" for n in range(5)]
+    for tenant in [*tenants, "b"]:
+        client("add", tenant, "timeless")
+        client("add", tenant, "ann", TIME)
+    usage = client("usage", "b", "2025-05-01", "2025-05-03", "day", "Europe/Berlin")
+    assert [bucket["count"] for bucket in usage["buckets"]] == [0, 1]
+    assert [(row["tenant"], row["count"]) for row in client("tenants", "a ")] == [(it, 2) for it in tenants]
+    assert [row["total"] for row in client("usage_by_tenant", "", "2025-01-01")] == [1] * 6
+    assert "to" in proxy.seen[-1].query
+
+
+def test_batches_leave_by_size_and_by_age(client, proxy, service):
+    client.open(proxy, batch_size=10)
+    client("fill", "size", 10)
+    until(lambda: service.count("size") == 10)
+    assert client("flush") is None and len(proxy.seen) == 1
+    client.open(proxy, max_age=0.01)
+    client("add", "age", "1")
+    until(lambda: service.count("age") == 1)
+    assert client("flush") is None
+
+
+def test_a_full_queue_makes_add_wait(client, proxy):
+    release = threading.Event()
+    proxy.faults = [hang_until(release)]
+    client.open(proxy, max_pending=10)
+    client.begin("fill", "a", 35)
+    until(lambda: proxy.seen)
+    assert not client.has_answered(within=0.05)
+    release.set()
+    assert client.result() is None
+    assert client("count", "a") == 35
+
+
+def test_cut_connections_are_retried_with_the_same_bytes(client, proxy):
+    proxy.faults = [cut, cut_after_commit, cut_in_response]
+    client("add", "a", "1", TIME)
+    assert client("flush") is None
+    assert [seen.body for seen in proxy.seen] == [proxy.seen[0].body] * 4
+    proxy.faults = [cut]
+    assert client("count", "a") == 1
+
+
+def test_429_waits_for_retry_after(client, proxy, second):
+    proxy.faults = [answer(429, headers={"Retry-After": "1"})]
+    client.open(proxy, second)
+    client("fill", "a", 3)
+    assert client("count", "a") == 3
+    # A slow machine can only lengthen this.
+    assert proxy.seen[1].at - proxy.seen[0].at >= 1
+    assert not second.seen
+
+
+def test_a_retry_after_beyond_the_budget_returns_the_items(client, proxy):
+    proxy.faults = [answer(503, headers={"Retry-After": formatdate(time.time() + 86400, usegmt=True)})]
+    for id in "12":
+        client("add", "a", id)
+        assert client("flush") == {"undelivered": [[id, True]]}
+    assert len(proxy.seen) == 1
+
+
+def test_the_rate_limit_of_a_key_loses_nothing(client, proxy, service):
+    client.open(proxy, key=service.require_key("--items-per-s", "100"), batch_size=150)
+    client("fill", "a", 151)
+    assert client("count", "a") == 151
+
+
+def test_413_splits_down_to_the_item_that_is_too_large(client, proxy, service):
+    service.start("--items-max", "30", "--body-bytes-max", "2000")
+    client("fill", "a", 100)
+    assert client("count", "a") == 100
+    for id in ("1", "😀" * 512, "2"):
+        client("add", "a", id)
+    assert client("flush") == {"undelivered": [["😀" * 512, False]]}
+    assert client("count", "a") == 102
+
+
+def test_long_items_make_smaller_batches(client, proxy):
+    client("fill", "a" * 256, 4000)
+    assert client("count", "a" * 256) == 4000
+    assert max(len(seen.body) for seen in proxy.seen) <= 2**20
+
+
+def test_kill_9_loses_nothing(client, proxy, service):
+    proxy.faults = [lambda forward: forward(), lambda forward: forward() and service.kill()]
+    client.open(proxy, batch_size=100, max_pending=300)
+    client.begin("fill", "a", 1000)
+    until(lambda: len(proxy.seen) > 2)
+    service.start()
+    assert client.result() is None
+    assert client("count", "a") == 1000
+    # No token covers the posts of both runs.
+    assert proxy.seen[-1].query["consistency"] == "strong"
+
+
+def test_failover_carries_the_token(client, proxy, second):
+    client.open(proxy, second)
+    client("add", "a", "1")
+    client("flush")
+    client("add", "a", "2")
+    client("flush")
+    proxy.faults = [answer(503)]
+    assert client("count", "a") == 2
+    assert second.seen[0].query == {"after": proxy.seen[1].response.json()["token"]}
+    second.faults = [cut_after_commit] * 100
+    client("add", "a", "3")
+    assert client("count", "a") == 3
+
+
+def test_a_coordinator_that_hangs_is_left(client, proxy, second):
+    release = threading.Event()
+    proxy.faults = [hang_until(release)] * 1000
+    second.faults = [answer(200, json={"count": 7, "exact": True})] * 1000
+    client.open(proxy, second, timeout=0.25)
+    assert client("count", "a") == 7
+    release.set()
+
+
+def test_a_token_that_lacks_partitions_is_not_enough(client, proxy, service):
+    service.data += "-partitioned"
+    service.start("--partitions", "2")
+    client("fill", "a", 100)
+    assert client("count", "a") == 100 and "consistency" not in proxy.seen[-1].query
+    client("add", "a", "1")
+    assert client("count", "a") == 101 and proxy.seen[-1].query["consistency"] == "strong"
+
+
+def test_invalid_items_come_back_alone(client):
+    for item in (["a", "1"], ["", ""], ["a", "x\ny"], ["a", "old", 5], ["a", "2", TIME]):
+        assert client("add", *item) is None
+    assert client("add", "a", "x" * 5000) == {"undelivered": [["x" * 5000, False]]}
+    assert client("count", "a") == {"undelivered": [["", False], ["x\ny", False], ["old", False]]}
+    assert client("count", "a") == 2
+
+
+def test_a_forbidden_tenant_comes_back_alone(client, proxy, service):
+    key = service.require_key("--prefix", "a")
+    assert client("count", "a") == {"status": 401}
+    client.open(proxy, key=key, strong=True)
+    for tenant in ("a1", "b", "a2", "a3"):
+        client("add", tenant, tenant)
+    assert client("flush") == {"undelivered": [["b", False]]}
+    assert len(client("tenants", "a")) == 3
+    assert proxy.seen[-1].query["consistency"] == "strong"
+
+
+def test_an_outage_returns_every_item_once_in_bounded_memory(client, proxy, service):
+    service.kill()
+    client.open(proxy, retry_for=0, batch_size=2, max_pending=5)
+    errors = [client("add", "a", str(n)) for n in range(40)] + [client("flush")]
+    reports = [error["undelivered"] for error in errors if error]
+    assert sorted(sum(reports, [])) == sorted([str(n), True] for n in range(40))
+    assert max(map(len, reports)) <= 11
+
+
+def test_a_response_of_something_else_is_no_acknowledgement(client, proxy):
+    redirect = answer(302, headers={"Location": "/healthz"})
+    for fault in (answer(200, text="<html>"), answer(200, json={"accepted": 0}), redirect):
+        proxy.faults = [fault]
+        client("add", "a", "1")
+        assert client("flush") == {"undelivered": [["1", False]]}
+
+
+def test_an_inexact_answer_is_an_error(client, proxy, second):
+    client("add", "a", "1")
+    client("flush")
+    proxy.faults = [inexact] * 3
+    assert client("count", "a") == {"inexact": 1}
+    assert "inexact" in client("tenants", "")
+    client.open(proxy, second)
+    assert client("count", "a") == 1
