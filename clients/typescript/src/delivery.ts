@@ -43,9 +43,18 @@ function partition(items: Item[], test: (item: Item) => boolean): Item[][] {
   return [items.filter(test), items.filter((item) => !test(item))];
 }
 
+/** About twice as fast as `JSON.stringify` of the item. */
+function line({ tenant, id, time }: Item): string {
+  return `{"tenant":${quote(tenant)},"id":${quote(id)}${time === undefined ? "" : `,"time":${quote(time)}`}}`;
+}
+
+function quote(text: string): string {
+  return /[^ -~]|["\\]/.test(text) ? JSON.stringify(text) : `"${text}"`;
+}
+
 /** Returns the invalid items. The others are durable. */
 async function post(transport: Transport, batch: Item[]): Promise<Failure[]> {
-  const body = batch.map((item) => JSON.stringify(item)).join("\n");
+  const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const path = batch[0]?.time === undefined ? "/items" : "/events";
   const { accepted, token, errors = [] }: Receipt = await transport.request("POST", `${path}?partial=true`, body);

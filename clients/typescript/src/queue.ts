@@ -5,6 +5,8 @@ import type { ClientOptions, Item } from "./types.js";
 
 /** Bounds memory when callers do not await `add`. */
 const WAITING_ADDS_MAX = 100_000;
+/** A loop of `await add()` would otherwise keep the event loop from sending until the queue is full. */
+const ADDS_PER_TURN_MAX = 2500;
 
 /** The items that wait. While there are any, a timer or a request keeps the process alive. */
 export class Queue {
@@ -32,7 +34,7 @@ export class Queue {
     this.#maxPending = maxPending;
   }
 
-  /** Queues at once, so that a flush includes calls that were not awaited. Returns a promise if the queue is full. */
+  /** Queues at once, so that a flush includes calls that were not awaited. Returns what the caller must await. */
   add(item: Item): Promise<void> | undefined {
     if (this.#failures.length >= this.#maxPending) {
       this.#failures.push({ item, error: new RequestError("not sent, after too many failures") });
@@ -45,7 +47,7 @@ export class Queue {
     if (++this.#pending > this.#maxPending) return this.#send();
     if (this.#items.length >= Math.min(this.#batchSize, this.#maxPending)) void this.#send();
     else if (this.#items.length === 1) this.#timer = setTimeout(() => void this.#send(), this.#maxAgeMs);
-    return undefined;
+    return this.#pending % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
   }
 
   async flush(): Promise<void> {
