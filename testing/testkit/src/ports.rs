@@ -5,8 +5,6 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpStream;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
 
 /// All ports lie below those that the system uses for outgoing connections, so that a restarted
@@ -38,14 +36,27 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// Reserves a block of ports by the name of an abstract socket. The kernel frees the name when this
+/// Claims a block of ports by the name of an abstract socket. The kernel frees the name when this
 /// process ends, and names have the same scope as ports: the network namespace.
+#[cfg(target_os = "linux")]
+fn claim(first: u16) -> std::io::Result<std::os::unix::net::UnixListener> {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixListener};
+    let name = SocketAddr::from_abstract_name(format!("headcount-ports-{first}"));
+    UnixListener::bind_addr(&name.expect("a short name"))
+}
+
+/// `cargo xtask dist` also runs on macOS, which has no abstract sockets.
+#[cfg(not(target_os = "linux"))]
+fn claim(first: u16) -> std::io::Result<std::net::UdpSocket> {
+    std::net::UdpSocket::bind(("127.0.0.1", first))
+}
+
 fn reserve_block() -> std::ops::Range<u16> {
     let start = (RandomState::new().hash_one(0) % u64::from(BLOCKS)) as u16;
     for number in 0..BLOCKS {
         let first = FIRST + (start + number) % BLOCKS * PORTS_PER_BLOCK;
-        let name = SocketAddr::from_abstract_name(format!("headcount-ports-{first}"));
-        if let Ok(reservation) = UnixListener::bind_addr(&name.expect("a short name")) {
+        if let Ok(reservation) = claim(first) {
             // Held until the process ends.
             std::mem::forget(reservation);
             return first..first + PORTS_PER_BLOCK;
