@@ -12,6 +12,7 @@
 
 mod bench;
 mod cluster;
+mod dist;
 mod instructions;
 mod macos;
 mod mutants;
@@ -43,6 +44,8 @@ enum Task {
     Test(stages::Options),
     /// Run RabbitMQ, a coordinator and three counters as plain processes, until Ctrl-C
     Cluster(cluster::Options),
+    /// Build the archive, the wheel, the .deb and the clients' packages into target/packages
+    Dist(dist::Options),
     /// Count the hot paths' instructions and compare them with their baseline
     Instructions {
         /// Install valgrind if it is missing (also when CI is set)
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
     let outcome = Workspace::find().and_then(|workspace| match task {
         Task::Test(options) => stages::run(&workspace, &options),
         Task::Cluster(options) => cluster::run(&workspace, &options),
+        Task::Dist(options) => dist::run(&workspace, &options),
         Task::Instructions { install, renew } => {
             tools::prepare(&workspace, &["cc", "valgrind"], install)?;
             match renew {

@@ -29,7 +29,7 @@ pub struct Options {
     /// Only the stages that need nothing but Rust and a C compiler
     #[arg(long, conflicts_with_all = ["all", "only"])]
     quick: bool,
-    /// Also variants of the tests of clusters, the torture, the instruction counts and fuzzing
+    /// Also variants of the tests of clusters, the torture, instruction counts, fuzzing, packages
     #[arg(long, conflicts_with = "only")]
     all: bool,
     /// Long versions of the tests (HEADCOUNT_TEST_LONG=1)
@@ -57,7 +57,13 @@ impl Options {
 const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 
 /// The stages that `--all` adds.
-const SLOW: [&str; 4] = ["cluster-variants", "torture", "instructions", "fuzz"];
+const SLOW: [&str; 5] = [
+    "cluster-variants",
+    "packages",
+    "torture",
+    "instructions",
+    "fuzz",
+];
 
 /// Filters for the tests of clusters that `--all` adds. Each repeats a kind of fault that another
 /// test brings about, with another layout or in another order.
@@ -81,7 +87,7 @@ const VARIANTS: [&str; 12] = [
 /// threads: one more than there are processors.
 type Stage = (&'static str, &'static [&'static str], &'static str);
 
-const STAGES: [Stage; 22] = [
+const STAGES: [Stage; 23] = [
     (
         "fmt",
         &[],
@@ -260,6 +266,20 @@ const STAGES: [Stage; 22] = [
                     '$TARGET/xtask/fuzz/{}' testing/fuzz/corpus/{} -- \
                     -max_total_time=$seconds -timeout=10 -max_len=65536 -verbosity=0 \
                     -print_final_stats=1""#,
+    ),
+    (
+        "packages",
+        &["cc", "actionlint", "http-clients"],
+        // Cargo takes packaged crates for immutable: in a used directory it would verify old ones.
+        r#"actionlint
+        rustfmt --edition 2024 --check packaging/launcher.rs
+        cargo test --locked --workspace --no-run --test it
+        cargo xtask dist ${INSTALL:+--install} --trial --program "$TARGET/debug/headcount"
+        sh packaging/test.sh "$TARGET/xtask/dist/out"
+        fresh=$(mktemp -d "$TARGET/xtask/crates.XXXXXX")
+        trap 'rm -rf "$fresh"' EXIT
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 \
+            cargo package --workspace --locked --allow-dirty --target-dir "$fresh""#,
     ),
     (
         "deny",

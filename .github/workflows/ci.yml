@@ -1,0 +1,92 @@
+# Tests every change. For a tag, it also builds the packages and the image as artifacts of the run. It publishes nothing.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The tests install Debian's packages, and mount file systems.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Some tests build earlier releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+
+  packages:
+    if: github.ref_type == 'tag'
+    needs: test
+    strategy:
+      fail-fast: false
+      matrix:
+        # The oldest Ubuntu, because the program needs the C library that it was built with.
+        runner: [ubuntu-22.04, ubuntu-22.04-arm, macos-15-intel, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.12"
+      - name: Check that the tag is the version
+        run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup toolchain install
+      - run: cargo xtask dist --install
+      - if: runner.os == 'Linux'
+        run: sh packaging/test.sh target/packages
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages-${{ runner.os }}-${{ runner.arch }}
+          path: target/packages
+          if-no-files-found: error
+
+  # Docker on macOS runs these images too.
+  image:
+    if: github.ref_type == 'tag'
+    needs: test
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build and save the image
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          docker build --tag "headcount:$version" .
+          test "$(docker run --rm "headcount:$version" --version)" = "headcount $version"
+          docker save --output headcount-image.tar "headcount:$version"
+          sha256sum headcount-image.tar >SHA256SUMS
+      - uses: actions/upload-artifact@v6
+        with:
+          name: image-${{ runner.arch }}
+          path: |
+            headcount-image.tar
+            SHA256SUMS
+          if-no-files-found: error

@@ -1,0 +1,74 @@
+//! `cargo xtask dist`: builds the program, and has `packaging/build.sh` make the packages.
+//!
+//! Invariant: all packages carry one and the same build.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::tools;
+use crate::workspace::{BUILD_LIMIT, Workspace, run as run_command};
+
+/// What `cargo xtask dist` is asked for.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Install the tools that are missing (also when CI is set)
+    #[arg(long)]
+    install: bool,
+    /// Package this program, such as target/release/headcount, instead of building the profile dist
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// For tests: compress less, and write to target/xtask/dist/out instead
+    #[arg(long)]
+    trial: bool,
+}
+
+/// Replaces `target/packages` with the packages for this system.
+///
+/// # Errors
+/// A tool is missing, or a build fails.
+pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
+    let find = |path: &PathBuf| {
+        let found = path.canonicalize();
+        found.map_err(|why| format!("--program {}: {why}", path.display()))
+    };
+    let given = options.program.as_ref().map(find).transpose()?;
+    let mut needed = vec!["cc", "maturin", "npm"];
+    if cfg!(target_os = "linux") {
+        needed.extend(["dpkg-dev", "cargo-deb"]);
+    }
+    tools::prepare(workspace, &needed, options.install)?;
+    let program = match given {
+        Some(program) => program,
+        None => {
+            let build = "cargo build --locked --profile dist --all-features --bin headcount";
+            run_command(&mut workspace.shell(build), BUILD_LIMIT)?;
+            workspace.target.join("dist/headcount")
+        }
+    };
+    let mut package = workspace.shell(r#"sh packaging/build.sh "$0" "$@""#);
+    package.arg(program).arg(env!("CARGO_PKG_VERSION"));
+    package.args(options.trial.then_some("trial"));
+    run_command(&mut package, BUILD_LIMIT)
+}
+
+#[cfg(test)]
+mod tests {
+    use toml::{Table, Value};
+
+    /// `dist` inherits the overrides that shorten the first build.
+    #[test]
+    fn the_profile_dist_optimizes_every_crate_fully() {
+        let manifest: Table = include_str!("../../Cargo.toml").parse().expect("TOML");
+        let [release, dist] = ["release", "dist"].map(|name| &manifest["profile"][name]);
+        for (key, best) in [("opt-level", 3), ("codegen-units", 1)] {
+            let best = Value::Integer(best);
+            assert_eq!(dist[key], best);
+            for (name, inherited) in release["package"].as_table().expect("a table") {
+                let own = dist["package"].get(name).and_then(|it| it.get(key));
+                let value = own.or(inherited.get(key));
+                assert!(value.is_none_or(|it| *it == best), "{key} of {name}");
+            }
+        }
+    }
+}
