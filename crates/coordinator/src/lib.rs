@@ -36,7 +36,7 @@ use write::Writer;
 pub use membership::members::{CounterInfo, Moving, ReportedState};
 pub use membership::neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
 pub use membership::queue_placement::QueuePlacement;
-pub use partitions::{Divide, PartitionedCoordinator};
+pub use partitions::{CounterPurge, Divide, EraseError, PartitionedCoordinator};
 pub use read::{Combine, Consistency, Read, ReadError, ReadOptions, Selection};
 pub use repair::losses::{Aftermath, StillIncomplete};
 pub use repair::{AcceptLossError, MaintainOptions};

@@ -8,14 +8,14 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCB` | 3 |
-//! | format version, 1 to 3 | 1 |
+//! | format version, 1 to 4 | 1 |
 //! | partition | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
 //! | accepted at, ms since the Unix epoch | 8 |
 //! | number of tenants | 4 |
 //! | per tenant, ascending: length of its name in bytes | 2 |
-//! | … its name, UTF-8; in version 3 also that of sightings | 1 to 1,030 |
+//! | … its name, UTF-8; from version 3 on that of any group | 1 to 1,030 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes | 12 each |
 //! | kind of the rest, see below | 1 |
@@ -32,15 +32,16 @@
 //! version 2.
 //!
 //! A batch has the lowest version that can express it, because a counter of an earlier release
-//! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events.
-//! An event is the hash of its id in a [group of sightings](headcount_model::GroupName).
+//! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events,
+//! version 4 only with voids or marks. Each of these is a hash in a
+//! [group of its kind](headcount_model::GroupName).
 
 use thiserror::Error;
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, Fields, ITEM_HASH_BYTES, ItemHash,
-    ItemHashes, LOSSES_PER_RECORD_MAX, LossId, Malformed, NamedLosses, Partition, TenantItems,
-    has_events, is_sequence,
+    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, Fields, GroupKind, ITEM_HASH_BYTES,
+    ItemHash, ItemHashes, LOSSES_PER_RECORD_MAX, LossId, Malformed, NamedLosses, Partition,
+    TenantItems, first_kind, is_sequence,
 };
 
 const MAGIC: [u8; 3] = *b"HCB";
@@ -54,8 +55,11 @@ const VERSION_NAMING: u8 = 2;
 /// The format version of batches with events.
 pub const VERSION_EVENTS: u8 = 3;
 
+/// The format version of batches with voids, or with marks of erased tenants.
+pub const VERSION_DELETIONS: u8 = 4;
+
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_EVENTS;
+pub const VERSION_READ_MAX: u8 = VERSION_DELETIONS;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -160,9 +164,17 @@ pub fn version_of(acceptance: Option<&Acceptance>) -> u8 {
 
 /// The format version of a batch with this content.
 fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
-    match has_events(items) {
-        true => VERSION_EVENTS,
-        false => version_of(acceptance),
+    version_to_agree(items).unwrap_or_else(|| version_of(acceptance))
+}
+
+/// The format version of these items, unless every release reads them.
+#[inline]
+#[must_use]
+pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
+    match first_kind(items) {
+        GroupKind::Mark | GroupKind::Voids => Some(VERSION_DELETIONS),
+        GroupKind::Sightings => Some(VERSION_EVENTS),
+        GroupKind::Ids => None,
     }
 }
 

@@ -1,12 +1,15 @@
-//! The name of a group of keys: the ids of a tenant, or its sightings in one quarter-hour.
+//! The name of a group of keys: a tenant's ids, its sightings in one quarter-hour, its voids, or
+//! the mark that erases it.
 //!
-//! Invariant: a group has one name, and no tenant has the name of another kind of group. Sightings
-//! sort before all ids, by tenant and then by time.
+//! Invariant: a group has one name, and no tenant has the name of another kind of group. Groups
+//! sort by [kind](GroupKind), then by tenant, then by time.
 //!
 //! | group | name |
 //! |---|---|
-//! | ids | the tenant's name, which has no control characters |
+//! | mark | byte 0x0E, the tenant's name |
+//! | voids | byte 0x0F, the tenant's name |
 //! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
+//! | ids | the tenant's name, which has no control characters |
 //!
 //! The number has four digits of base 64, the most significant first; a digit is its value plus
 //! 0x30. So every name is UTF-8. The kind stands first, so that a page of tenants crosses no
@@ -20,12 +23,48 @@ use smol_str::{SmolStr, SmolStrBuilder};
 
 use super::{CheckedTenant, NameError, Quarter, TenantName};
 
+const MARK: char = '\x0e';
+const VOIDS: char = '\x0f';
 const SIGHTINGS: char = '\x10';
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
 const ZERO: u8 = b'0';
+
+/// What the keys of a group are, in the order in which groups sort.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupKind {
+    /// The tenant is erased. It comes first, so that a reader knows which keys it hides.
+    Mark,
+    /// Ids that do not count, whenever they come.
+    Voids,
+    /// Ids that were seen in a quarter-hour.
+    Sightings,
+    /// Ids that were posted or voided.
+    Ids,
+}
+
+impl GroupKind {
+    /// The kind of the group with this name.
+    #[inline]
+    #[must_use]
+    pub fn of(name: &str) -> Self {
+        match name.bytes().next().map(char::from) {
+            Some(MARK) => Self::Mark,
+            Some(VOIDS) => Self::Voids,
+            Some(SIGHTINGS) => Self::Sightings,
+            _ => Self::Ids,
+        }
+    }
+
+    /// Whether its keys take others back.
+    #[inline]
+    #[must_use]
+    pub fn takes_back(self) -> bool {
+        self <= Self::Voids
+    }
+}
 
 /// The name of a group; cheap to clone. Names of up to 23 bytes are stored inline, without an
 /// allocation, because every item has one.
@@ -38,8 +77,7 @@ impl GroupName {
     /// # Errors
     /// The first rule that `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        let tenant = split(text).map_or(text, |(tenant, _)| tenant);
-        CheckedTenant::new(tenant).map(|_| Self(SmolStr::new(text)))
+        CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
     }
 
     /// The group of a tenant's sightings in a quarter-hour.
@@ -56,6 +94,39 @@ impl GroupName {
         Self(name.finish())
     }
 
+    /// The group of a tenant's voids.
+    #[must_use]
+    pub fn of_voids(tenant: CheckedTenant<'_>) -> Self {
+        Self::prefixed(VOIDS, tenant)
+    }
+
+    /// The group of the mark that erases a tenant.
+    #[must_use]
+    pub fn of_mark(tenant: CheckedTenant<'_>) -> Self {
+        Self::prefixed(MARK, tenant)
+    }
+
+    fn prefixed(kind: char, tenant: CheckedTenant<'_>) -> Self {
+        let mut name = SmolStrBuilder::new();
+        name.push(kind);
+        name.push_str(tenant.as_str());
+        Self(name.finish())
+    }
+
+    /// What its keys are.
+    #[inline]
+    #[must_use]
+    pub fn kind(&self) -> GroupKind {
+        GroupKind::of(&self.0)
+    }
+
+    /// The tenant, if this is the group of its mark.
+    #[inline]
+    #[must_use]
+    pub fn erased(&self) -> Option<TenantName> {
+        (self.kind() == GroupKind::Mark).then(|| self.tenant().into())
+    }
+
     /// The name as it is stored.
     #[inline]
     #[must_use]
@@ -70,11 +141,11 @@ impl GroupName {
         is_sightings(&self.0)
     }
 
-    /// Whether the group has a tenant's ids. Each key of any other kind needs its id there.
+    /// Whether the group has a tenant's ids. Each sighting and each void needs its id there.
     #[inline]
     #[must_use]
     pub fn is_ids(&self) -> bool {
-        !self.0.starts_with(|first: char| first.is_ascii_control())
+        self.kind() == GroupKind::Ids
     }
 
     /// The quarter-hour of a group of sightings.
@@ -94,7 +165,7 @@ impl GroupName {
     /// The tenant, if this is the group of its ids.
     #[must_use]
     pub fn into_tenant(self) -> Option<TenantName> {
-        (!self.is_sightings()).then_some(TenantName(self))
+        self.is_ids().then_some(TenantName(self))
     }
 }
 
@@ -108,7 +179,11 @@ pub fn is_sightings(name: &str) -> bool {
 /// The tenant in the name of a group.
 #[inline]
 pub(crate) fn tenant_of(name: &str) -> &str {
-    split(name).map_or(name, |(tenant, _)| tenant)
+    match GroupKind::of(name) {
+        GroupKind::Mark | GroupKind::Voids => &name[1..],
+        GroupKind::Sightings => split(name).map_or(name, |(tenant, _)| tenant),
+        GroupKind::Ids => name,
+    }
 }
 
 #[inline]
@@ -175,9 +250,11 @@ impl fmt::Debug for GroupName {
 impl fmt::Display for GroupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.tenant().as_str())?;
-        match self.quarter() {
-            Some(quarter) => write!(f, " (events at Unix time {})", quarter.start_seconds()),
-            None => Ok(()),
+        match (self.kind(), self.quarter()) {
+            (GroupKind::Mark, _) => f.write_str(" (mark of its erasure)"),
+            (GroupKind::Voids, _) => f.write_str(" (voids)"),
+            (_, Some(quarter)) => write!(f, " (events at Unix time {})", quarter.start_seconds()),
+            (_, None) => Ok(()),
         }
     }
 }
@@ -223,8 +300,22 @@ mod tests {
     }
 
     #[test]
+    fn the_names_of_marks_and_voids_never_change() {
+        let tenant = TenantName::new("asd").expect("valid");
+        let mark = GroupName::of_mark(tenant.tenant());
+        assert_eq!(GroupName::new("\x0easd").as_ref(), Ok(&mark));
+        assert_eq!(GroupName::new("\x0fasd"), Ok(tenant.voids()));
+        assert_eq!(
+            (tenant.voids().erased(), mark.erased()),
+            (None, Some(tenant))
+        );
+    }
+
+    #[test]
     fn other_names_with_control_characters_are_refused() {
         let names = [
+            "\x0e",
+            "\x0f\x0ea",
             "\x10",
             "\x10a",
             "\x10\x010000",

@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{GroupName, ItemHash, Partition, Partitioning};
+use super::{GroupKind, GroupName, ItemHash, Partition, Partitioning};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -32,8 +32,15 @@ pub fn item_count(groups: &[TenantItems]) -> usize {
 /// Whether any of these ascending groups has events.
 #[must_use]
 pub fn has_events(groups: &[TenantItems]) -> bool {
-    let first = groups.first();
-    first.is_some_and(|group| group.tenant.is_sightings())
+    let mut kinds = groups.iter().map(|group| group.tenant.kind());
+    kinds.find(|kind| !kind.takes_back()) == Some(GroupKind::Sightings)
+}
+
+/// The first kind among ascending groups, which decides their format.
+#[inline]
+#[must_use]
+pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
+    groups.first().map_or(GroupKind::Ids, |it| it.tenant.kind())
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.
@@ -68,6 +75,15 @@ impl GroupedItems {
             same
         });
         Self(sorted)
+    }
+
+    /// The voids of these items.
+    #[must_use]
+    pub fn into_voids(mut self) -> Self {
+        for group in &mut self.0 {
+            group.tenant = GroupName::of_voids(group.tenant.tenant());
+        }
+        self.0.into()
     }
 
     /// Merges the items of `posts`. Also returns which items belong to which post.

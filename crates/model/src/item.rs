@@ -158,6 +158,18 @@ impl TenantName {
         CheckedTenant::new(text).map(Self::from)
     }
 
+    /// The name that no other one precedes.
+    #[must_use]
+    pub fn least() -> Self {
+        CheckedTenant(" ").into()
+    }
+
+    /// The group of its voids.
+    #[must_use]
+    pub fn voids(&self) -> GroupName {
+        GroupName::of_voids(self.tenant())
+    }
+
     /// The name as the client wrote it.
     #[inline]
     #[must_use]

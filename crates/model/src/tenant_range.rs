@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::is_sightings;
+use super::GroupKind;
 
 /// A range of tenants, in ascending order of the bytes of their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,11 +18,11 @@ pub struct TenantRange {
 }
 
 impl TenantRange {
-    /// Whether the group `name` comes before the range, as all sightings do. Of ascending names,
+    /// Whether the group `name` comes before the range, as all but ids do. Of ascending names,
     /// this is true for the first ones.
     #[must_use]
     pub fn begins_after(&self, name: &str) -> bool {
-        is_sightings(name)
+        GroupKind::of(name) != GroupKind::Ids
             || name < self.prefix.as_str()
             || self.after.as_deref().is_some_and(|after| name <= after)
     }

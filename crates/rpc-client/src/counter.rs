@@ -33,12 +33,13 @@ use crate::query_batcher::{Batchers, Recipient};
 use crate::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement};
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, GROWTH_PATH, LIST_PATH, Message,
-    Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH, LIST_PATH,
+    Message, Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ListQuery, Peer, Query,
-    QueryError, ReadRequirement, Replica, SnapshotStream, Status, UsageQuery,
+    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
+    ErasureReply, ErasureRequest, ListQuery, Peer, Query, QueryError, ReadRequirement, Replica,
+    SnapshotStream, Status, UsageQuery,
 };
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
@@ -283,6 +284,12 @@ impl Replica for RemoteCounter {
         status
             .map(|status| status.map_err(RequestFailure::into))
             .boxed()
+    }
+
+    fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        let sent = Sent::Post(request.encode().into());
+        let reply = self.address.ask(ERASURE_PATH, sent, ERASURE_TIMEOUT);
+        reply.map(|it| it.map_err(RequestFailure::into)).boxed()
     }
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {

@@ -11,11 +11,13 @@
 //! [`QueryError::Busy`]. Dropping the future of a query ends its wait.
 
 mod cold_epochs;
+mod erasure;
 pub mod messages;
 mod query;
 mod usage;
 
 pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
+pub use erasure::{ERASED_PAGE_MAX, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, TakenBack};
 pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
     ReadRequirement, Revision,
@@ -72,6 +74,11 @@ where
     /// returns none.
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
         std::future::ready(Ok(Growth::default())).boxed()
+    }
+
+    /// Carries out a request about erased tenants. A counter that knows no erasure has none.
+    fn erasure(&self, _request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        std::future::ready(Ok(ErasureReply::default())).boxed()
     }
 }
 

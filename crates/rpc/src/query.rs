@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{ColdEpochs, is_zero};
+use crate::{ColdEpochs, TakenBack, is_zero};
 use headcount_model::{
     BatchId, EpochsDigest, ItemHash, LossId, Partition, PartitionCounts, Requirement, TenantName,
     TenantRange,
@@ -53,6 +53,9 @@ pub struct ContainsQuery {
 pub struct Contains {
     /// Whether it is.
     pub counted: bool,
+    /// Whether it is voided, and will therefore never count.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub voided: bool,
 }
 
 impl Query for ContainsQuery {
@@ -191,6 +194,9 @@ pub struct Coverage {
     /// its release does not report the ID. Release 0.1.0 does not know this field and ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<LossId>,
+    /// What the counter has taken back, of any tenants.
+    #[serde(default, skip_serializing_if = "TakenBack::is_nothing")]
+    pub taken_back: TakenBack,
 }
 
 fn ascending<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Partition, bool)>, D::Error> {

@@ -35,11 +35,13 @@ use usage::{Scan, UsageOf};
 #[cfg(feature = "test-util")]
 pub use util::hash::repeat_seeds;
 
+use std::sync::Arc;
+
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
     BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts,
-    Partitioning, Position, TenantItems, TenantName, TenantRange, Verdict,
+    Partitioning, Position, PurgeProgress, TenantItems, TenantName, TenantRange, Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -61,9 +63,12 @@ pub struct StoreStats {
 ///   after [`commit`](Self::commit) returns.
 /// - `commit` makes the write batch durable and visible atomically. It survives a crash of the
 ///   machine. A commit of an empty write batch costs nothing.
-/// - A tenant's count in a partition always equals the number of its ids in that partition.
+/// - A tenant's count in a partition always equals the number of its ids there, less its voids.
 /// - Sightings are keys like ids, in groups of their own. They are in no count, list, total or
 ///   growth. Whoever inserts one inserts its id before the same commit.
+/// - So are voids. A voided id is in no count and no usage.
+/// - A mark erases its tenant: readers and snapshots see none of its other keys, and inserts and
+///   ingests drop them.
 /// - A snapshot of another store is ingested by [`begin_ingest`](Self::begin_ingest), any number of
 ///   [`ingest`](Self::ingest), and [`finish_ingest`](Self::finish_ingest). Inserts, records and
 ///   commits may happen between these calls. Neither readers nor `insert` nor `judge` see the
@@ -176,6 +181,20 @@ pub trait Store: Send + 'static {
         Ok(())
     }
 
+    /// Commits the write batch, and begins to remove the keys of erased tenants from all files.
+    /// If `reopen` is one of them, its mark goes last: the name is then as if it was never used. No
+    /// replica of a cluster may do that. [`StoreReader::purge_progress`] tells the end.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`] when there is no space; any other error when a write or flush failed.
+    fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
+        let _ = reopen;
+        let unsupported = std::io::ErrorKind::Unsupported.into();
+        Err(StoreError::io("purge", std::path::Path::new("this store"))(
+            unsupported,
+        ))
+    }
+
     /// Checks whether the store is usable. A failure in the background or in a reader is reported
     /// here immediately, not only at the next commit.
     ///
@@ -224,6 +243,29 @@ pub struct Snapshot {
     pub counts: Box<dyn FnOnce() -> Result<AllCounts, StoreError> + Send>,
 }
 
+impl Snapshot {
+    /// Makes a snapshot of those keys and counts that no mark of `committed` hides.
+    fn of_visible(
+        committed: CommittedState,
+        items: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+        counts: impl FnOnce() -> Result<AllCounts, StoreError> + Send + 'static,
+    ) -> Self {
+        let erased = Arc::clone(committed.erased());
+        let items = items.filter(move |it| !it.as_ref().is_ok_and(|it| erased.hides(&it.tenant)));
+        let erased = Arc::clone(committed.erased());
+        let counts = move || {
+            let all = counts()?;
+            let shown = all.filter(move |it| !it.as_ref().is_ok_and(|(it, _)| erased.hides(it)));
+            Ok(Box::new(shown) as AllCounts)
+        };
+        Self {
+            committed,
+            items: Box::new(items),
+            counts: Box::new(counts),
+        }
+    }
+}
+
 /// A read that was begun in one commit, and belongs to it however long it takes.
 pub enum Reading<T> {
     /// Memory was sufficient.
@@ -255,6 +297,23 @@ impl<T> Reading<T> {
     }
 }
 
+impl<T: Send + 'static> Reading<T> {
+    /// Combines two reads of the same commit.
+    pub fn zip_with<U: Send + 'static, V>(
+        self,
+        other: Reading<U>,
+        combine: impl FnOnce(T, U) -> V + Send + 'static,
+    ) -> Reading<V> {
+        match (self, other) {
+            (Self::Known(one), Reading::Known(other)) => Reading::Known(combine(one, other)),
+            (Self::Failed(error), _) | (_, Reading::Failed(error)) => Reading::Failed(error),
+            (one, other) => {
+                Reading::OnDisk(Box::new(|| Ok(combine(one.finish()?, other.finish()?))))
+            }
+        }
+    }
+}
+
 /// A handle to a store's last commit. It is cheap to clone and can be used while the store changes.
 pub trait StoreReader: Clone + Send + Sync + 'static {
     /// Totals and position of the last commit. Hold the guard briefly: commits wait for it.
@@ -271,6 +330,23 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         tenant: &TenantName,
         hash: &ItemHash,
     ) -> Reading<bool>;
+
+    /// Begins to look up whether an id is voided, as [`look_up`](Self::look_up) does whether it
+    /// counts. A reader that knows no voids says no.
+    fn look_up_void(
+        &self,
+        _committed: &RwLockReadGuard<'_, CommittedState>,
+        _tenant: &TenantName,
+        _hash: &ItemHash,
+    ) -> Reading<bool> {
+        Reading::Known(false)
+    }
+
+    /// How far the last [purge](Store::purge) is. Must not be called while a
+    /// [`committed`](Self::committed) is held.
+    fn purge_progress(&self) -> PurgeProgress {
+        PurgeProgress::default()
+    }
 
     /// Begins to read the counts of `tenants` in the commit of `committed`, a guard that this
     /// reader returned. An unknown tenant has zeros. Counts that were read shortly before are in

@@ -20,7 +20,8 @@ use headcount_model::{
 };
 
 use crate::state::growth_sample::GrowthSample;
-use crate::state::tenants::{Tenants, TenantsCopy};
+use crate::state::key_totals::KeyTotals;
+use crate::state::tenants::{Tenants, TenantsCopy, take_off};
 use crate::usage::{Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, KEY_BYTES, Key, Reading, Snapshot, Store, StoreError, StoreReader,
@@ -57,13 +58,58 @@ struct Shared {
     growth: Mutex<GrowthSample>,
 }
 
-/// All committed items.
+/// All committed items. Those of an erased tenant go at once.
 struct Items {
     tenants: Tenants,
     keys: HashSet<Key>,
 }
 
 impl Items {
+    fn has(&self, group: &GroupName, hash: &ItemHash) -> bool {
+        let number = self.tenants.number(group.as_str());
+        number.is_some_and(|number| self.keys.contains(&Key::new(number, hash)))
+    }
+
+    /// The ids of a tenant, less its voids.
+    fn counts(&self, tenant: &TenantName) -> PartitionCounts {
+        let [mut ids, voids] = [&**tenant, &tenant.voids()].map(|group| {
+            let mut counts = self.tenants.partitioning().zeros();
+            self.tenants.add_to(&mut counts, group.as_str());
+            counts
+        });
+        take_off(&mut ids, &voids);
+        ids
+    }
+
+    /// Removes the keys of some groups. Returns the totals of the others. No key may be staged.
+    fn remove(&mut self, is_gone: impl Fn(&GroupName) -> bool) -> KeyTotals {
+        let kept = self.sorted().into_iter().filter(|it| !is_gone(&it.tenant));
+        self.tenants = Tenants::with_capacity(0, self.tenants.partitioning());
+        self.keys.clear();
+        for group in kept {
+            self.insert(&group.tenant, &group.hashes);
+        }
+        self.tenants.totals(|_| true)
+    }
+
+    /// Adds keys of a group. Returns how many were absent.
+    fn insert<'h>(
+        &mut self,
+        group: &GroupName,
+        hashes: impl IntoIterator<Item = &'h ItemHash>,
+    ) -> u64 {
+        let Self { tenants, keys } = self;
+        let number = tenants.number(group.as_str());
+        let number = number.unwrap_or_else(|| tenants.add(group.clone()));
+        let (of_tenant, before) = (tenants.partitioning().of_tenant(group.as_str()), keys.len());
+        for hash in hashes {
+            if keys.insert(Key::new(number, hash)) {
+                tenants.count(number, of_tenant.of(hash), 1);
+            }
+        }
+        (keys.len() - before) as u64
+    }
+
     /// The usage of a tenant, by its definition.
     fn usage(
         &self,
@@ -87,6 +133,7 @@ impl Items {
                     .insert(period.passed(quarter));
             }
         }
+        places.retain(|hash, _| !self.has(&tenant.voids(), hash));
         let counted = match measure {
             Measure::Distinct => usize::MAX,
             Measure::New => 1,
@@ -186,10 +233,15 @@ impl Store for MemoryStore {
         items: &[TenantItems],
         mut marks: Option<&mut Marks>,
     ) -> Result<u64, StoreError> {
+        let erased = Arc::clone(self.shared.committed.read().erased());
         let known = self.shared.items.read();
         let partitioning = known.tenants.partitioning();
         let (mut added, mut place) = (0, 0);
         for items in items {
+            if self.staged.drops(&erased, &items.tenant) {
+                place += items.hashes.len();
+                continue;
+            }
             let committed = known.tenants.number(items.tenant.as_str());
             let of_tenant = partitioning.of_tenant(items.tenant.as_str());
             for hash in &items.hashes {
@@ -242,7 +294,21 @@ impl Store for MemoryStore {
         committed.apply(&self.staged, &items.tenants);
         let added = self.staged.added_by_name(&items.tenants);
         self.shared.growth.lock().add(added, Instant::now());
+        if !self.staged.erased().is_empty() {
+            committed.totals = items.remove(|group| committed.erased().hides(group));
+        }
         self.staged.clear();
+        Ok(())
+    }
+
+    fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
+        self.commit()?;
+        let mut committed = self.shared.committed.write();
+        if let Some(tenant) = reopen.filter(|it| committed.erased().hides(it)) {
+            let mark = GroupName::of_mark(tenant.tenant());
+            committed.totals = self.shared.items.write().remove(|group| *group == mark);
+            committed.reopen(&[tenant.clone()].into_iter().collect(), 0);
+        }
         Ok(())
     }
 
@@ -266,18 +332,10 @@ impl Store for MemoryStore {
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
         for (tenant, hashes) in &ingest {
-            let Items { tenants, keys } = &mut *items;
-            let number = tenants.number(tenant.as_str());
-            let number = number.unwrap_or_else(|| tenants.add(tenant.clone()));
-            let new = hashes
-                .iter()
-                .filter(|hash| keys.insert(Key::new(number, hash)));
-            let new: Vec<&ItemHash> = new.collect();
-            let of_tenant = committed.partitioning().of_tenant(tenant.as_str());
-            for hash in &new {
-                tenants.count(number, of_tenant.of(hash), 1);
-            }
-            committed.add_ingested(tenant, new.len() as u64);
+            committed.add_ingested(tenant, items.insert(tenant, hashes));
+        }
+        if !committed.erased().is_empty() {
+            committed.totals = items.remove(|group| committed.erased().hides(group));
         }
         committed.end_ingest(position, complete)?;
         self.position.union_with(position);
@@ -324,23 +382,25 @@ impl StoreReader for MemoryReader {
         hash: &ItemHash,
     ) -> Reading<bool> {
         let items = self.shared.items.read();
-        let number = items.tenants.number(tenant.as_str());
-        let is_in = |number| items.keys.contains(&Key::new(number, hash));
-        Reading::Known(number.is_some_and(is_in))
+        Reading::Known(items.has(tenant, hash) && !items.has(&tenant.voids(), hash))
+    }
+
+    fn look_up_void(
+        &self,
+        _: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> Reading<bool> {
+        Reading::Known(self.shared.items.read().has(&tenant.voids(), hash))
     }
 
     fn counts(
         &self,
-        committed: &RwLockReadGuard<'_, CommittedState>,
+        _: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
     ) -> Reading<Vec<PartitionCounts>> {
         let items = self.shared.items.read();
-        let counts = tenants.iter().map(|tenant| {
-            let mut counts = committed.partitioning().zeros();
-            items.tenants.add_to(&mut counts, tenant.as_str());
-            counts
-        });
-        Reading::Known(counts.collect())
+        Reading::Known(tenants.iter().map(|it| items.counts(it)).collect())
     }
 
     fn list(
@@ -350,11 +410,14 @@ impl StoreReader for MemoryReader {
     ) -> Reading<Vec<TenantCounts>> {
         let items = self.shared.items.read();
         let is_before = |name: &str| range.begins_after(name);
-        let mut listed = items.tenants.list(is_before, range.limit);
+        let mut listed = items.tenants.list(is_before, usize::MAX);
         listed.retain(|(name, _)| name.as_str().starts_with(&range.prefix));
-        let tenants = listed.into_iter();
-        let tenants = tenants.filter_map(|(name, counts)| Some((name.into_tenant()?, counts)));
-        Reading::Known(tenants.collect())
+        let tenants = listed
+            .into_iter()
+            .filter_map(|(name, _)| name.into_tenant());
+        let tenants = tenants.map(|name| (name.clone(), items.counts(&name)));
+        let shown = tenants.filter(|(_, counts)| counts.iter().any(|count| *count > 0));
+        Reading::Known(shown.take(range.limit).collect())
     }
 
     fn usage(&self, _: &RwLockReadGuard<'_, CommittedState>, asked: &UsageOf) -> Reading<Scan> {

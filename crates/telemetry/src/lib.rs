@@ -93,6 +93,8 @@ metrics! {
         "Items that this counter counted for the first time";
     ITEMS_DUPLICATE: Counter "headcount_items_duplicate_total" [],
         "Duplicates: items that this counter had counted before";
+    ITEMS_ERASED: Counter "headcount_items_erased_total" [],
+        "Items that this counter dropped because they arrived after the erasure of their tenant";
     COMMIT_SECONDS: Histogram "headcount_commit_duration_seconds" [],
         "Seconds that a commit took";
     DELIVERY_WAIT_SECONDS: Histogram "headcount_delivery_wait_duration_seconds" [],

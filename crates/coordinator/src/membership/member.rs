@@ -4,7 +4,7 @@
 //! own answers covered it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -43,6 +43,8 @@ pub(crate) struct Member {
     halted: AtomicBool,
     /// Why it did not answer maintenance the last time; `None` if it did.
     silence: Mutex<Option<QueryError>>,
+    /// The digest of its erased tenants in its last answer; 0 once they were listed.
+    pub erased_digest: AtomicU64,
 }
 
 impl Member {
@@ -54,6 +56,7 @@ impl Member {
             comparison: tokio::sync::Mutex::default(),
             halted: AtomicBool::new(false),
             silence: Mutex::default(),
+            erased_digest: AtomicU64::new(0),
         }
     }
 
@@ -72,6 +75,16 @@ impl Member {
                 revision: coverage.revision(),
                 beyond_floor: Arc::new(coverage.covered.clone()),
             });
+        }
+    }
+
+    /// Records which tenants an answer shows to be erased.
+    #[inline]
+    pub(crate) fn note_erased(&self, coverage: &Coverage) {
+        // All reads pass here, and should not write to shared memory.
+        let digest = coverage.taken_back.digest;
+        if self.erased_digest.load(Ordering::Relaxed) != digest {
+            self.erased_digest.store(digest, Ordering::Relaxed);
         }
     }
 

@@ -14,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::erased::KnownErased;
 use super::lag::{LagChange, LagClock};
 use super::member::Member;
 use super::neighbours::Neighbours;
@@ -127,6 +128,8 @@ pub(crate) struct Members {
     pub planned: Mutex<Vec<String>>,
     /// All nodes that announce themselves.
     pub neighbours: Mutex<Neighbours>,
+    /// Replaced once, by that of the first partition.
+    pub erased: Mutex<Arc<KnownErased>>,
 }
 
 impl Members {
@@ -142,6 +145,7 @@ impl Members {
             leaving: Mutex::default(),
             planned: Mutex::default(),
             neighbours: Mutex::default(),
+            erased: Mutex::default(),
         }
     }
 

@@ -2,9 +2,11 @@
 //!
 //! Invariant: nothing here appends to the log or answers a client.
 
+pub(crate) mod erased;
 pub(crate) mod floor;
 pub(crate) mod lag;
 pub(crate) mod member;
 pub(crate) mod members;
 pub(crate) mod neighbours;
+mod purging;
 pub(crate) mod queue_placement;

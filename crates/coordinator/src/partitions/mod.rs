@@ -4,6 +4,7 @@
 //! Invariant: this only divides requests and combines answers. What holds for each partition is
 //! proven there. With one partition, every call is that of its coordinator.
 
+mod erasure;
 mod losses;
 mod read;
 mod shared_counts;
@@ -11,6 +12,7 @@ mod shared_counts;
 mod tests;
 mod write;
 
+pub use erasure::{CounterPurge, EraseError};
 pub use read::Divide;
 
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};
 use tokio::sync::Semaphore;
 
+use crate::membership::erased::KnownErased;
 use crate::{Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
@@ -35,6 +38,7 @@ pub struct PartitionedCoordinator {
     places: Arc<Semaphore>,
     /// Reads of counts that share their queries.
     rounds: Arc<Rounds>,
+    erased: Arc<KnownErased>,
 }
 
 /// As many places for posts as the coordinator of one partition allows.
@@ -43,12 +47,24 @@ fn places(part: &Coordinator) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(posts_max.min(Semaphore::MAX_PERMITS)))
 }
 
+/// Lets all partitions share one set of erased tenants, with what each has learnt so far.
+fn share_erased(parts: &[Coordinator]) -> Arc<KnownErased> {
+    let mut each = parts.iter().map(|part| part.inner.members.erased.lock());
+    let shared = each.next().map(|it| Arc::clone(&it)).unwrap_or_default();
+    for mut own in each {
+        let known = std::mem::replace(&mut *own, Arc::clone(&shared)).get();
+        shared.add(known.iter().flat_map(|it| it.iter().cloned()).collect());
+    }
+    shared
+}
+
 impl From<Coordinator> for PartitionedCoordinator {
     /// The coordinator of a cluster with one partition.
     fn from(only: Coordinator) -> Self {
         Self {
             partitioning: Partitioning::SINGLE,
             places: places(&only),
+            erased: share_erased(std::slice::from_ref(&only)),
             parts: [only].into(),
             rounds: Arc::new(Rounds::new()),
         }
@@ -65,6 +81,7 @@ impl PartitionedCoordinator {
         Some(Self {
             partitioning,
             places: places(parts.first()?),
+            erased: share_erased(&parts),
             parts: parts.into(),
             rounds: Arc::new(Rounds::new()),
         })

@@ -136,6 +136,7 @@ impl PartitionedCoordinator {
                 value: own(read.value),
                 exact: read.exact,
                 missing: read.missing,
+                voided: false,
             }),
             None => self.read_each(query, options).await,
         }
@@ -182,10 +183,12 @@ pub(super) fn combined<Q: Divide>(
     reads: Vec<(Partition, Option<Read<Q::Output>>)>,
 ) -> Result<Read<Q::Output>, ReadError> {
     let (mut answers, mut exact, mut missing) = (Vec::new(), true, Vec::new());
+    let mut voided = false;
     for (partition, read) in reads {
         match read {
             Some(read) => {
                 exact &= read.exact;
+                voided |= read.voided;
                 answers.push(read.value);
             }
             None => missing.push(partition),
@@ -198,6 +201,7 @@ pub(super) fn combined<Q: Divide>(
         value: query.sum(answers),
         exact: exact && missing.is_empty(),
         missing,
+        voided,
     })
 }
 

@@ -153,6 +153,7 @@ impl PartitionedCoordinator {
                 value: all.value.split_off(first),
                 exact: all.exact,
                 missing: all.missing.clone(),
+                voided: false,
             });
             // Its client may have left.
             let _ = answer.send(own);

@@ -58,6 +58,7 @@ fn an_answer_names_the_partitions_that_it_lacks() {
             value: vec![count],
             exact,
             missing: Vec::new(),
+            voided: false,
         })
     };
     let answer = |reads: [Option<Read<Vec<u64>>>; 3]| {

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
 use crate::{Receipt, WriteError};
-use headcount_log::wire::VERSION_EVENTS;
-use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries, has_events};
+use headcount_log::wire::version_to_agree;
+use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
 impl PartitionedCoordinator {
@@ -21,9 +21,8 @@ impl PartitionedCoordinator {
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        if has_events(&items) {
-            self.check_format(VERSION_EVENTS)
-                .inspect_err(count_rejected)?;
+        if let Some(version) = version_to_agree(&items) {
+            self.check_format(version).inspect_err(count_rejected)?;
         }
         if !self.several() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;

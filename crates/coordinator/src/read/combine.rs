@@ -1,7 +1,8 @@
 //! Selects which answers of several counters count, and combines them into one.
 //!
 //! Invariant: in each partition, the first answer that covers the requirement counts. If some
-//! partition has none, the greatest known counts are returned, and the result is not exact.
+//! partition has none, the result is not exact: it has the greatest counts of the counters that
+//! have taken back most. One that has missed a void or an erasure has more, and must not win.
 
 use std::collections::BTreeSet;
 
@@ -67,11 +68,15 @@ impl<T> Selection<T> {
     }
 
     /// The answers that count for a partition.
-    fn chosen_for(&self, partition: Partition) -> &[Answer<T>] {
-        match self.winner(partition) {
+    fn chosen_for(&self, partition: Partition) -> impl Iterator<Item = &Answer<T>> {
+        let answers = match self.winner(partition) {
             Some(winner) if self.is_covered => &self.answers[winner..=winner],
             _ => &self.answers,
-        }
+        };
+        let most = answers.iter().map(|it| it.coverage.taken_back).max();
+        answers
+            .iter()
+            .filter(move |it| Some(it.coverage.taken_back) == most)
     }
 
     /// The answers that count for any partition, some of them repeatedly.
@@ -83,7 +88,7 @@ impl<T> Selection<T> {
     /// A count over all partitions. `counts` finds the counts of the partitions in one answer.
     fn total(&self, counts: impl Fn(&T) -> Option<&PartitionCounts>) -> u64 {
         let greatest = |partition| {
-            let counts = self.chosen_for(partition).iter().filter_map(|answer| {
+            let counts = self.chosen_for(partition).filter_map(|answer| {
                 let mut held = answer.coverage.partitions.iter();
                 let at = held.position(|&(of, _)| of == partition)?;
                 counts(&answer.value)?.get(at).copied()
@@ -104,6 +109,11 @@ pub trait Combine: Query {
 
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
+
+    /// Whether the answers show that the id which it asks for is voided.
+    fn is_voided(&self, _: &Selection<Self::Value>) -> bool {
+        false
+    }
 }
 
 impl Combine for CountsQuery {
@@ -124,7 +134,11 @@ impl Combine for ContainsQuery {
     type Output = bool;
 
     fn combine(&self, selection: &Selection<Self::Value>) -> bool {
-        selection.chosen().any(|answer| answer.value.counted)
+        selection.chosen().any(|answer| answer.value.counted) && !self.is_voided(selection)
+    }
+
+    fn is_voided(&self, selection: &Selection<Self::Value>) -> bool {
+        selection.chosen().any(|answer| answer.value.voided)
     }
 }
 
@@ -256,7 +270,10 @@ mod tests {
     fn an_item_is_counted_if_the_winner_says_so_and_else_if_anybody_does() {
         let says = |counted, covers| Answer {
             coverage: answer(&[(0, covers)], &[&[1]]).coverage,
-            value: Contains { counted },
+            value: Contains {
+                counted,
+                voided: false,
+            },
         };
         let query = ContainsQuery {
             tenant: TenantName::new("t").expect("valid"),

@@ -181,6 +181,7 @@ impl Reader {
     {
         let answer = member.replica.read(query, requirement).await?;
         self.check_for_clone(&answer.coverage);
+        member.note_erased(&answer.coverage);
         Ok(answer)
     }
 
@@ -248,6 +249,7 @@ impl Reader {
         };
         let mut coverage = member.replica.coverage(&requirement).await?;
         self.check_for_clone(&coverage);
+        member.note_erased(&coverage);
         // Otherwise the answer has the whole position.
         if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
             coverage.covered.union_with(&known.beyond_floor);

@@ -77,6 +77,8 @@ pub struct Read<T> {
     /// Of several partitions, those whose items are not included, because none of their counters
     /// answered in time. There are none if the answer is exact.
     pub missing: Vec<Partition>,
+    /// Whether the id of a look-up is voided; `false` for other reads.
+    pub voided: bool,
 }
 
 /// Why a read has no answer.
@@ -141,6 +143,8 @@ impl Reader {
         let everything = self
             .everything_acknowledged(Instant::now() + timeout)
             .await?;
+        // A coordinator that is ready refuses the items of erased tenants.
+        self.members.learn_erased().await;
         self.session.set_floor(everything);
         self.started.notify_waiters();
         Ok(())
@@ -229,6 +233,7 @@ impl Reader {
             value,
             exact,
             missing: Vec::new(),
+            voided: query.is_voided(&selection),
         })
     }
 }

@@ -128,6 +128,7 @@ impl Coordinator {
                 tokio::time::sleep(options.interval).await;
                 self.inner.reader.session.raise_floor();
                 self.inner.reader.poll_counters(options.timeout).await;
+                self.inner.members.learn_erased().await;
                 let uncovered = self.uncovered_for();
                 if uncovered.is_some_and(|time| time >= options.uncovered_min) {
                     if let Err(error) = self.drop_unheld(options.timeout).await {

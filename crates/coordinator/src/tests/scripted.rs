@@ -227,6 +227,7 @@ impl Answers<CountsQuery> for Scripted {
                                 commits: inside.commits,
                                 loss: (!inside.complete)
                                     .then(|| LossId::new(inside.life, inside.losses)),
+                                taken_back: Default::default(),
                             },
                             value: tenants.iter().map(count).collect(),
                         });

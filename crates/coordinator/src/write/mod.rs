@@ -141,7 +141,7 @@ pub(crate) struct Writer {
     /// Counts acknowledged items.
     accepted: metrics::Counter,
     /// Whether the log reports which items were new.
-    tells_new: bool,
+    pub tells_new: bool,
     /// Barriers have epochs of their own. Positions do not record barriers, so in the epoch of the
     /// batches their sequences would look like holes.
     barriers: Vec<Barriers>,

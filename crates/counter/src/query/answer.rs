@@ -11,7 +11,9 @@ use tokio::time::Instant;
 use super::waiting::{Lack, TaskEnded};
 use crate::LocalCounter;
 use headcount_model::{EpochsDigest, LossId, Requirement};
-use headcount_rpc::{Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision};
+use headcount_rpc::{
+    Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision, TakenBack,
+};
 use headcount_store::{CommittedState, Reading, StoreReader};
 
 /// A read guard on the committed state. No commit finishes while it is held.
@@ -223,6 +225,11 @@ impl<R: StoreReader> LocalCounter<R> {
             // complete. In between, this ID names the previous loss, and accepting that loss has no
             // effect any more.
             loss: (!committed.complete()).then(|| LossId::new(self.life, self.losses())),
+            taken_back: TakenBack {
+                erased: committed.erased().len() as u64,
+                voids: committed.voids(),
+                digest: committed.erased().digest(),
+            },
         }
     }
 }

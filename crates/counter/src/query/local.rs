@@ -1,7 +1,7 @@
 //! The query handle of a counter in the same process.
 //!
-//! Invariant: it reads only the last committed state of its store and never waits for the task that
-//! writes.
+//! Invariant: it reads only the last committed state of its store, and no read waits for the task
+//! that writes.
 
 #[cfg(test)]
 mod tests;
@@ -16,13 +16,14 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::answer::CommittedGuard;
+use super::erasure::BeginPurge;
 use super::progress::Watching;
 use super::usage::LONG_SCANS_MAX;
 use super::waiting::Lack;
 use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
-    Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, GROWTH_TENANTS, ListQuery,
-    Listing, QueryError, ReadRequirement, Replica, Status,
+    Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, ErasureReply, ErasureRequest,
+    GROWTH_TENANTS, ListQuery, Listing, QueryError, ReadRequirement, Replica, Status,
 };
 use headcount_store::{Reading, StoreReader};
 
@@ -38,6 +39,7 @@ pub struct LocalCounter<R> {
     /// Places for long scans.
     pub(crate) scans: Arc<Semaphore>,
     disconnected: Disconnected,
+    pub(super) begin_purge: BeginPurge,
 }
 
 /// Returns why the counter is not connected to its log, if it is not.
@@ -50,7 +52,13 @@ const DISK_READS_MAX: usize = 64;
 const DISK_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<R: StoreReader> LocalCounter<R> {
-    pub(crate) fn new(name: String, life: u64, reader: R, progress: Watching) -> Self {
+    pub(crate) fn new(
+        name: String,
+        life: u64,
+        reader: R,
+        progress: Watching,
+        begin_purge: BeginPurge,
+    ) -> Self {
         Self {
             name: name.into(),
             life,
@@ -60,6 +68,7 @@ impl<R: StoreReader> LocalCounter<R> {
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
             scans: Arc::new(Semaphore::new(LONG_SCANS_MAX)),
             disconnected: Arc::new(|| None),
+            begin_purge,
         }
     }
 
@@ -86,7 +95,13 @@ impl<R: StoreReader> LocalCounter<R> {
     /// The same counter with another reader of its store.
     #[cfg(test)]
     pub(crate) fn reading<T: StoreReader>(self, reader: T) -> LocalCounter<T> {
-        LocalCounter::new(self.name.to_string(), self.life, reader, self.progress)
+        LocalCounter::new(
+            self.name.to_string(),
+            self.life,
+            reader,
+            self.progress,
+            self.begin_purge,
+        )
     }
 
     /// Waits until `barriers` have passed through the counter's queue in this incarnation, or until
@@ -177,11 +192,12 @@ impl<R: StoreReader> Answers<ContainsQuery> for LocalCounter<R> {
     ) -> Answering<'a, ContainsQuery> {
         async move {
             let look_up = |committed: &CommittedGuard<'_>| {
-                self.reader.look_up(committed, &query.tenant, &query.hash)
+                let ContainsQuery { tenant, hash } = query;
+                let counted = self.reader.look_up(committed, tenant, hash);
+                let voided = self.reader.look_up_void(committed, tenant, hash);
+                counted.zip_with(voided, |counted, voided| Contains { counted, voided })
             };
-            let Answer { coverage, value } = self.answer(requirement, look_up).await?;
-            let value = Contains { counted: value };
-            Ok(Answer { coverage, value })
+            self.answer(requirement, look_up).await
         }
         .boxed()
     }
@@ -271,6 +287,10 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             Err(QueryError::Unreachable("the counter has stopped".into()))
         };
         std::future::ready(answer).boxed()
+    }
+
+    fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        self.reply(request).map(Ok).boxed()
     }
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {

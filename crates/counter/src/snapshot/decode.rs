@@ -10,6 +10,7 @@ use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
+    VERSION_DELETIONS,
 };
 use headcount_model::{
     Epoch, EpochPosition, Fields, GroupName, ItemHash, Partition, Partitioning, Position, Sequence,
@@ -33,6 +34,8 @@ pub struct SnapshotDecoder {
     preamble_read: bool,
     /// Whether the version allows sightings.
     is_dated: bool,
+    /// Whether it allows voids and marks.
+    has_deletions: bool,
     stage: Stage,
     tenants: u64,
     items: u64,
@@ -171,6 +174,7 @@ impl SnapshotDecoder {
         match u32::from_le_bytes(fields.take()?) {
             VERSION => {}
             VERSION_DATED => self.is_dated = true,
+            VERSION_DELETIONS => (self.is_dated, self.has_deletions) = (true, true),
             version => return Err(SnapshotError::Version(version)),
         }
         self.all.update(preamble);
@@ -233,6 +237,11 @@ impl SnapshotDecoder {
             let (tenant, hashes) = fields.take_tenant()?;
             if tenant.is_sightings() && !self.is_dated {
                 return Err(SnapshotError::Malformed("version 1 has no sightings"));
+            }
+            if tenant.kind().takes_back() && !self.has_deletions {
+                return Err(SnapshotError::Malformed(
+                    "only version 3 has voids and marks",
+                ));
             }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
             let (first, greatest) = (hashes.first(), hashes.last().copied());

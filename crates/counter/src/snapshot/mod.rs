@@ -10,7 +10,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCSN` | 4 |
-//! | format version: 2 if the store has sightings, otherwise 1 | 4 |
+//! | format version: 3 if the store has voids or marks, else 2 if it has sightings, else 1 | 4 |
 //! | frames: one head, any number of positions, any number of keys, one end | |
 //!
 //! A frame:
@@ -29,7 +29,7 @@
 //! | … number of ranges beyond the prefix, at most 1,024; more continue in the next entry | 4 |
 //! | … the ranges, first and last sequence | 16 each |
 //! | keys: groups, at least 1, adjacent for each tenant: length of its name in bytes | 2 |
-//! | … its name, UTF-8; in version 2 also that of sightings | 1 to 1,030 |
+//! | … its name, UTF-8; from version 2 on that of any group | 1 to 1,030 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes, ascending over all groups of the tenant | 12 each |
 //! | end: number of tenants | 8 |
@@ -52,6 +52,8 @@ const MAGIC: [u8; 4] = *b"HCSN";
 const VERSION: u32 = 1;
 /// The version of a snapshot with sightings, which earlier releases refuse by its first bytes.
 const VERSION_DATED: u32 = 2;
+/// The same for voids and marks.
+const VERSION_DELETIONS: u32 = 3;
 /// Bytes of the stream before its first frame.
 const PREAMBLE_BYTES: usize = 8;
 /// Bytes of a frame before its content.

@@ -1,11 +1,12 @@
 //! Applies one delivered batch to a store.
 //!
 //! Invariant: after any batches in any order, each applied any number of times, a tenant's count is
-//! the number of distinct hashes among them. The seen-set ensures this; the position only saves
-//! work and records coverage.
+//! the number of distinct hashes among them that are not taken back. The seen-set ensures this; the
+//! position only saves work and records coverage.
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, Marks, NewItems, TenantItems, Verdict, has_events,
+    Acceptance, Batch, BatchId, GroupKind, Marks, NewItems, TenantItems, Verdict, first_kind,
+    item_count,
 };
 use headcount_store::{Store, StoreError};
 
@@ -43,12 +44,12 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     // its last batch only, and a cloned coordinator that lags sends other items under an earlier
     // sequence.
     let mut marks = batch.unmarked();
-    let (count, sightings) = insert(store, batch, marks.as_mut())?;
+    let (count, others) = insert(store, batch, marks.as_mut())?;
     let new = NewItems {
         count,
         marks: marks.unwrap_or_default(),
     };
-    if verdict == Verdict::Applied && count == 0 && sightings == 0 {
+    if verdict == Verdict::Applied && count == 0 && others == 0 {
         tracing::debug!("batch was applied before");
         return Ok((Applied::Skipped, new));
     }
@@ -60,26 +61,55 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     }
     let counted = Applied::Counted {
         new: count,
-        duplicates: batch.item_count() as u64 - count,
+        duplicates: item_count(split(batch).1) as u64 - count,
         fork: verdict != Verdict::New,
     };
     Ok((counted, new))
 }
 
-/// Inserts the keys of a batch. Returns the numbers of new ids and of new sightings.
+/// The groups of a batch that take something back, and the others.
+fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
+    let groups = batch.tenants();
+    let back = groups.iter().take_while(|it| it.tenant.kind().takes_back());
+    groups.split_at(back.count())
+}
+
+/// Inserts the keys of a batch. Returns the numbers of new items and of other new keys.
 ///
-/// The id of an event is derived here. As an entry of its own it could come in another batch, or
-/// not at all.
+/// The id of an event or a void is derived here. As an entry of its own it could come in another
+/// batch, or not at all.
 fn insert(
     store: &mut impl Store,
     batch: &Batch,
     marks: Option<&mut Marks>,
 ) -> Result<(u64, u64), StoreError> {
     let (partition, groups) = (batch.id().partition, batch.tenants());
-    if !has_events(groups) {
+    if first_kind(groups) == GroupKind::Ids {
         return Ok((store.insert_all(partition, groups, marks)?, 0));
     }
-    // In the order of the batch, by which marks go.
+    let (back, added) = split(batch);
+    let mut others = 0;
+    // First, so that what they take back is not new.
+    if !back.is_empty() {
+        others += store.insert_all(partition, back, None)?;
+        let voids = back
+            .iter()
+            .filter(|it| it.tenant.kind() == GroupKind::Voids);
+        others += store.insert_all(partition, &ids_of(voids), None)?;
+    }
+    // Marks go by places in the batch, so the keys that are present by now keep theirs.
+    let mut ids = back.to_vec();
+    ids.extend(ids_of(added));
+    let new = store.insert_all(partition, &ids, marks)?;
+    let dated = added.partition_point(|group| group.tenant.is_sightings());
+    Ok((
+        new,
+        others + store.insert_all(partition, &added[..dated], None)?,
+    ))
+}
+
+/// The ids of the keys of groups, in the same order.
+fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantItems> {
     let mut ids: Vec<TenantItems> = Vec::new();
     for group in groups {
         let tenant = group.tenant.tenant();
@@ -93,9 +123,7 @@ fn insert(
             }),
         }
     }
-    let new = store.insert_all(partition, &ids, marks)?;
-    let dated = groups.partition_point(|group| group.tenant.is_sightings());
-    Ok((new, store.insert_all(partition, &groups[..dated], None)?))
+    ids
 }
 
 /// Records accepted losses as applied, so that nothing waits for them. The counter's task decides

@@ -1,4 +1,4 @@
-//! Commands to a running counter: ingest a peer's keys, write a checkpoint, or stop.
+//! Commands to a running counter: ingest a peer's keys, write a checkpoint, purge, or stop.
 //!
 //! Invariant: a command is executed between two commits, and its sender receives the outcome. No
 //! command carries many more than [`INGEST_ITEMS_MAX`] items.
@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{CounterError, CounterTask};
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
-use headcount_model::{GroupName, ItemHash, Position};
+use headcount_model::{GroupKind, GroupName, ItemHash, Position, TenantName};
 use headcount_store::{Store, StoreError};
 
 /// Items per command while a snapshot is ingested.
@@ -36,6 +36,8 @@ pub(crate) enum Command {
     Abandon,
     /// Begins a checkpoint of everything that is committed.
     Checkpoint,
+    /// Begins a purge, at whose end this name is open again.
+    Purge(Option<TenantName>),
     /// Ends the task.
     Stop,
 }
@@ -88,7 +90,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     /// Executes a command. Returns whether the task must end.
     pub(crate) fn carry_out(&mut self, (command, done): Ordered) -> Result<bool, CounterError> {
         let stop = matches!(command, Command::Stop);
-        let is_of_ingest = !matches!(command, Command::Checkpoint);
+        let is_of_ingest = !matches!(command, Command::Checkpoint | Command::Purge(_));
         let outcome = match self.execute(command) {
             Err(error) if error.is_full() => {
                 if is_of_ingest {
@@ -125,6 +127,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             Command::Abandon => self.store.abandon_ingest(),
             Command::Checkpoint => self.store.checkpoint()?,
+            Command::Purge(reopen) => self.store.purge(reopen.as_ref())?,
             Command::Stop => {}
         }
         Ok(())
@@ -156,9 +159,10 @@ impl SnapshotCollector {
             Part::Head { position, .. } => self.position = Some(position),
             Part::Keys { tenant, hashes } => {
                 self.waiting += hashes.len();
-                match tenant.is_ids() {
-                    true => self.items += hashes.len() as u64,
-                    false => self.sightings += hashes.len() as u64,
+                match tenant.kind() {
+                    GroupKind::Ids => self.items += hashes.len() as u64,
+                    GroupKind::Sightings => self.sightings += hashes.len() as u64,
+                    GroupKind::Mark | GroupKind::Voids => {}
                 }
                 self.keys.push((tenant, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {

@@ -23,6 +23,7 @@ pub(crate) mod apply;
 #[cfg(test)]
 mod commit_delay_tests;
 pub(crate) mod control;
+mod erasure;
 pub(crate) mod executor;
 #[cfg(test)]
 mod full_tests;
@@ -123,8 +124,9 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         deliveries: D,
     ) -> (Self, LocalCounter<S::Reader>) {
         let (progress, watching) = Progress::new();
-        let handle = LocalCounter::new(name.clone(), life, store.reader(), watching);
         let (control, commands) = mpsc::channel(1);
+        let purger = CounterControl(control.clone()).into_purger();
+        let handle = LocalCounter::new(name.clone(), life, store.reader(), watching, purger);
         let task = Self {
             own: Own { name, life },
             store,

@@ -224,6 +224,7 @@ impl Part {
                     value: (counted, more),
                     exact: read.exact,
                     missing: read.missing,
+                    voided: false,
                 })
             }
         }

@@ -292,6 +292,7 @@ async fn read(
             value,
             exact: read.exact,
             missing: read.missing,
+            voided: false,
         }),
         Scanned::TooLarge {
             sightings,

@@ -443,6 +443,7 @@ mod tests {
             value: options.timeout,
             exact: false,
             missing: Vec::new(),
+            voided: false,
         })
     }
 

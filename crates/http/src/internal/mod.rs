@@ -38,9 +38,9 @@ use crate::routing::framed;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, GROWTH_PATH, LIST_PATH,
-    Message, NODE_COUNTS_PATH, NodeCountsGroup, Request as Asked, SNAPSHOT_PATH, STATUS_PATH,
-    USAGE_PATH, WAIT_MAX,
+    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH,
+    GROWTH_PATH, LIST_PATH, Message, NODE_COUNTS_PATH, NodeCountsGroup, Request as Asked,
+    SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answers, ContainsQuery, ListQuery, Peer, Query, QueryError, ReadRequirement, Status,
@@ -149,6 +149,7 @@ pub fn counter_routes(app: CounterApp) -> Routes {
         .route(CONTAINS_PATH, post(post_query::<ContainsQuery>))
         .route(LIST_PATH, post(post_query::<ListQuery>))
         .route(USAGE_PATH, post(post_query::<UsageQuery>))
+        .route(ERASURE_PATH, post(post_erasure))
         .route(STATUS_PATH, get(get_status))
         .route(GROWTH_PATH, get(get_growth))
         .route(SNAPSHOT_PATH, get(get_snapshot))
@@ -179,6 +180,16 @@ where
     limit_wait(&mut asked.requirement);
     let answer = counter.read(&asked.query, &asked.requirement);
     Ok(message(&caller.unless_gone(answer).await??))
+}
+
+async fn post_erasure(
+    State(app): State<Arc<CounterApp>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let counter = app.meant(&headers)?;
+    let request = receive(&app.bodies, &headers, body).await?;
+    Ok(message(&counter.erasure(request).await?))
 }
 
 async fn get_status(

@@ -10,6 +10,7 @@
 //! | `POST /internal/v1/contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
 //! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
+//! | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /internal/v1/status` | | [`Status`](super::Status) |
 //! | `GET /internal/v1/growth` | | [`Growth`](headcount_model::Growth) |
 //! | `GET /internal/v1/snapshot` | | the bytes of a snapshot (`headcount-counter`) |
@@ -54,6 +55,8 @@ pub const CONTAINS_PATH: &str = "/internal/v1/contains";
 pub const LIST_PATH: &str = "/internal/v1/list";
 /// The path of queries for usage.
 pub const USAGE_PATH: &str = "/internal/v1/usage";
+/// The path of requests about erased tenants.
+pub const ERASURE_PATH: &str = "/internal/v1/erasure";
 /// The path of a counter's status.
 pub const STATUS_PATH: &str = "/internal/v1/status";
 /// The path of the tenants that grow fastest.

@@ -83,6 +83,7 @@ fn coverage() -> impl Strategy<Value = Coverage> {
                 covered,
                 commits,
                 loss: loss.map(LossId),
+                taken_back: Default::default(),
             }
         },
     )
@@ -174,7 +175,7 @@ proptest! {
         // Each answer twice, so that some share a cover.
         let answers = CountsAnswers([answers.clone(), answers].concat());
         prop_assert_eq!(there_and_back(&answers), answers);
-        let membership = Answer { coverage: coverage.clone(), value: Contains { counted: flag } };
+        let membership = Answer { coverage: coverage.clone(), value: Contains { counted: flag, voided: false } };
         prop_assert_eq!(there_and_back(&membership), membership);
         let partitions = coverage.partitions.len();
         let tenants = tenants.into_iter();
@@ -345,7 +346,10 @@ fn an_item_and_a_list_are_written_as_documented() {
     let cover = r#""cover":{"life":7,"barriers":false,"partitions":[[0,true]],"covered":[]}"#;
     let contains = Answer {
         coverage: coverage.clone(),
-        value: Contains { counted: true },
+        value: Contains {
+            counted: true,
+            voided: false,
+        },
     };
     assert_eq!(text(&contains), format!(r#"{{{cover},"counted":true}}"#));
     let value = Listing {

@@ -68,7 +68,7 @@ impl Image {
             commit: self.commit,
             partitions: committed.partitioning().count(),
             complete: u8::from(committed.complete()),
-            items: committed.items(),
+            items: committed.totals.ids,
             tenants: tenants.len() as u32,
             epochs: committed.position().live().len() as u32,
         };

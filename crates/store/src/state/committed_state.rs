@@ -1,17 +1,19 @@
 //! The committed state: what is in memory of every commit, however many tenants and items there
 //! are.
 //!
-//! Invariant: a committed state changes only by [`CommittedState::apply`] and
-//! [`CommittedState::end_ingest`], one whole commit at a time, so totals and position that are read
-//! together belong to the same commit. Epochs may become live or cold between commits.
+//! Invariant: a committed state changes only by a whole commit, ingest or reopening, so totals and
+//! position that are read together belong to the same commit. Epochs may become live or cold
+//! between commits.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use headcount_model::{
-    Epoch, EpochKey, EpochPosition, GroupName, Partitioning, Position, Requirement,
+    Epoch, EpochKey, EpochPosition, ErasedTenants, GroupName, Partitioning, Position, Requirement,
 };
 
 use super::distinct::DistinctNames;
+use super::key_totals::KeyTotals;
 use super::recent_epochs::RecentEpochs;
 use super::stored_position::EpochSpill;
 use super::tenants::Tenants;
@@ -22,9 +24,12 @@ use crate::{StoreError, StoredPosition, WriteBatch};
 pub struct CommittedState {
     partitioning: Partitioning,
     tenants: DistinctNames,
-    items: u64,
-    /// The keys that are not items. A checkpoint omits their number: the runs have it.
-    pub(crate) sightings: u64,
+    /// Without hidden keys, so that no compaction changes them. A checkpoint has only the number of
+    /// ids: the runs tell the rest.
+    pub(crate) totals: KeyTotals,
+    pub(crate) erased: Arc<ErasedTenants>,
+    /// How often names were reopened since the store was opened. Only then do keys go and return.
+    pub(crate) reopenings: u64,
     pub(crate) position: StoredPosition,
     /// The number of commits since the store was opened, and of those that were recovered then.
     commits: u64,
@@ -50,8 +55,9 @@ impl CommittedState {
         Self {
             partitioning,
             tenants,
-            items,
-            sightings: 0,
+            totals: KeyTotals::of_ids(items),
+            erased: Arc::default(),
+            reopenings: 0,
             position: position.into(),
             commits: 0,
             recent: RecentEpochs::default(),
@@ -71,11 +77,13 @@ impl CommittedState {
         self.partitioning
     }
 
-    /// The number of tenants that have items: an estimate if there are more than 16,384, usually
-    /// within 1 %.
+    /// The number of tenants that are not erased: an estimate if there are more than 16,384,
+    /// usually within 1 %.
     #[must_use]
     pub fn tenants(&self) -> u64 {
-        self.tenants.count()
+        self.tenants
+            .count()
+            .saturating_sub(self.erased.len() as u64)
     }
 
     /// The names of which [`Self::tenants`] is the number.
@@ -86,19 +94,37 @@ impl CommittedState {
     /// The number of counted items of all tenants.
     #[must_use]
     pub fn items(&self) -> u64 {
-        self.items
+        self.totals.ids.saturating_sub(self.totals.voids)
+    }
+
+    /// The number of voided ids of all tenants.
+    #[must_use]
+    pub fn voids(&self) -> u64 {
+        self.totals.voids
+    }
+
+    /// The erased tenants. Their keys are in no total, except for their marks.
+    #[must_use]
+    pub fn erased(&self) -> &Arc<ErasedTenants> {
+        &self.erased
+    }
+
+    /// Whether there are voids or marks.
+    #[must_use]
+    pub fn has_deletions(&self) -> bool {
+        self.totals.voids > 0 || !self.erased.is_empty()
     }
 
     /// The number of sightings of all tenants.
     #[must_use]
     pub fn sightings(&self) -> u64 {
-        self.sightings
+        self.totals.sightings
     }
 
     /// The number of keys of all kinds.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.items + self.sightings
+        self.totals.all()
     }
 
     /// The applied batches.
@@ -143,13 +169,15 @@ impl CommittedState {
         self.complete
     }
 
-    /// Applies one commit, whose groups `tenants` has by now. None of its epochs may be cold.
+    /// Applies one commit, whose groups `tenants` has by now. None of its epochs may be cold. The
+    /// caller takes the keys that new marks hide off the totals.
     pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &Tenants) {
         self.commits += 1;
         self.tenants.add(staged.tenants());
-        let sightings = staged.added_sightings(tenants);
-        self.items += staged.added().map(|(.., added)| added).sum::<u64>() - sightings;
-        self.sightings += sightings;
+        self.totals += staged.added_totals(tenants);
+        if !staged.erased().is_empty() {
+            Arc::make_mut(&mut self.erased).extend(staged.erased().iter().cloned());
+        }
         for &(id, checksum) in staged.records() {
             self.position.live.record(id, checksum);
             self.recent.note(self.commits, (id.partition, id.epoch));
@@ -162,10 +190,20 @@ impl CommittedState {
     /// Counts `items` ingested keys of a group.
     pub(crate) fn add_ingested(&mut self, tenant: &GroupName, items: u64) {
         self.tenants.add(std::slice::from_ref(tenant));
-        match tenant.is_sightings() {
-            true => self.sightings += items,
-            false => self.items += items,
+        self.totals += KeyTotals::of([(tenant, items)]);
+        if let Some(tenant) = tenant.erased() {
+            Arc::make_mut(&mut self.erased).insert(tenant);
         }
+    }
+
+    /// Forgets erased tenants of which nothing is left. Their marks had so many keys.
+    pub(crate) fn reopen(&mut self, tenants: &ErasedTenants, marks: u64) {
+        for tenant in tenants.iter() {
+            Arc::make_mut(&mut self.erased).remove(tenant);
+            self.tenants.remove(tenant);
+        }
+        self.totals.marks = self.totals.marks.saturating_sub(marks);
+        self.reopenings += 1;
     }
 
     /// Ends an ingest: the position becomes the union of both, and the state complete if `complete`

@@ -7,7 +7,7 @@
 //! tells how dense they are (Beyer et al., "On synopses for distinct-value estimation under
 //! multiset operations", SIGMOD 2007). The standard error is 1/√(k − 2), which is 0.8 %.
 
-use headcount_model::GroupName;
+use headcount_model::{GroupKind, GroupName};
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
 
@@ -32,13 +32,15 @@ impl DistinctNames {
         &self.0
     }
 
-    /// Adds the names of tenants, and ignores those of sightings. Each kept hash moves at most
+    /// Adds the tenants of ids and of marks, and ignores other groups. Each kept hash moves at most
     /// once for all of them.
     pub(crate) fn add(&mut self, names: &[GroupName]) {
         let kept = &mut self.0;
         let greatest = kept.get(KEPT - 1).copied().unwrap_or(u64::MAX);
-        let tenants = names.iter().filter(|name| !name.is_sightings());
-        let hashes = tenants.map(|it| name_hash(it.as_str(), STORED_SEEDS));
+        let tenants = names
+            .iter()
+            .filter(|it| matches!(it.kind(), GroupKind::Ids | GroupKind::Mark));
+        let hashes = tenants.map(|it| name_hash(it.tenant().as_str(), STORED_SEEDS));
         let is_new = |hash: &u64| *hash <= greatest && kept.binary_search(hash).is_err();
         let mut new: Vec<u64> = hashes.filter(is_new).collect();
         new.sort_unstable();
@@ -52,6 +54,14 @@ impl DistinctNames {
             unmoved = place;
         }
         kept.truncate(KEPT);
+    }
+
+    /// Removes a name, unless the number is an estimate anyway.
+    pub(crate) fn remove(&mut self, name: &GroupName) {
+        if self.0.len() < KEPT {
+            let removed = name_hash(name.as_str(), STORED_SEEDS);
+            self.0.retain(|hash| *hash != removed);
+        }
     }
 
     /// The number of distinct names.

@@ -63,7 +63,7 @@ impl GrowthSample {
             let old = std::mem::replace(&mut self.present, Window::new(now));
             self.last = (age < 2 * WINDOW).then_some(old);
         }
-        for (tenant, count) in added.filter(|(name, _)| !name.is_sightings()) {
+        for (tenant, count) in added.filter(|(name, _)| name.is_ids()) {
             self.present.add(tenant, count, &mut self.random);
         }
     }

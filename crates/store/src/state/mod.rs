@@ -10,6 +10,7 @@ pub(crate) mod epoch_file;
 pub(crate) mod frames;
 pub(crate) mod growth_sample;
 pub(crate) mod key;
+pub(crate) mod key_totals;
 pub(crate) mod recent_epochs;
 pub(crate) mod stored_position;
 pub(crate) mod tenants;

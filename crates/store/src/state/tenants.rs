@@ -1,5 +1,5 @@
 //! The tenants of a memtable: their names, and how many of its keys each has. To the engine, a
-//! group of sightings is a tenant like any other.
+//! group of any kind is a tenant like any other.
 //!
 //! Invariant: numbers start at 0, in order of first appearance, without gaps. A tenant's count is
 //! the number of its keys in the same memtable.
@@ -7,8 +7,9 @@
 use std::collections::BinaryHeap;
 use std::ops::Range;
 
-use headcount_model::{GroupName, Partition, Partitioning};
+use headcount_model::{ErasedTenants, GroupName, Partition, Partitioning};
 
+use super::key_totals::KeyTotals;
 use crate::util::hash::{name_hash, random};
 use crate::util::hash_index::HashIndex;
 use crate::{GroupCounts, WriteBatch};
@@ -36,7 +37,7 @@ pub(crate) struct Tenants {
     /// partitions.
     counts: Vec<u64>,
     long_names_bytes: usize,
-    has_sightings: bool,
+    has_other_kinds: bool,
 }
 
 /// Memory in bytes that a name takes beside its place.
@@ -56,7 +57,7 @@ impl Tenants {
             seeds: (random(), random()),
             counts: Vec::new(),
             long_names_bytes: 0,
-            has_sightings: false,
+            has_other_kinds: false,
         }
     }
 
@@ -75,9 +76,9 @@ impl Tenants {
         self.names.len()
     }
 
-    /// Whether any of the names is that of sightings.
-    pub(crate) fn has_sightings(&self) -> bool {
-        self.has_sightings
+    /// Whether any of the names is not that of ids.
+    pub(crate) fn has_other_kinds(&self) -> bool {
+        self.has_other_kinds
     }
 
     /// The names, by number.
@@ -159,6 +160,25 @@ impl Tenants {
         &self.counts[start..start + partitions]
     }
 
+    /// The numbers of the keys that `erased` hides.
+    pub(crate) fn hidden(&self, erased: &ErasedTenants) -> KeyTotals {
+        match erased.is_empty() {
+            true => KeyTotals::default(),
+            false => self.totals(|name| erased.hides(name)),
+        }
+    }
+
+    /// The numbers of the keys of some groups.
+    pub(crate) fn totals(&self, is_wanted: impl Fn(&GroupName) -> bool) -> KeyTotals {
+        let counts = self.counts.chunks(usize::from(self.partitioning.count()));
+        let groups = self
+            .names
+            .iter()
+            .zip(counts)
+            .filter(|(it, _)| is_wanted(it));
+        KeyTotals::of(groups.map(|(name, counts)| (name, counts.iter().sum())))
+    }
+
     /// Adds the tenants and the counts of a commit.
     pub(crate) fn apply(&mut self, staged: &WriteBatch) {
         self.extend(staged.tenants());
@@ -183,7 +203,7 @@ impl Tenants {
         }
         self.numbers.extend(first, names.iter().map(hash));
         self.long_names_bytes += names.iter().map(long_name_bytes).sum::<usize>();
-        self.has_sightings |= names.iter().any(GroupName::is_sightings);
+        self.has_other_kinds |= names.iter().any(|name| !name.is_ids());
         self.names.extend_from_slice(names);
         self.counts
             .resize(end * usize::from(self.partitioning.count()), 0);
@@ -245,6 +265,12 @@ impl Tenants {
 pub(crate) fn add_up(sums: &mut [u64], counts: &[u64]) {
     let both = sums.iter_mut().zip(counts);
     both.for_each(|(sum, count)| *sum += count);
+}
+
+/// Takes voids off ids, partition by partition.
+pub(crate) fn take_off(ids: &mut [u64], voids: &[u64]) {
+    let both = ids.iter_mut().zip(voids);
+    both.for_each(|(ids, voids)| *ids = ids.saturating_sub(*voids));
 }
 
 /// The tenants of a memtable at one moment.

@@ -5,8 +5,9 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{BatchId, GroupName, Partition};
+use headcount_model::{BatchId, ErasedTenants, GroupName, Partition};
 
+use super::key_totals::KeyTotals;
 use super::tenants::Tenants;
 use crate::{Key, StoreError, TenantNumber};
 
@@ -19,6 +20,7 @@ pub(crate) struct WriteBatch {
     added: Vec<(TenantNumber, Partition, u64)>,
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
+    erased: ErasedTenants,
 }
 
 impl WriteBatch {
@@ -38,6 +40,7 @@ impl WriteBatch {
         let next = committed.len() + self.tenants.len();
         let number = TenantNumber(u32::try_from(next).map_err(|_| StoreError::TenantsExhausted)?);
         self.tenants.push(tenant.clone());
+        self.erased.extend(tenant.erased());
         self.numbers.insert(tenant.clone(), number);
         Ok(number)
     }
@@ -131,15 +134,26 @@ impl WriteBatch {
             .filter_map(move |(number, _, added)| Some((name(number)?, added)))
     }
 
-    /// The number of added sightings, whose groups `committed` has by now.
-    pub(crate) fn added_sightings(&self, committed: &Tenants) -> u64 {
-        // Plain posts are spared a look at each name.
-        if !committed.has_sightings() {
-            return 0;
+    /// The numbers of added keys, whose groups `committed` has by now.
+    pub(crate) fn added_totals(&self, committed: &Tenants) -> KeyTotals {
+        match committed.has_other_kinds() {
+            true => KeyTotals::of(self.added_by_name(committed)),
+            // Plain posts are spared a look at each name.
+            false => KeyTotals::of_ids(self.added().map(|(.., added)| added).sum()),
         }
-        let added = self.added_by_name(committed);
-        let sightings = added.filter(|(name, _)| name.is_sightings());
-        sightings.map(|(_, added)| added).sum()
+    }
+
+    /// The tenants that it erases.
+    pub(crate) fn erased(&self) -> &ErasedTenants {
+        &self.erased
+    }
+
+    /// Whether inserts drop the keys of a group, because its tenant is erased here or in
+    /// `committed`. That includes a second mark.
+    #[inline]
+    pub(crate) fn drops(&self, committed: &ErasedTenants, group: &GroupName) -> bool {
+        let has = |it: &ErasedTenants| !it.is_empty() && it.contains(group.tenant().as_str());
+        has(committed) || has(&self.erased)
     }
 
     /// Applied batches with their checksums, in the order in which they were applied.
@@ -164,6 +178,7 @@ impl WriteBatch {
         self.added.clear();
         self.records.clear();
         self.complete = None;
+        self.erased = ErasedTenants::default();
     }
 }
 

@@ -14,6 +14,7 @@ use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::journal::Journal;
 use crate::disk::memtable::Memtable;
+use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
 use headcount_model::{GroupName, Position};
 
@@ -43,6 +44,11 @@ impl DiskStore {
         {
             // Released after the lock, because its last user frees its memtables.
             let version = self.shared.version();
+            let erased = self.staged.erased();
+            let mut hidden = kinds::hidden(&version.runs, erased)?;
+            if let Some(frozen) = &version.frozen {
+                hidden += frozen.read().tenants.hidden(erased);
+            }
             let mut committed = self.shared.committed.write();
             let mut memtable = version.memtable.write();
             memtable.keys.insert_absent(self.staged_keys.as_slice());
@@ -51,6 +57,8 @@ impl DiskStore {
                 committed.position.revive(key, part);
             }
             committed.apply(&self.staged, &memtable.tenants);
+            hidden += memtable.tenants.hidden(erased);
+            committed.totals -= hidden;
         }
         self.sample_growth();
         self.forget_staged();
@@ -86,9 +94,13 @@ impl DiskStore {
         if is_full || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
         }
-        if !self.is_dated && self.staged.tenants().iter().any(GroupName::is_sightings) {
-            drop(self.shared.change_manifest(|next| next.is_dated = true)?);
-            self.is_dated = true;
+        if let Some(kind) = self.staged.tenants().iter().map(GroupName::kind).min()
+            && kind < self.first_kind
+        {
+            self.first_kind = self
+                .shared
+                .change_manifest(|next| next.allow(kind))?
+                .first_kind();
         }
         // The checks before and after the append ensure that nothing is written into a directory of
         // another process, and that no commit is acknowledged that the next start would not find.
@@ -103,6 +115,23 @@ impl DiskStore {
         self.staged_position = Position::default();
         self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
+    }
+
+    /// Freezes before it is due. A store that commits as long as there is space must not become
+    /// full by a backup or a purge.
+    pub(crate) fn freeze_if_room(&mut self) -> Result<(), StoreError> {
+        let bytes = {
+            let version = self.shared.version();
+            let memtable = version.memtable.read();
+            let of_keys = self.shared.flush_bytes(memtable.keys.len() as u64);
+            of_keys.saturating_add(memtable.tenants.bytes() as u64)
+        };
+        if self.shared.is_full() || !self.shared.has_space(bytes)? {
+            let full = std::io::ErrorKind::StorageFull.into();
+            let dir = self.shared.files.dir_path();
+            return Err(StoreError::writing("write a checkpoint in", dir)(full));
+        }
+        self.freeze()
     }
 
     /// Hands the memtable to the flush thread and continues with an empty one and a new segment.

@@ -1,7 +1,8 @@
 //! Compaction: merges runs, so that their number stays logarithmic in the number of keys.
 //!
-//! Invariant: a compaction changes which runs contain the keys, never the set of keys. Its inputs
-//! stay in the version and the manifest until its output has replaced them.
+//! Invariant: a compaction changes which runs contain the keys, and drops only those that a mark
+//! in a run hides: a backup has no journal. Its inputs stay in the version and the manifest until
+//! its output has replaced them.
 //!
 //! Runs are tiered by size. Each tier is [`FANOUT`] times the one below, and once a tier has
 //! `FANOUT` runs they are compacted into one. A key is therefore rewritten about log₄(number of
@@ -22,15 +23,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::flush;
 use super::meters::timed;
 use super::shared::{Shared, State, Stop};
+use super::{flush, purge};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use crate::disk::run::writer::RunWriter;
-use crate::disk::run::{self, Run, filters};
+use crate::disk::run::{self, Run, filters, kinds};
+use headcount_model::{ErasedTenants, GroupName};
 
 /// Number of runs of one tier that are compacted into one.
 pub(crate) const FANOUT: u64 = 4;
@@ -44,8 +46,8 @@ pub(crate) const MERGED_MAX: usize = 8;
 const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
 
 impl DiskStore {
-    /// Waits until every flush and compaction that is due and has space is done, for tests and
-    /// measurements.
+    /// Waits until every flush, compaction and purge that is due and has space is done, for tests
+    /// and measurements.
     ///
     /// # Errors
     /// If one of them failed.
@@ -54,6 +56,7 @@ impl DiskStore {
         while !self.shared.is_poisoned()
             && (state.flush.is_some() && !state.flush_waits
                 || state.compacting
+                || state.purge.is_due()
                 || !state.compaction_waits && !is_done(&self.shared))
         {
             self.shared.wait(&mut state);
@@ -99,6 +102,13 @@ fn pick(mut runs: Vec<RunEntry>, busy: &[u64], base: u64, tiers: u32) -> Option<
 /// Retry interval of a compaction that found no space although the file system reported enough, as
 /// a multiple of [`DiskOptions::space_check_interval`](crate::disk::DiskOptions).
 const PAUSES: u32 = 16;
+
+/// What the thread of compactions does next.
+enum Job {
+    /// Compacts the runs with these numbers, which are of this tier.
+    Merge((u32, Vec<u64>)),
+    Purge,
+}
 
 /// Runs the compaction thread until the store stops.
 pub(crate) fn work(shared: &Shared) {
@@ -149,11 +159,18 @@ fn remove_unused(shared: &Shared) -> bool {
     let is_left = !obsolete.is_empty();
     drop(obsolete);
     drop(unused);
+    if !is_left {
+        shared.state().purge.note_removed();
+    }
     is_left
 }
 
 /// Runs a compaction. If it found no space, returns the time of the next attempt.
-fn run(shared: &Shared, job: (u32, Vec<u64>)) -> Option<Instant> {
+fn run(shared: &Shared, job: Job) -> Option<Instant> {
+    let Job::Merge(job) = job else {
+        purge::step(shared);
+        return None;
+    };
     let merged = timed(&shared.meters.compactions, || {
         merge(shared, job, &mut Vec::new())
     });
@@ -170,7 +187,7 @@ fn run(shared: &Shared, job: (u32, Vec<u64>)) -> Option<Instant> {
 
 /// Waits for a compaction that has space, but at least until `earliest`. Returns `None` if the
 /// thread must end.
-fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<(u32, Vec<u64>)> {
+fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<Job> {
     loop {
         let is_left = remove_unused(shared);
         let mut state = shared.state();
@@ -193,11 +210,7 @@ fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<(u32, Vec<
 }
 
 /// Returns the compaction that is due if it has space, and records whether one starts or waits.
-fn next_with_space(
-    shared: &Shared,
-    state: &mut State,
-    earliest: Option<Instant>,
-) -> Option<(u32, Vec<u64>)> {
+fn next_with_space(shared: &Shared, state: &mut State, earliest: Option<Instant>) -> Option<Job> {
     let job = next_job(shared, &[], u32::MAX);
     let is_due = job.is_some();
     if let Some(job) = job
@@ -205,7 +218,11 @@ fn next_with_space(
         && has_space(shared, &job.1)
     {
         (state.compacting, state.compaction_waits) = (true, false);
-        return Some(job);
+        return Some(Job::Merge(job));
+    }
+    if state.purge.is_due() {
+        state.compacting = true;
+        return Some(Job::Purge);
     }
     (state.compacting, state.compaction_waits) = (false, is_due);
     if is_due && state.flush.is_some() && shared.version().runs.len() >= flush::RUNS_MAX {
@@ -223,7 +240,10 @@ fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
         .runs
         .iter()
         .filter(|run| numbers.contains(&run.number));
-    let bytes: u64 = inputs.map(|run| run.disk_bytes()).sum();
+    has_space_for(shared, inputs.map(|run| run.disk_bytes()).sum())
+}
+
+fn has_space_for(shared: &Shared, bytes: u64) -> bool {
     let with_reserve = bytes.saturating_add(shared.options.reserve_bytes());
     // If the space is unknown, the attempt decides.
     !is_hopeless(shared) && shared.has_space(with_reserve).unwrap_or(true)
@@ -246,7 +266,6 @@ pub(crate) fn is_done(shared: &Shared) -> bool {
 }
 
 fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
-    let base = TIER_KEYS.min(shared.options.memtable_keys_max() as u64);
     let runs = shared
         .version()
         .runs
@@ -256,7 +275,11 @@ fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)
             keys: run.weight(),
         })
         .collect();
-    pick(runs, busy, base, tiers)
+    pick(runs, busy, tier_keys(shared), tiers)
+}
+
+fn tier_keys(shared: &Shared) -> u64 {
+    TIER_KEYS.min(shared.options.memtable_keys_max() as u64)
 }
 
 /// Compacts the runs of `job`. `busy` are the inputs of the compactions that wait for this one.
@@ -270,77 +293,149 @@ fn merge(shared: &Shared, job: (u32, Vec<u64>), busy: &mut Vec<u64>) -> Result<(
         .filter(|run| numbers.contains(&run.number))
         .cloned()
         .collect();
-    let busy_before = busy.len();
-    busy.extend(&numbers);
-    let number = shared.take_number()?;
-    let name = run::name(number);
-    let done = shared.or_discard(&name, || {
-        match write(shared, &inputs, number, tier, busy)? {
-            Some(output) => install(shared, output, &inputs),
-            // The compaction was cancelled: its output is not part of the store.
-            None => shared.discard(&name),
-        }
-    });
-    busy.truncate(busy_before);
-    done
+    Merge::new(shared, &inputs, tier, None)?.run(busy)
 }
 
-/// Writes the keys of `inputs` as the run `number`. Returns `None` if it was cancelled.
-fn write(
+/// Compacts runs for a purge, into about `bytes`, also without the marks of `reopened`.
+pub(crate) fn rewrite(
     shared: &Shared,
     inputs: &[Arc<Run>],
-    number: u64,
-    tier: u32,
-    busy: &mut Vec<u64>,
-) -> Result<Option<Run>, StoreError> {
-    let keys = inputs.iter().map(|run| run.keys).sum();
-    let sightings = inputs.iter().map(|run| run.sightings_min()).sum();
-    let filter = shared.filters.make_for(keys, sightings);
-    let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
-    let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
-    let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
-    let mut unlooked = 0;
-    while let Some(tenant) = merged.next(&mut hashes)? {
-        output.push(tenant, &hashes)?;
-        unlooked += hashes.len();
-        if unlooked >= KEYS_BETWEEN_LOOKS {
-            unlooked = 0;
-            while let Some(smaller) = next_job(shared, busy, tier) {
-                merge(shared, smaller, busy)?;
-                remove_unused(shared);
-                if gives_up(shared) {
-                    return Ok(None);
-                }
-            }
-            if gives_up(shared) {
-                return Ok(None);
-            }
-        }
+    bytes: u64,
+    reopened: &ErasedTenants,
+) -> Result<(), StoreError> {
+    if !has_space_for(shared, bytes) {
+        return Err(no_space(shared));
     }
-    output.finish().map(Some)
+    let tier = tier(
+        inputs.iter().map(|run| run.weight()).sum(),
+        tier_keys(shared),
+    );
+    Merge::new(shared, inputs, tier, Some(reopened))?.run(&mut Vec::new())
 }
 
 fn gives_up(shared: &Shared) -> bool {
     shared.is_stopping() || shared.is_poisoned() || is_hopeless(shared)
 }
 
-fn install(shared: &Shared, output: Run, inputs: &[Arc<Run>]) -> Result<(), StoreError> {
-    let rewritten_keys = &shared.rewritten_keys;
-    rewritten_keys.fetch_add(output.keys, Ordering::Relaxed);
-    let is_input = |number: u64| inputs.iter().any(|run| run.number == number);
-    let manifest = shared.change_manifest(|next| {
-        next.runs.retain(|run| !is_input(run.number));
-        next.runs.push(RunEntry::from(&output));
-    })?;
-    shared.change_version(|next| {
-        next.runs.retain(|run| !is_input(run.number));
-        next.runs.push(Arc::new(output));
-    });
-    drop(manifest);
-    inputs.iter().for_each(|run| run.retire());
-    shared.obsolete.lock().extend(inputs.iter().cloned());
-    shared.wake();
-    Ok(())
+/// One compaction.
+struct Merge<'m> {
+    shared: &'m Shared,
+    inputs: &'m [Arc<Run>],
+    tier: u32,
+    /// The tenants whose keys it drops.
+    erased: ErasedTenants,
+    /// If it is part of a purge: the tenants whose marks it drops too.
+    reopened: Option<&'m ErasedTenants>,
+    /// The keys of these marks that it has met.
+    marks: u64,
+}
+
+impl<'m> Merge<'m> {
+    fn new(
+        shared: &'m Shared,
+        inputs: &'m [Arc<Run>],
+        tier: u32,
+        reopened: Option<&'m ErasedTenants>,
+    ) -> Result<Self, StoreError> {
+        let erased = kinds::marked(&shared.version().runs)?;
+        Ok(Self {
+            shared,
+            inputs,
+            tier,
+            erased,
+            reopened,
+            marks: 0,
+        })
+    }
+
+    fn run(mut self, busy: &mut Vec<u64>) -> Result<(), StoreError> {
+        let (shared, busy_before) = (self.shared, busy.len());
+        busy.extend(self.inputs.iter().map(|run| run.number));
+        let number = shared.take_number()?;
+        let name = run::name(number);
+        let done = shared.or_discard(&name, || match self.write(number, busy)? {
+            Some(output) if output.keys > 0 => self.install(Some(output)),
+            Some(_) => shared.discard(&name).and_then(|()| self.install(None)),
+            // The compaction was cancelled: its output is not part of the store.
+            None => shared.discard(&name),
+        });
+        busy.truncate(busy_before);
+        done
+    }
+
+    fn reopens(&self, group: &GroupName) -> bool {
+        let both = self.reopened.zip(group.erased());
+        both.is_some_and(|(reopened, tenant)| reopened.contains(tenant.as_str()))
+    }
+
+    /// Writes the keys that stay as the run `number`. Returns `None` if it was cancelled.
+    fn write(&mut self, number: u64, busy: &mut Vec<u64>) -> Result<Option<Run>, StoreError> {
+        let Self {
+            shared,
+            inputs,
+            tier,
+            ..
+        } = *self;
+        let hidden = kinds::hidden(inputs, &self.erased)?;
+        let keys: u64 = inputs.iter().map(|run| run.keys).sum();
+        let keys = keys.saturating_sub(hidden.all());
+        let sightings: u64 = inputs.iter().map(|run| run.sightings_min()).sum();
+        let sightings = sightings.saturating_sub(hidden.sightings).min(keys);
+        let filter = shared.filters.make_for(keys, sightings);
+        let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
+        let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
+        let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
+        let mut unlooked = 0;
+        while let Some(tenant) = merged.next(&mut hashes)? {
+            if self.reopens(tenant) {
+                self.marks += hashes.len() as u64;
+            } else if !self.erased.hides(tenant) {
+                output.push(tenant, &hashes)?;
+            }
+            unlooked += hashes.len();
+            if unlooked >= KEYS_BETWEEN_LOOKS {
+                if self.reopened.is_some() {
+                    let left = &mut shared.state().purge.keys_left;
+                    *left = left.saturating_sub(unlooked as u64);
+                }
+                unlooked = 0;
+                while let Some(smaller) = next_job(shared, busy, tier) {
+                    merge(shared, smaller, busy)?;
+                    remove_unused(shared);
+                    if gives_up(shared) {
+                        return Ok(None);
+                    }
+                }
+                if gives_up(shared) {
+                    return Ok(None);
+                }
+            }
+        }
+        output.finish().map(Some)
+    }
+
+    fn install(&self, output: Option<Run>) -> Result<(), StoreError> {
+        let Self { shared, inputs, .. } = *self;
+        let keys = output.as_ref().map_or(0, |run| run.keys);
+        shared.rewritten_keys.fetch_add(keys, Ordering::Relaxed);
+        let is_input = |number: u64| inputs.iter().any(|run| run.number == number);
+        let manifest = shared.change_manifest(|next| {
+            next.runs.retain(|run| !is_input(run.number));
+            next.runs.extend(output.as_ref().map(RunEntry::from));
+        })?;
+        shared.change_version(|next| {
+            next.runs.retain(|run| !is_input(run.number));
+            next.runs.extend(output.map(Arc::new));
+        });
+        if let Some(reopened) = self.reopened.filter(|it| !it.is_empty()) {
+            purge::show_reopened(shared, reopened, self.marks);
+        }
+        drop(manifest);
+        inputs.iter().for_each(|run| run.retire());
+        shared.obsolete.lock().extend(inputs.iter().cloned());
+        shared.wake();
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Counts of everything that is older than the memtable, for the tenants that were read last.
 //!
 //! Invariant: a count here is the sum over the frozen memtable and the runs of one generation of
-//! the version. Flushes and compactions do not change that sum. A new memtable, and an ingest,
-//! begin a new generation.
+//! the version. Flushes and compactions change it only for erased tenants, which are not read. A
+//! new memtable, an ingest and a reopening begin a new generation.
 
 use std::sync::Weak;
 

@@ -208,12 +208,16 @@ fn retire_segment(shared: &Shared, segment: u64) -> Result<(), StoreError> {
 
 fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>, StoreError> {
     let keys = flush.memtable.read().sorted();
-    if keys.hashes.is_empty() {
+    // Their marks are in this run or an earlier one.
+    let erased = flush.image.committed.erased();
+    let kept = || keys.groups().filter(|(group, _)| !erased.hides(group));
+    let count: usize = kept().map(|(_, hashes)| hashes.len()).sum();
+    if count == 0 {
         return Ok(None);
     }
-    let filter = shared.filters.make(keys.hashes.len() as u64);
+    let filter = shared.filters.make(count as u64);
     let mut writer = RunWriter::create(Arc::clone(&shared.files), number, filter)?;
-    for (tenant, hashes) in keys.groups() {
+    for (tenant, hashes) in kept() {
         writer.push(tenant, hashes)?;
     }
     writer.finish().map(Some)

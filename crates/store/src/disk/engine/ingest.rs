@@ -9,10 +9,9 @@ use std::sync::atomic::Ordering;
 
 use super::ingest_keys::{IngestKeys, KeyBuffer};
 use super::writer::DiskStore;
-use crate::disk::files::manifest::RunEntry;
-use crate::disk::run::Run;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{Run, kinds};
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, StoreError};
 use headcount_model::{GroupName, ItemHash, Position};
@@ -41,6 +40,8 @@ impl DiskStore {
     fn push_ingested(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         self.shared.check_space()?;
         let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+        let is_hidden = self.shared.committed.read().erased().hides(tenant);
+        let hashes = if is_hidden { &[] } else { hashes };
         let mut chunks = hashes.chunks(KEYS_AT_ONCE);
         let done = chunks.try_for_each(|some| {
             ingest.arrived.push(tenant, some);
@@ -110,6 +111,12 @@ impl DiskStore {
         shared.replace_checkpoint(|of_run, of_checkpoint| {
             let mut committed = shared.committed.read().clone();
             let run = self.write_ingested(ingest, of_run, &mut committed)?;
+            let run = run.map(Arc::new);
+            if !committed.erased().is_empty() {
+                let mut runs = shared.version().runs.clone();
+                runs.extend(run.clone());
+                committed.totals = kinds::visible(&runs, committed.erased())?;
+            }
             committed.end_ingest(position, complete)?;
             self.install_ingested(run, of_checkpoint, committed)
         })?;
@@ -142,6 +149,10 @@ impl DiskStore {
             }
             self.keep_absent(&mut buffer)?;
             for (tenant, hashes) in buffer.groups() {
+                // Marks come first.
+                if committed.erased().hides(tenant) {
+                    continue;
+                }
                 let writer = match &mut run {
                     Some(writer) => writer,
                     None => {
@@ -161,7 +172,7 @@ impl DiskStore {
     /// under one lock.
     fn install_ingested(
         &self,
-        run: Option<Run>,
+        run: Option<Arc<Run>>,
         number: u64,
         mut committed: CommittedState,
     ) -> Result<(), StoreError> {
@@ -181,14 +192,16 @@ impl DiskStore {
         }
         let manifest = shared.change_manifest(|next| {
             next.set_checkpoint(number, spill.is_some());
-            next.runs.extend(run.as_ref().map(RunEntry::from));
-            next.is_dated |= committed.sightings() > 0;
+            if let Some(run) = run.as_deref() {
+                next.runs.push(run.into());
+                next.allow(run.first_kind());
+            }
         })?;
         self.check_dir()?;
         let replaced = {
             let mut shown = shared.committed.write();
             shared.change_version(|next| {
-                next.runs.extend(run.map(Arc::new));
+                next.runs.extend(run);
                 next.generation += 1;
             });
             let generation = shared.version().generation;

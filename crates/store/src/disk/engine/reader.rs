@@ -3,12 +3,14 @@
 //! Invariant: a reader sees only whole commits: keys become visible under the same lock as the
 //! counts.
 
+use std::borrow::Borrow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use parking_lot::RwLockReadGuard;
 
+use super::listing::ListedCommit;
 use super::recovery::recover_for_reading;
 use super::shared::{Background, Shared, Version};
 use super::usage::ScannedCommit;
@@ -21,15 +23,15 @@ use crate::disk::run::counts::{LoadedBlock, TenantsIter};
 use crate::disk::run::lookup::{AskedTenant, Lookups};
 use crate::disk::run::merge_iter::{MergeIter, Source};
 use crate::disk::scan::plan::Sizes;
-use crate::state::tenants::{TenantsCopy, add_up};
+use crate::state::tenants::{TenantsCopy, add_up, take_off};
 use crate::usage::{Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, Key, Reading, Snapshot, StoreError, StoreReader, StoreShape,
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    Growth, ItemHash, ItemHashes, KeptGeneration, PartitionCounts, Partitioning, TenantItems,
-    TenantName, TenantRange,
+    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, PartitionCounts, Partitioning,
+    PurgeProgress, TenantItems, TenantName, TenantRange,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -84,109 +86,65 @@ impl StoreReader for DiskReader {
 
     fn look_up(
         &self,
-        _: &RwLockReadGuard<'_, CommittedState>,
+        committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
     ) -> Reading<bool> {
-        // No commit and no ingest can end while the committed state is locked. So the keys of this
-        // state are those in the memtable now, and those of the frozen memtable and the runs, which
-        // never change. The memtable must be read now, since later commits add to it. The runs can
-        // be read later.
-        let version = self.shared.version();
-        let is_in_memory = [Some(&version.memtable), version.frozen.as_ref()]
-            .into_iter()
-            .flatten()
-            .any(|memtable| memtable.read().contains(tenant, hash));
-        if is_in_memory {
-            return Reading::Known(true);
+        let is_voided = self.look_up_void(committed, tenant, hash);
+        let is_known = self.has_key(committed, tenant, hash);
+        is_known.zip_with(is_voided, |is_known, is_voided| is_known && !is_voided)
+    }
+
+    fn look_up_void(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> Reading<bool> {
+        match committed.voids() {
+            0 => Reading::Known(false),
+            _ => self.has_key(committed, &tenant.voids(), hash),
         }
-        let (tenant, hash) = (tenant.clone(), *hash);
-        self.read_older(version, move |_, version| {
-            let mut absent = vec![Key::new(TenantNumber(0), &hash)];
-            let newest_first = version.runs.iter().rev().map(|run| &**run);
-            let tenants = [AskedTenant::new(&tenant)];
-            Lookups::default().remove_known(&tenants, &mut absent, newest_first)?;
-            Ok(absent.is_empty())
-        })
+    }
+
+    fn purge_progress(&self) -> PurgeProgress {
+        let has_erased = !self.committed().erased().is_empty();
+        self.shared.state().purge.progress(has_erased)
     }
 
     fn counts(
         &self,
-        _: &RwLockReadGuard<'_, CommittedState>,
+        committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
     ) -> Reading<Vec<PartitionCounts>> {
-        // Not a copy: all readers would write to its reference count.
-        let current = self.shared.version.read();
-        let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
-        {
-            let memtable = current.memtable.read();
-            let has_older = current.frozen.is_some() || !current.runs.is_empty();
-            let mut older = has_older.then(|| self.shared.count_cache.lock());
-            for (at, tenant) in tenants.iter().enumerate() {
-                let mut counts = self.shared.partitioning.zeros();
-                match older
-                    .as_mut()
-                    .map(|older| older.get(current.generation, tenant))
-                {
-                    Some(Some(older)) => add_up(&mut counts, older),
-                    Some(None) => unknown.push((at, tenant.clone())),
-                    None => {}
-                }
-                memtable.tenants.add_to(&mut counts, tenant.as_str());
-                all.push(counts);
-            }
+        let ids = self.count_keys(committed, tenants.iter().map(|tenant| &**tenant));
+        if committed.voids() == 0 {
+            return ids;
         }
-        if unknown.is_empty() {
-            return Reading::Known(all);
-        }
-        let version = Arc::clone(&current);
-        drop(current);
-        self.read_older(version, move |shared, version| {
-            if unknown.len() > 1 {
-                version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
-            }
-            for (at, tenant) in unknown {
-                let older = version.older_counts(&tenant, shared.partitioning)?;
-                add_up(&mut all[at], &older);
-                let mut known = shared.count_cache.lock();
-                known.put(version.generation, &tenant, &older);
-            }
-            Ok(all)
+        let voids = self.count_keys(committed, tenants.iter().map(TenantName::voids));
+        ids.zip_with(voids, |mut ids, voids| {
+            let both = ids.iter_mut().zip(&voids);
+            both.for_each(|(ids, voids)| take_off(ids, voids));
+            ids
         })
     }
 
     fn list(
         &self,
-        _: &RwLockReadGuard<'_, CommittedState>,
+        committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
     ) -> Reading<Vec<TenantCounts>> {
-        let version = self.shared.version();
-        let in_memory = [Some(&version.memtable), version.frozen.as_ref()];
-        let views: Vec<_> = in_memory
-            .into_iter()
-            .flatten()
-            .map(MemtableView::of)
-            .collect();
-        let is_slow = !version.runs.is_empty() || views.iter().any(MemtableView::has_many_tenants);
+        let commit = ListedCommit::of(committed, self.shared.version());
         let range = range.clone();
-        self.read(is_slow, move |shared| {
-            let in_memory = views.iter().map(|view| view.list(&range)).collect();
-            let is_before = |name: &str| range.begins_after(name);
-            let runs = &version.runs;
-            let mut all = TenantsIter::new(in_memory, runs, shared.partitioning, is_before)?;
-            let mut listed = Vec::new();
-            while listed.len() < range.limit
-                && let Some(next) = all.next()?
-                && next.0.as_str().starts_with(&range.prefix)
-            {
-                listed.extend(next.0.into_tenant().zip(Some(next.1)));
-            }
-            Ok(listed)
-        })
+        self.read(commit.is_slow(), move |_| commit.list(&range))
     }
 
-    fn usage(&self, _: &RwLockReadGuard<'_, CommittedState>, asked: &UsageOf) -> Reading<Scan> {
-        let commit = ScannedCommit::of(&self.shared);
+    fn usage(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        asked: &UsageOf,
+    ) -> Reading<Scan> {
+        let commit = ScannedCommit::of(&self.shared, committed);
         let asked = asked.clone();
         self.read(true, move |_| commit.begin(asked, Sizes::default()))
     }
@@ -235,11 +193,7 @@ impl StoreReader for DiskReader {
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
         };
-        Ok(Snapshot {
-            committed,
-            items: Box::new(keys),
-            counts: Box::new(counts),
-        })
+        Ok(Snapshot::of_visible(committed, keys, counts))
     }
 
     fn generation(&self) -> Option<KeptGeneration> {
@@ -283,11 +237,97 @@ impl StoreReader for DiskReader {
 
     fn growth(&self, limit: usize) -> Growth {
         let sample = self.shared.growth.lock().clone();
-        sample.fastest(limit, Instant::now())
+        let (mut growth, committed) = (sample.fastest(limit, Instant::now()), self.committed());
+        growth
+            .tenants
+            .retain(|it| !committed.erased().hides(&it.tenant));
+        growth
     }
 }
 
 impl DiskReader {
+    /// Whether the commit of `committed`, which must be locked, has a key that is not hidden.
+    fn has_key(
+        &self,
+        committed: &CommittedState,
+        tenant: &GroupName,
+        hash: &ItemHash,
+    ) -> Reading<bool> {
+        if committed.erased().hides(tenant) {
+            return Reading::Known(false);
+        }
+        // No commit and no ingest can end while the committed state is locked. So the keys of this
+        // state are those in the memtable now, and those of the frozen memtable and the runs, which
+        // never change. The memtable must be read now, since later commits add to it. The runs can
+        // be read later.
+        let version = self.shared.version();
+        let is_in_memory = version
+            .memtables()
+            .any(|memtable| memtable.read().contains(tenant, hash));
+        if is_in_memory {
+            return Reading::Known(true);
+        }
+        let (tenant, hash) = (tenant.clone(), *hash);
+        self.read_older(version, move |_, version| {
+            let mut absent = vec![Key::new(TenantNumber(0), &hash)];
+            let newest_first = version.runs.iter().rev().map(|run| &**run);
+            let tenants = [AskedTenant::new(&tenant)];
+            Lookups::default().remove_known(&tenants, &mut absent, newest_first)?;
+            Ok(absent.is_empty())
+        })
+    }
+
+    /// The numbers of such keys in some groups.
+    fn count_keys(
+        &self,
+        committed: &CommittedState,
+        tenants: impl ExactSizeIterator<Item = impl Borrow<GroupName>>,
+    ) -> Reading<Vec<PartitionCounts>> {
+        // Not a copy: all readers would write to its reference count.
+        let current = self.shared.version.read();
+        let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
+        {
+            let memtable = current.memtable.read();
+            let has_older = current.frozen.is_some() || !current.runs.is_empty();
+            let mut older = has_older.then(|| self.shared.count_cache.lock());
+            for (at, tenant) in tenants.enumerate() {
+                let tenant: &GroupName = tenant.borrow();
+                let mut counts = self.shared.partitioning.zeros();
+                if committed.erased().hides(tenant) {
+                    all.push(counts);
+                    continue;
+                }
+                match older
+                    .as_mut()
+                    .map(|older| older.get(current.generation, tenant))
+                {
+                    Some(Some(older)) => add_up(&mut counts, older),
+                    Some(None) => unknown.push((at, tenant.clone())),
+                    None => {}
+                }
+                memtable.tenants.add_to(&mut counts, tenant.as_str());
+                all.push(counts);
+            }
+        }
+        if unknown.is_empty() {
+            return Reading::Known(all);
+        }
+        let version = Arc::clone(&current);
+        drop(current);
+        self.read_older(version, move |shared, version| {
+            if unknown.len() > 1 {
+                version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
+            }
+            for (at, tenant) in unknown {
+                let older = version.older_counts(&tenant, shared.partitioning)?;
+                add_up(&mut all[at], &older);
+                let mut known = shared.count_cache.lock();
+                known.put(version.generation, &tenant, &older);
+            }
+            Ok(all)
+        })
+    }
+
     /// Reads what is older than the memtable in the present commit, which never changes: now if
     /// there are no runs, otherwise later.
     fn read_older<T: Send + 'static>(
@@ -321,7 +361,7 @@ impl Version {
     /// Lets the disk read the blocks that have the counts of these tenants, all at the same time.
     fn request_blocks<'t>(
         &self,
-        tenants: impl Iterator<Item = &'t TenantName> + Clone,
+        tenants: impl Iterator<Item = &'t GroupName> + Clone,
     ) -> Result<(), StoreError> {
         let mut bytes = Vec::new();
         for run in &self.runs {
@@ -337,7 +377,7 @@ impl Version {
     /// The counts of a tenant in everything older than the memtable.
     fn older_counts(
         &self,
-        tenant: &TenantName,
+        tenant: &GroupName,
         partitioning: Partitioning,
     ) -> Result<PartitionCounts, StoreError> {
         let mut counts = partitioning.zeros();

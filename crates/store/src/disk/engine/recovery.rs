@@ -15,8 +15,8 @@ use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
-use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
+use crate::disk::run::{Run, kinds};
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
@@ -33,6 +33,17 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
+    /// Sets the totals to those of the keys that no mark hides.
+    fn count_visible(&mut self) -> Result<(), StoreError> {
+        let erased = self.committed.erased();
+        let mut totals = kinds::visible(&self.version.runs, erased)?;
+        for memtable in self.version.memtables() {
+            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
+        }
+        self.committed.totals = totals;
+        Ok(())
+    }
+
     /// The state of a store whose journal is empty.
     pub(crate) fn without_journal(
         manifest: Manifest,
@@ -118,9 +129,10 @@ fn read(
         });
     }
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
+    let erased_in_runs = committed.erased().len();
     let mut replay = Replay::new(&manifest, committed, options);
     let (reader, flush) = replay.segments(&**files)?;
-    let recovered = Recovered {
+    let mut recovered = Recovered {
         manifest,
         committed: replay.committed,
         version: Version {
@@ -130,6 +142,9 @@ fn read(
         filters,
         flush,
     };
+    if recovered.committed.erased().len() > erased_in_runs {
+        recovered.count_visible()?;
+    }
     Ok((recovered, reader))
 }
 
@@ -147,7 +162,7 @@ fn read_files(
     }
     let filters = Filters::new(options.filters_bytes_max());
     filters.load_smallest(&runs, filter_bytes_max)?;
-    let committed = read_committed_state(&**files, manifest)?;
+    let committed = read_committed_state(&**files, manifest, &runs)?;
     Ok((runs, filters, committed))
 }
 
@@ -208,6 +223,7 @@ fn refuse_remains(files: &Arc<dyn Files>, manifest: &Manifest) -> Result<(), Sto
 fn read_committed_state(
     files: &dyn Files,
     manifest: &Manifest,
+    runs: &[Arc<Run>],
 ) -> Result<CommittedState, StoreError> {
     let partitioning = manifest.partitioning;
     let mut committed = if manifest.checkpoint == 0 {
@@ -219,13 +235,18 @@ fn read_committed_state(
     if manifest.epochs != 0 {
         committed.position.open_cold(files, manifest.epochs)?;
     }
+    if manifest.has_deletions {
+        committed.erased = Arc::new(kinds::marked(runs)?);
+        committed.totals = kinds::visible(runs, &committed.erased)?;
+        return Ok(committed);
+    }
     let keys = manifest
         .runs
         .iter()
         .try_fold(0_u64, |sum, run| sum.checked_add(run.keys));
     let sightings = keys.and_then(|keys| keys.checked_sub(committed.items()));
     if let Some(sightings) = sightings.filter(|it| *it == 0 || manifest.is_dated) {
-        committed.sightings = sightings;
+        committed.totals.sightings = sightings;
         return Ok(committed);
     }
     Err(StoreError::Damaged {

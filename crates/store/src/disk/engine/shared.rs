@@ -1,7 +1,8 @@
 //! The state that the writer, the readers and the background threads of one store share.
 //!
-//! Invariant: every committed key is in exactly one place of the version: its memtable, its frozen
-//! memtable or one of its runs. A version that is in use stays complete while the store continues.
+//! Invariant: every committed key that no mark hides is in exactly one place of the version: its
+//! memtable, its frozen memtable or one of its runs. A version that is in use stays complete while
+//! the store continues.
 //!
 //! Lock order: manifest, state, committed state, version, keys of a memtable. The locks of the
 //! filters are taken last, or alone, and so are those of older counts, of the generation and of the
@@ -16,6 +17,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use super::count_cache::CountCache;
 use super::disk_space::DiskSpace;
 use super::meters::Meters;
+use super::purge::Purge;
 use super::recovery::Recovered;
 use crate::disk::DiskOptions;
 use crate::disk::files::generation;
@@ -53,6 +55,11 @@ impl Version {
             runs,
             generation: 0,
         }
+    }
+
+    /// The memtable, and the frozen one if there is one.
+    pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<SharedMemtable>> {
+        std::iter::once(&self.memtable).chain(&self.frozen)
     }
 }
 
@@ -97,6 +104,7 @@ pub(crate) struct State {
     /// Whether the flush waits for space. No thread may wait for the flush then.
     pub(crate) flush_waits: bool,
     pub(crate) stop: Stop,
+    pub(crate) purge: Purge,
     /// Why the store is poisoned, until the writer has received the error.
     error: Option<StoreError>,
 }
@@ -185,6 +193,7 @@ impl Shared {
                 compaction_waits: false,
                 flush_waits: false,
                 stop: Stop::No,
+                purge: Purge::default(),
                 error: None,
             }),
             changed: Condvar::new(),

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a staged key is in no memtable and no run, and is staged once.
 
+use std::sync::Arc;
+
 use super::meters::timed;
 use crate::disk::DiskStore;
 use crate::disk::memtable::Memtable;
@@ -9,6 +11,7 @@ use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::Tenants;
 use crate::{Key, StoreError, TenantNumber};
 use headcount_model::{Marks, TenantItems};
+use headcount_telemetry as telemetry;
 
 /// Stands for the number of a tenant that a memtable does not have. No key has it.
 const UNKNOWN: TenantNumber = TenantNumber(u32::MAX);
@@ -25,7 +28,14 @@ impl DiskStore {
         let tenants: Vec<_> = groups()
             .map(|group| AskedTenant::new(&group.tenant))
             .collect();
+        let erased = Arc::clone(self.shared.committed.read().erased());
         for (place, group) in (0..).zip(groups()) {
+            if self.staged.drops(&erased, &group.tenant) {
+                if group.tenant.is_ids() {
+                    telemetry::count(telemetry::ITEMS_ERASED, group.hashes.len() as u64);
+                }
+                continue;
+            }
             let keys = group.hashes.iter();
             fresh.extend(keys.map(|hash| Key::new(TenantNumber(place), hash)));
         }

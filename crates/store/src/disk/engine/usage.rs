@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::shared::{Background, Shared, Version};
-use crate::StoreError;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::scan::plan::{Plan, Sizes};
 use crate::disk::scan::worker::THREADS_MAX;
 use crate::usage::{Scan, UsageOf};
+use crate::{CommittedState, StoreError};
+use headcount_model::ErasedTenants;
 
 /// The most sightings of a scan that runs at once: about a millisecond.
 const SHORT_SIGHTINGS_MAX: u64 = 1 << 16;
@@ -22,16 +23,19 @@ pub(crate) struct ScannedCommit {
     shared: Arc<Shared>,
     version: Arc<Version>,
     memtables: Vec<MemtableView>,
+    erased: Arc<ErasedTenants>,
+    reopenings: u64,
 }
 
 impl ScannedCommit {
     /// The last commit. The committed state must be locked.
-    pub(crate) fn of(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn of(shared: &Arc<Shared>, committed: &CommittedState) -> Self {
         let version = shared.version();
-        let memtables = [Some(&version.memtable), version.frozen.as_ref()];
         Self {
             shared: Arc::clone(shared),
-            memtables: Vec::from_iter(memtables.into_iter().flatten().map(MemtableView::of)),
+            memtables: version.memtables().map(MemtableView::of).collect(),
+            erased: Arc::clone(committed.erased()),
+            reopenings: committed.reopenings,
             version,
         }
     }
@@ -40,7 +44,8 @@ impl ScannedCommit {
     pub(crate) fn begin(self, asked: UsageOf, sizes: Sizes) -> Result<Scan, StoreError> {
         let shared = self.shared;
         let keys = (&self.version.runs[..], self.memtables);
-        let plan = Plan::new(asked, keys, &shared.usage_cache, sizes)?;
+        let erasures = (&*self.erased, self.reopenings);
+        let plan = Plan::new(asked, keys, erasures, &shared.usage_cache, sizes)?;
         let sightings = plan.sightings();
         // Another thread would make a simulation depend on its timing.
         let is_long = sightings > SHORT_SIGHTINGS_MAX && shared.background == Background::Threads;

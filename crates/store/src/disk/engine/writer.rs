@@ -20,8 +20,8 @@ use crate::fs::vfs::Files;
 use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
 use headcount_model::{
-    BatchId, EpochKey, EpochPosition, GroupName, ItemHash, KeptGeneration, Marks, Partition,
-    Position, TenantItems, Verdict, item_count,
+    BatchId, EpochKey, EpochPosition, GroupKind, GroupName, ItemHash, KeptGeneration, Marks,
+    Partition, Position, TenantItems, TenantName, Verdict, item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -40,8 +40,8 @@ pub struct DiskStore {
     pub(crate) journal: Journal,
     /// The number of the last commit.
     pub(crate) commit: u64,
-    /// Whether the manifest is known to allow sightings. Its lock may be held for a flush.
-    pub(crate) is_dated: bool,
+    /// The first kind of keys that the manifest is known to allow. A flush may hold its lock.
+    pub(crate) first_kind: GroupKind,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
     /// The epochs of the staged batches, with everything that was applied of them.
@@ -110,9 +110,9 @@ impl DiskStore {
             }
         }
         let epochs_added = shared.committed.read().position().live().len();
-        let is_dated = shared.manifest.lock().is_dated;
+        let first_kind = shared.manifest.lock().first_kind();
         Ok(Self {
-            is_dated,
+            first_kind,
             shared: Arc::new(shared),
             journal,
             commit,
@@ -252,24 +252,15 @@ impl Store for DiskStore {
     }
 
     fn checkpoint(&mut self) -> Result<(), StoreError> {
-        self.guarded(|store| {
-            if store.journal.is_empty() {
-                return Ok(());
-            }
-            // A store that commits as long as there is space must not become full by a backup.
-            let bytes = {
-                let version = store.shared.version();
-                let memtable = version.memtable.read();
-                let of_keys = store.shared.flush_bytes(memtable.keys.len() as u64);
-                of_keys.saturating_add(memtable.tenants.bytes() as u64)
-            };
-            if store.shared.is_full() || !store.shared.has_space(bytes)? {
-                let full = std::io::ErrorKind::StorageFull.into();
-                let dir = store.shared.files.dir_path();
-                return Err(StoreError::writing("write a checkpoint in", dir)(full));
-            }
-            store.freeze()
+        self.guarded(|store| match store.journal.is_empty() {
+            true => Ok(()),
+            false => store.freeze_if_room(),
         })
+    }
+
+    fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
+        self.commit()?;
+        self.guarded(|store| store.begin_purge(reopen))
     }
 
     fn begin_ingest(&mut self) -> Result<(), StoreError> {

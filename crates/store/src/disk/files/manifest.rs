@@ -12,7 +12,7 @@ use crate::StoreError;
 use crate::disk::run::Run;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Format, append_checksum, layout};
-use headcount_model::Partitioning;
+use headcount_model::{GroupKind, Partitioning};
 
 /// The name of the file.
 pub(crate) use crate::data_dir::MANIFEST as NAME;
@@ -31,6 +31,11 @@ const WITH_EPOCHS: Format = Format {
 /// Version 4: runs and journal may have sightings, which earlier releases would take for damage.
 const WITH_SIGHTINGS: Format = Format {
     version: 4,
+    ..FORMAT
+};
+/// Version 5: they may also have voids and marks, and the totals are read from the runs.
+const WITH_DELETIONS: Format = Format {
+    version: 5,
     ..FORMAT
 };
 /// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
@@ -66,6 +71,8 @@ pub(crate) struct Manifest {
     pub(crate) is_former: bool,
     /// Whether the store may have sightings. It is set before the first one is written.
     pub(crate) is_dated: bool,
+    /// The same for voids and marks. It implies the former.
+    pub(crate) has_deletions: bool,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -86,6 +93,7 @@ impl Manifest {
         Self {
             is_former: false,
             is_dated: false,
+            has_deletions: false,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -94,6 +102,21 @@ impl Manifest {
             next_number: 1,
             runs: Vec::new(),
         }
+    }
+
+    /// The first of the kinds of keys that the store may have.
+    pub(crate) fn first_kind(&self) -> GroupKind {
+        match (self.has_deletions, self.is_dated) {
+            (true, _) => GroupKind::Mark,
+            (false, true) => GroupKind::Sightings,
+            (false, false) => GroupKind::Ids,
+        }
+    }
+
+    /// Raises the version to one that allows keys of this kind.
+    pub(crate) fn allow(&mut self, kind: GroupKind) {
+        self.is_dated |= kind != GroupKind::Ids;
+        self.has_deletions |= kind.takes_back();
     }
 
     /// Names a new checkpoint, and the file of epochs with its number if one was written.
@@ -122,8 +145,11 @@ impl Manifest {
             Err(StoreError::Version { found, .. }) if found == WITH_EPOCHS.version => {
                 file.read_small(&WITH_EPOCHS, BYTES_MAX, Self::decode)
             }
-            Err(StoreError::Version { found, .. }) if found >= WITH_SIGHTINGS.version => {
+            Err(StoreError::Version { found, .. }) if found == WITH_SIGHTINGS.version => {
                 file.read_small(&WITH_SIGHTINGS, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_DELETIONS.version => {
+                file.read_small(&WITH_DELETIONS, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -145,6 +171,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.has_deletions => WITH_DELETIONS,
             (false, _) if self.is_dated => WITH_SIGHTINGS,
             (false, 0) => FORMAT,
             (false, _) => WITH_EPOCHS,
@@ -167,11 +194,12 @@ impl Manifest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut formats = [FORMAT, WITH_EPOCHS, WITH_SIGHTINGS, FORMER].into_iter();
+        let mut formats = [FORMAT, WITH_EPOCHS, WITH_SIGHTINGS, WITH_DELETIONS, FORMER].into_iter();
         let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
         let mut manifest = Self {
             is_former: version == FORMER.version,
-            is_dated: version == WITH_SIGHTINGS.version,
+            is_dated: version >= WITH_SIGHTINGS.version,
+            has_deletions: version == WITH_DELETIONS.version,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -202,7 +230,7 @@ mod tests {
         #[test]
         fn manifests_survive_the_round_trip_and_damage_is_noticed(
             numbers: [u64; 4],
-            (is_former, is_dated) in any::<(bool, bool)>(),
+            (is_former, is_dated, has_deletions) in any::<(bool, bool, bool)>(),
             epochs in 0_u64..3,
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
@@ -215,6 +243,7 @@ mod tests {
             let manifest = Manifest {
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
+                has_deletions: has_deletions && is_dated && !is_former,
             };
             let mut bytes = manifest.encode();
             prop_assert_eq!(Manifest::decode(&bytes), Some(manifest));

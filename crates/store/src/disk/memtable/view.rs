@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 
 use super::SharedMemtable;
 use crate::{GroupCounts, Key};
-use headcount_model::{GroupName, TenantRange};
+use headcount_model::GroupName;
 
 /// Names or keys that are read under one lock: a few milliseconds at worst.
 const SLICE: usize = 1 << 14;
@@ -39,9 +39,9 @@ impl MemtableView {
         self.tenants > SLICE
     }
 
-    /// Whether it may have sightings.
-    pub(crate) fn has_sightings(&self) -> bool {
-        self.memtable.read().tenants.has_sightings()
+    /// Whether it may have other keys than ids.
+    pub(crate) fn has_other_kinds(&self) -> bool {
+        self.memtable.read().tenants.has_other_kinds()
     }
 
     /// At least as many as it has keys of a tenant.
@@ -85,8 +85,8 @@ impl MemtableView {
         names
     }
 
-    /// The first tenants from the beginning of `range` on, ascending.
-    pub(crate) fn list(&self, range: &TenantRange) -> Vec<GroupCounts> {
+    /// The first `limit` groups for which `is_before` is false, ascending.
+    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
         let mut least = BinaryHeap::new();
         // If names came in descending order, each would displace one before it. In this order
         // (van der Corput's), only those of a few slices do.
@@ -94,11 +94,7 @@ impl MemtableView {
         scattered.sort_unstable_by_key(|slice| (slice.start / SLICE).reverse_bits());
         for slice in scattered {
             let tenants = &self.memtable.read().tenants;
-            tenants.keep_least(
-                slice,
-                |name| range.begins_after(name),
-                (&mut least, range.limit),
-            );
+            tenants.keep_least(slice, &is_before, (&mut least, limit));
         }
         let least = least.into_sorted_vec();
         let places: HashMap<_, usize> = least.iter().map(|(_, number)| *number).zip(0..).collect();
@@ -134,6 +130,7 @@ fn slices(all: Range<usize>) -> impl Iterator<Item = Range<usize>> {
 mod tests {
     use super::*;
     use crate::disk::memtable::Memtable;
+    use headcount_model::TenantRange;
     use headcount_model::{ItemHash, Partitioning};
 
     #[test]
@@ -166,7 +163,7 @@ mod tests {
             memtable.read().keys.as_slice().to_vec(),
         );
         add(SLICE + 200, "later");
-        assert_eq!(view.list(&range), listed);
+        assert_eq!(view.list(|it| range.begins_after(it), range.limit), listed);
         assert_eq!(view.keys(), keys);
         assert_eq!(view.names(), memtable.read().tenants.names()[..SLICE + 100]);
     }

@@ -25,6 +25,18 @@ pub(crate) struct LoadedBlock {
 }
 
 impl LoadedBlock {
+    /// The hashes that a block has of a group.
+    pub(crate) fn hashes_of(
+        &mut self,
+        run: &Run,
+        block: u64,
+        group: &GroupName,
+    ) -> Result<&[[u8; ITEM_HASH_BYTES]], StoreError> {
+        self.load(run, block)?;
+        let found = block::hashes_of(&self.bytes, group);
+        Ok(found.ok_or_else(|| run.bad_block(block))?.1)
+    }
+
     fn load(&mut self, run: &Run, block: u64) -> Result<(), StoreError> {
         if self.number != Some((run.number, block)) {
             self.number = None;
@@ -48,9 +60,7 @@ impl Run {
             && first == self.index.block_of(tenant, &LAST_HASH)
         {
             // Nearly all tenants: one look at one block.
-            loaded.load(self, block)?;
-            let found = block::hashes_of(&loaded.bytes, tenant);
-            let (_, hashes) = found.ok_or_else(|| self.bad_block(block))?;
+            let hashes = loaded.hashes_of(self, block, tenant)?;
             let of_tenant = partitioning.of_tenant(tenant.as_str());
             count(hashes.iter().copied().map(ItemHash), of_tenant, sum);
             return Ok(());

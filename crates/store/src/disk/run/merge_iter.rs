@@ -103,7 +103,7 @@ impl Source {
     }
 }
 
-fn hash_of(number: u128) -> ItemHash {
+pub(crate) fn hash_of(number: u128) -> ItemHash {
     let [_, _, _, _, hash @ ..] = number.to_be_bytes();
     ItemHash(hash)
 }

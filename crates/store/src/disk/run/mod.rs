@@ -16,6 +16,7 @@ pub(crate) mod filter;
 pub(crate) mod filters;
 pub(crate) mod head;
 pub(crate) mod index;
+pub(crate) mod kinds;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
 pub(crate) mod name_heads;
@@ -33,7 +34,7 @@ use budget::Share;
 use filter::Filter;
 use filters::RunFilter;
 use head::Filtered;
-use headcount_model::is_sightings;
+use headcount_model::GroupKind;
 use index::Index;
 
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
@@ -258,13 +259,12 @@ impl Run {
             .max(full_blocks * (BLOCK_BYTES / KEY_BYTES) as u64)
     }
 
-    /// Whether it has sightings, which come first.
-    pub(crate) fn has_sightings(&self) -> bool {
-        let first = self.index.begin(0);
-        first.is_some_and(|(name, _)| name.is_sightings())
+    /// The kind of its first key.
+    pub(crate) fn first_kind(&self) -> GroupKind {
+        first_kind(&self.index)
     }
 
-    /// The number of its sightings, less those of one block.
+    /// The number of its sightings, less those of up to two blocks.
     pub(crate) fn sightings_min(&self) -> u64 {
         sightings_min(&self.index)
     }
@@ -346,7 +346,20 @@ impl Drop for Run {
 }
 
 fn sightings_min(index: &Index) -> u64 {
-    index.before(index.last_before(is_sightings))
+    let last_before = |kind| index.last_before(|name| GroupKind::of(name) < kind);
+    let start = match first_kind(index).takes_back() {
+        true => index.before(last_before(GroupKind::Sightings) + 1),
+        false => 0,
+    };
+    index
+        .before(last_before(GroupKind::Ids))
+        .saturating_sub(start)
+}
+
+fn first_kind(index: &Index) -> GroupKind {
+    index
+        .begin(0)
+        .map_or(GroupKind::Ids, |(name, _)| name.kind())
 }
 
 /// The offset of a block.

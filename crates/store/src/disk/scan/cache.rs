@@ -1,7 +1,7 @@
 //! The usage that long scans have found.
 //!
-//! Invariant: sightings are only added. So within one open store, an equal number of them in the
-//! range that a scan reads proves that they are the same ones.
+//! Invariant: the sightings and voids of a tenant that is read are only added, until its name is
+//! reopened. So within one open store, an equal [`Stamp`] proves that a scan reads the same ones.
 
 use std::collections::VecDeque;
 
@@ -14,41 +14,44 @@ const BUCKETS_MAX: usize = 80_000;
 
 type Question = (TenantName, Measure, Period);
 
+/// The number of reopenings, and that of the keys that a scan reads.
+pub(super) type Stamp = (u64, u64);
+
 /// Results, the one that was used last first.
 #[derive(Default)]
-pub(crate) struct UsageCache(VecDeque<(Question, Usage)>);
+pub(crate) struct UsageCache(VecDeque<(Question, Usage, Stamp)>);
 
 impl UsageCache {
-    /// The usage of a tenant, if it is known for this number of sightings.
+    /// The usage of a tenant, if it is known for these keys.
     pub(super) fn get(
         &mut self,
         tenant: &TenantName,
         asked: &UsageOf,
-        sightings: u64,
+        stamp: Stamp,
     ) -> Option<Usage> {
         let at = self.place(tenant, asked)?;
         let known = self.0.remove(at)?;
-        let usage = (known.1.sightings == sightings).then(|| known.1.clone());
+        let usage = (known.2 == stamp).then(|| known.1.clone());
         self.0.push_front(known);
         usage
     }
 
-    pub(super) fn put(&mut self, tenant: &TenantName, asked: &UsageOf, usage: Usage) {
+    pub(super) fn put(&mut self, tenant: &TenantName, asked: &UsageOf, stamp: Stamp, usage: Usage) {
         if let Some(at) = self.place(tenant, asked) {
             self.0.remove(at);
         }
         let question = (tenant.clone(), asked.measure, asked.period.clone());
-        self.0.push_front((question, usage));
+        self.0.push_front((question, usage, stamp));
         self.0.truncate(RESULTS_MAX);
         let mut buckets = 0;
-        self.0.retain(|(_, usage)| {
+        self.0.retain(|(_, usage, _)| {
             buckets += usage.buckets.len();
             buckets <= BUCKETS_MAX
         });
     }
 
     fn place(&self, tenant: &TenantName, asked: &UsageOf) -> Option<usize> {
-        self.0.iter().position(|((of, measure, period), _)| {
+        self.0.iter().position(|((of, measure, period), ..)| {
             (of, *measure, period) == (tenant, asked.measure, &asked.period)
         })
     }

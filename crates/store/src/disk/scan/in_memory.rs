@@ -1,4 +1,4 @@
-//! The sightings in a memtable, which has them in the order of their arrival.
+//! The sightings and voids in a memtable, which has them in the order of their arrival.
 //!
 //! Invariant: a pass over the keys serves all groups at once.
 
@@ -8,7 +8,7 @@ use super::slice::Slice;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::block::number;
 use crate::usage::UsageOf;
-use headcount_model::{ItemHash, split_sightings};
+use headcount_model::{GroupKind, GroupName, ItemHash, split_sightings};
 
 /// Where the sightings of a group count: the place of the tenant among those asked for, and the
 /// number of boundaries that their time has [passed](headcount_model::Period::passed).
@@ -17,6 +17,9 @@ pub(super) struct Cell {
     pub(super) tenant: u16,
     pub(super) passed: u16,
 }
+
+/// What voids have passed: they are the last of their tenant.
+pub(super) const VOIDED: u16 = u16::MAX;
 
 /// The cell of groups that are not asked for.
 const NOWHERE: Cell = Cell {
@@ -35,19 +38,31 @@ impl InMemory {
     pub(super) fn new(view: MemtableView, asked: &UsageOf) -> Self {
         let read = asked.period.read_by(asked.measure);
         let names = Vec::from_iter(asked.tenants.iter().map(|it| it.as_str().as_bytes()));
-        let cell = |name: &[u8]| {
-            let (tenant, quarter) = split_sightings(name)?;
+        let place = |tenant: &[u8]| {
             // For a page, this spares nearly all names the search.
-            (read.contains(&quarter) && (*names.first()?..=*names.last()?).contains(&tenant))
+            (*names.first()?..=*names.last()?)
+                .contains(&tenant)
                 .then_some(())?;
+            u16::try_from(names.binary_search(&tenant).ok()?).ok()
+        };
+        let cell = |name: &GroupName| {
+            if name.kind() == GroupKind::Voids {
+                let tenant = place(name.tenant().as_str().as_bytes())?;
+                return Some(Cell {
+                    tenant,
+                    passed: VOIDED,
+                });
+            }
+            let (tenant, quarter) = split_sightings(name.as_str().as_bytes())?;
+            read.contains(&quarter).then_some(())?;
             Some(Cell {
-                tenant: u16::try_from(names.binary_search(&tenant).ok()?).ok()?,
+                tenant: place(tenant)?,
                 passed: asked.period.passed(quarter) as u16,
             })
         };
         let mut cells = Vec::new();
-        if view.has_sightings() {
-            view.each_name(|name| cells.push(cell(name.as_str().as_bytes()).unwrap_or(NOWHERE)));
+        if view.has_other_kinds() {
+            view.each_name(|name| cells.push(cell(name).unwrap_or(NOWHERE)));
         }
         if cells.iter().all(|cell| *cell == NOWHERE) {
             cells = Vec::new();

@@ -19,7 +19,7 @@ use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::counts::{LAST_HASH, LoadedBlock};
 use crate::usage::UsageOf;
-use headcount_model::{GroupName, ItemHash, TenantName, Usage};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName, Usage};
 
 /// How a scan divides its work. Tests make it small.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ pub(super) struct Job {
 /// What there is to read of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Extent {
-    /// At least as many as it has sightings.
+    /// At least as many as it has sightings and voids; from `cached_min` on, exactly as many.
     sightings: u64,
     in_memory: u64,
     /// Its blocks, and the groups at which they begin.
@@ -94,7 +94,7 @@ impl Extent {
 pub(crate) struct Plan {
     pub(super) asked: UsageOf,
     pub(super) sizes: Sizes,
-    /// Those with sightings.
+    /// Those that may have sightings or voids.
     pub(super) runs: Vec<Arc<Run>>,
     pub(super) memtables: Vec<InMemory>,
     /// By tenant; `None` where the usage is known.
@@ -102,6 +102,8 @@ pub(crate) struct Plan {
     /// By tenant: what is known, and zeros for the others.
     pub(super) known: Vec<Usage>,
     pub(super) jobs: Vec<Job>,
+    /// How often the store had reopened names by this commit.
+    reopenings: u64,
 }
 
 impl Plan {
@@ -110,6 +112,7 @@ impl Plan {
     pub(crate) fn new(
         asked: UsageOf,
         (runs, memtables): (&[Arc<Run>], Vec<MemtableView>),
+        (erased, reopenings): (&ErasedTenants, u64),
         cache: &Mutex<UsageCache>,
         sizes: Sizes,
     ) -> Result<Self, StoreError> {
@@ -118,13 +121,14 @@ impl Plan {
             sizes,
             runs: runs
                 .iter()
-                .filter(|it| it.has_sightings())
+                .filter(|it| it.first_kind() != GroupKind::Ids)
                 .cloned()
                 .collect(),
             memtables: memtables.collect(),
             extents: Vec::new(),
             known: vec![Usage::none(&asked.period); asked.tenants.len()],
             jobs: Vec::new(),
+            reopenings,
             asked,
         };
         let mut shared = (0, 0);
@@ -132,10 +136,18 @@ impl Plan {
             let tenant = &plan.asked.tenants[at];
             let names = plan.names(tenant);
             plan.add_runs(&names, &mut extent);
-            let mut known = (extent.sightings == 0).then(|| Usage::none(&plan.asked.period));
+            if extent.sightings == 0 || erased.hides(tenant) {
+                plan.extents.push(None);
+                continue;
+            }
+            let (voids, mut known) = (plan.voids_in_runs(tenant)?, None);
+            extent.sightings += voids;
+            extent.ids += voids;
             if extent.sightings >= sizes.cached_min {
-                extent.sightings = extent.in_memory + plan.in_runs(&names)?;
-                known = cache.lock().get(tenant, &plan.asked, extent.sightings);
+                extent.sightings = extent.in_memory + voids + plan.in_runs(&names)?;
+                known = cache
+                    .lock()
+                    .get(tenant, &plan.asked, (reopenings, extent.sightings));
                 extent.ids = plan.ids(tenant, runs, &mut extent).min(extent.sightings);
             }
             match known {
@@ -163,8 +175,11 @@ impl Plan {
     /// Keeps the results that took long.
     pub(crate) fn remember(&self, found: &[Usage], cache: &Mutex<UsageCache>) {
         for ((tenant, extent), usage) in self.asked.tenants.iter().zip(&self.extents).zip(found) {
-            if extent.is_some() && usage.sightings >= self.sizes.cached_min {
-                cache.lock().put(tenant, &self.asked, usage.clone());
+            if let Some(extent) = extent
+                && usage.sightings >= self.sizes.cached_min
+            {
+                let stamp = (self.reopenings, extent.sightings);
+                cache.lock().put(tenant, &self.asked, stamp, usage.clone());
             }
         }
     }
@@ -194,6 +209,17 @@ impl Plan {
             extent.groups += run.index.names_of(blocks);
         }
         extent.ids = extent.sightings;
+    }
+
+    pub(super) fn runs_with_voids(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.runs.iter().filter(|run| run.first_kind().takes_back())
+    }
+
+    fn voids_in_runs(&self, tenant: &TenantName) -> Result<u64, StoreError> {
+        let (voids, mut loaded) = (tenant.voids(), LoadedBlock::default());
+        let runs = self.runs_with_voids();
+        runs.map(|run| run.keys_between(&voids, &voids, &mut loaded))
+            .sum()
     }
 
     /// The exact number of keys that the runs have in some groups.

@@ -58,6 +58,12 @@ impl IdTable {
         self.room = slots / 4 * 3;
     }
 
+    /// Keeps ids out of every tally, as if a later bucket than all had them. Returns `false` if the
+    /// table is full.
+    pub(super) fn void(&mut self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> bool {
+        self.note(hashes, usize::from(u16::MAX), &mut Tally::default())
+    }
+
     /// Notes that `hashes` were seen in a bucket. Buckets must come in ascending order. Returns
     /// `false` if the table is full; it is useless then.
     pub(super) fn note(
@@ -89,8 +95,8 @@ impl IdTable {
                         at = (at + 1) & mask;
                         continue;
                     }
-                    seen += u64::from(slot.mark != mark);
-                    slot.mark = mark;
+                    seen += u64::from(slot.mark < mark);
+                    slot.mark = slot.mark.max(mark);
                     break;
                 }
             }

@@ -9,11 +9,13 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::cursor::{Cursor, Wanted};
-use super::in_memory::Cell;
+use super::in_memory::{Cell, VOIDED};
 use super::plan::{Job, Plan};
 use super::slice::Slice;
 use super::table::{IdTable, Tally};
 use crate::StoreError;
+use crate::disk::run::counts::LoadedBlock;
+use crate::disk::run::merge_iter::hash_of;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, Measure, Usage};
 
 /// The most threads of one scan. Each has up to 14 MB: the table, copies from the memtables, and
@@ -106,7 +108,10 @@ impl<'w> Worker<'w> {
                 } else {
                     extent.ids
                 });
-                if is_copied && let Some(usage) = self.read(at, &slice)? {
+                if is_copied
+                    && self.read_voids(at, &slice)?
+                    && let Some(usage) = self.read(at, &slice)?
+                {
                     self.found.lock()[at].add(&usage);
                     continue;
                 }
@@ -140,6 +145,24 @@ impl<'w> Worker<'w> {
         copies.len() < copies_max
     }
 
+    /// Puts the voids in a slice of the tenant at a place into the table. Returns `false` if it
+    /// overflows.
+    fn read_voids(&mut self, at: usize, slice: &Slice) -> Result<bool, StoreError> {
+        let (_, copies) = copies_of(&self.copies, at);
+        let mut fits = copies.iter().all(|(_, hash)| self.table.void(&[hash.0]));
+        let mut loaded = LoadedBlock::default();
+        for run in self.plan.runs_with_voids() {
+            let voids = self.plan.asked.tenants[at].voids();
+            let block_of = |number| run.index.block_of(&voids, &hash_of(number));
+            let end = block_of(slice.0.end.saturating_sub(1)).map_or(0, |last| last + 1);
+            for block in block_of(slice.0.start).unwrap_or(0)..end {
+                let hashes = loaded.hashes_of(run, block, &voids)?;
+                fits = fits && self.table.void(&hashes[slice.within(hashes)]);
+            }
+        }
+        Ok(fits)
+    }
+
     /// Reads a slice of the tenant at a place. Returns `None` if the table overflows, or the scan
     /// is cancelled.
     fn read(&mut self, at: usize, slice: &Slice) -> Result<Option<Usage>, StoreError> {
@@ -149,11 +172,7 @@ impl<'w> Worker<'w> {
         for (cursor, run) in self.cursors.iter_mut().zip(runs) {
             cursor.rewind(run, &wanted);
         }
-        let before = |end| {
-            self.copies
-                .partition_point(|(cell, _)| usize::from(cell.tenant) < end)
-        };
-        let mut copies = &self.copies[before(at)..before(at + 1)];
+        let (mut copies, _) = copies_of(&self.copies, at);
         let mut usage = Usage::none(&asked.period);
         loop {
             let mut next = copies.first().map(|(cell, _)| usize::from(cell.passed));
@@ -189,6 +208,15 @@ impl<'w> Worker<'w> {
             add(&mut usage, passed, tally, asked.measure);
         }
     }
+}
+
+type Copies = [(Cell, ItemHash)];
+
+/// The sightings and the voids of the tenant at a place.
+fn copies_of(copies: &Copies, at: usize) -> (&Copies, &Copies) {
+    let before = |end| copies.partition_point(|(cell, _)| usize::from(cell.tenant) < end);
+    let own = &copies[before(at)..before(at + 1)];
+    own.split_at(own.partition_point(|(cell, _)| cell.passed < VOIDED))
 }
 
 /// Adds the ids between two boundaries. Those before the first are only kept from being new.

@@ -78,7 +78,8 @@ fn asked(tenants: &[usize], boundaries: &[u32], measure: Measure) -> UsageOf {
 }
 
 fn begin(store: &DiskStore, asked: &UsageOf, sizes: Sizes) -> Scan {
-    let begun = ScannedCommit::of(&store.shared).begin(asked.clone(), sizes);
+    let commit = ScannedCommit::of(&store.shared, &store.shared.committed.read());
+    let begun = commit.begin(asked.clone(), sizes);
     begun.expect("intact")
 }
 
@@ -161,7 +162,8 @@ proptest! {
         for step in steps {
             let before = [Measure::Distinct, Measure::New].map(|measure| {
                 let expected = tenants.iter().map(|at| model.usage(*at, &boundaries, measure));
-                (ScannedCommit::of(&store.shared), measure, Vec::from_iter(expected))
+                let commit = ScannedCommit::of(&store.shared, &store.shared.committed.read());
+                (commit, measure, Vec::from_iter(expected))
             });
             match step {
                 Step::Post(events) => {

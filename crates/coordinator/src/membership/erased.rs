@@ -1,0 +1,102 @@
+//! The erased tenants, as far as a coordinator knows them. All its partitions share them.
+//!
+//! Invariant: a name is here only if its mark may be durable in some partition. Counts never depend
+//! on this knowledge: counters drop the items of an erased tenant whoever accepted them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+
+use super::member::Member;
+use headcount_model::{ErasedTenants, TenantName};
+use headcount_rpc::{ERASED_PAGE_MAX, ErasureRequest, QueryError};
+
+/// The most digests that are remembered. A set whose digest is forgotten is only listed again.
+const DIGESTS_MAX: usize = 1_024;
+
+/// See the module documentation.
+#[derive(Default)]
+pub(crate) struct KnownErased {
+    /// Spares the posts of a service without erasures the lock.
+    has_any: AtomicBool,
+    tenants: RwLock<Arc<ErasedTenants>>,
+    /// The digests of sets that `tenants` includes, the latest first.
+    included: Mutex<VecDeque<u64>>,
+    /// Held while a counter's list is read, and while a name is removed.
+    listing: tokio::sync::Mutex<()>,
+    /// The names that are being reopened.
+    pub reopening: Mutex<BTreeSet<TenantName>>,
+}
+
+impl KnownErased {
+    /// The tenants; `None` if there never was one.
+    #[inline]
+    pub(crate) fn get(&self) -> Option<Arc<ErasedTenants>> {
+        let has_any = self.has_any.load(Ordering::Acquire);
+        has_any.then(|| Arc::clone(&self.tenants.read()))
+    }
+
+    pub(crate) fn add(&self, names: Vec<TenantName>) {
+        let mut tenants = self.tenants.write();
+        if names.iter().any(|name| !tenants.contains(name.as_str())) {
+            Arc::make_mut(&mut tenants).extend(names);
+            self.has_any.store(true, Ordering::Release);
+            self.note_included(tenants.digest());
+        }
+    }
+
+    /// Removes a name of which no store has a mark any more.
+    pub(crate) async fn remove(&self, name: &TenantName) {
+        let _listing = self.listing.lock().await;
+        Arc::make_mut(&mut self.tenants.write()).remove(name);
+        self.included.lock().clear();
+    }
+
+    fn note_included(&self, digest: u64) {
+        let mut included = self.included.lock();
+        included.push_front(digest);
+        included.truncate(DIGESTS_MAX);
+    }
+
+    /// Whether the last answer of a counter showed erased tenants that may be missing here.
+    pub(crate) fn lacks_some_of(&self, member: &Member) -> bool {
+        let digest = member.erased_digest.load(Ordering::Relaxed);
+        digest != 0 && !self.included.lock().contains(&digest)
+    }
+
+    /// Adds these tenants. If that fails or is dropped, the counter is not asked again before its
+    /// next answer, so that one which has died delays one read only.
+    pub(crate) async fn learn_from(&self, member: &Member) -> Result<(), QueryError> {
+        let _listing = self.listing.lock().await;
+        if !self.lacks_some_of(member) {
+            return Ok(());
+        }
+        let _asked = Asked(member, member.erased_digest.load(Ordering::Relaxed));
+        let (mut listed, mut after) = (ErasedTenants::default(), None);
+        loop {
+            let page = member.replica.erasure(ErasureRequest::List(after)).await?;
+            after = page.tenants.get(ERASED_PAGE_MAX - 1).cloned();
+            listed.extend(page.tenants.iter().cloned());
+            self.add(page.tenants);
+            if after.is_none() {
+                self.note_included(listed.digest());
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Forgets the digest of a counter when it is dropped, unless an answer has brought another one.
+struct Asked<'a>(&'a Member, u64);
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        let Self(member, digest) = *self;
+        let relaxed = Ordering::Relaxed;
+        let _ = member
+            .erased_digest
+            .compare_exchange(digest, 0, relaxed, relaxed);
+    }
+}

@@ -1,0 +1,95 @@
+//! Requests about erased tenants to the counters of one partition.
+//!
+//! Invariant: a counter that does not answer is reported, never taken to be done.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::member::Member;
+use super::members::Members;
+use headcount_model::{BatchId, PurgeProgress, TenantName};
+use headcount_rpc::{ColdEpochs, ErasureRequest, QueryError, ReadRequirement};
+
+/// How long a counter may take to list its erased tenants.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a purge waits for a counter to read its queue.
+const BARRIER_WAIT: Duration = Duration::from_secs(5);
+
+impl Members {
+    /// Learns the erased tenants that the last answers of the counters have shown.
+    pub(crate) async fn learn_erased(&self) {
+        let (members, known) = (self.member_set(), Arc::clone(&self.erased.lock()));
+        for member in members.iter() {
+            if known.lacks_some_of(member) {
+                // Boxed, because it is rare and part of reads.
+                let learnt = tokio::time::timeout(LIST_TIMEOUT, known.learn_from(member));
+                if !matches!(Box::pin(learnt).await, Ok(Ok(()))) {
+                    tracing::debug!(counter = member.name, "erased tenants were not listed");
+                }
+            }
+        }
+    }
+
+    /// Whether a counter has the mark of a tenant, or does not tell.
+    pub(crate) async fn may_have_mark(&self, tenant: &TenantName) -> bool {
+        let members = self.member_set();
+        let asked = join_all(members.iter().map(|member| has_mark(member, tenant)));
+        asked.await.into_iter().any(|has| has != Ok(false))
+    }
+
+    /// Sends a request to each known counter, once it has seen `barriers`.
+    pub(crate) async fn ask_all(
+        &self,
+        request: &ErasureRequest,
+        barriers: Vec<BatchId>,
+    ) -> Vec<(String, PurgeProgress)> {
+        let members = self.member_set();
+        let requirement = ReadRequirement {
+            barriers,
+            wait: BARRIER_WAIT,
+            cold: ColdEpochs::Omitted,
+            ..ReadRequirement::default()
+        };
+        let (members, requirement) = (&members, &requirement);
+        let names = Vec::from_iter(members.names().into_iter().map(str::to_owned));
+        let asked = names.into_iter().map(|name| async move {
+            let member = members.iter().find(|member| member.name == name);
+            let progress = match member {
+                Some(member) => ask(member, request, requirement).await,
+                None => Err(QueryError::Unreachable("it was never heard".to_owned())),
+            };
+            let progress = progress.unwrap_or_else(|why| PurgeProgress::failed(why.to_string()));
+            (name, progress)
+        });
+        join_all(asked).await
+    }
+}
+
+async fn ask(
+    member: &Member,
+    request: &ErasureRequest,
+    requirement: &ReadRequirement,
+) -> Result<PurgeProgress, QueryError> {
+    if !requirement.barriers.is_empty() {
+        let has_read = member.replica.coverage(requirement).await?.is_full();
+        if !has_read || !member.replica.status().await?.is_whole() {
+            let why = "it is behind or catching up, and may not know all erased tenants";
+            return Ok(PurgeProgress::failed(why.to_owned()));
+        }
+    }
+    Ok(member.replica.erasure(request.clone()).await?.purge)
+}
+
+async fn has_mark(member: &Member, tenant: &TenantName) -> Result<bool, QueryError> {
+    let mut after = None;
+    loop {
+        let page = member.replica.erasure(ErasureRequest::List(after)).await?;
+        after = page.tenants.last().filter(|last| *last < tenant).cloned();
+        if after.is_none() {
+            return Ok(page.tenants.contains(tenant));
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Erasing tenants, purging their keys, and reopening their names.
+//!
+//! Invariant: an erasure is acknowledged once the log of every partition has its mark. A name is
+//! open again only when no partition has the mark, so no acknowledged item meets a former one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use thiserror::Error;
+
+use super::PartitionedCoordinator;
+use crate::membership::erased::KnownErased;
+use crate::{Receipt, WriteError};
+use headcount_model::{
+    ERASED_TENANTS_MAX, ErasedTenants, Partition, PurgeProgress, TenantItems, TenantName,
+};
+use headcount_rpc::ErasureRequest;
+
+/// How often a reopening checks whether its purge has ended.
+const REOPEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Why a tenant is not erased, or not reopened.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum EraseError {
+    /// The mark is not acknowledged. Unless that is a rejection, it may hold in some partitions.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// The limit of erased names is reached.
+    #[error("{ERASED_TENANTS_MAX} tenants are erased already, which is the limit")]
+    TooMany,
+    /// An earlier request to reopen the name has not ended.
+    #[error("the tenant is being reopened")]
+    Reopening,
+    /// Only a service that runs alone reopens names.
+    #[error("a cluster cannot reopen a name, because a counter that was down would erase it again")]
+    InCluster,
+    /// The purge failed. The tenant stays erased.
+    #[error("the purge failed: {0}")]
+    Purge(String),
+}
+
+/// How far one counter is with its purge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CounterPurge {
+    /// Its name.
+    pub name: String,
+    /// The partition that it holds; `None` if there is only one.
+    pub partition: Option<Partition>,
+    /// Its progress. It has a problem if the counter does not answer.
+    pub progress: PurgeProgress,
+}
+
+/// A mark on its way. Also if its outcome is unknown, or its client has left, the tenant's items
+/// must be refused from then on: counters would drop them.
+struct Erasing<'e>(&'e KnownErased, Option<&'e TenantName>);
+
+impl Drop for Erasing<'_> {
+    fn drop(&mut self) {
+        self.0.add(Vec::from_iter(self.1.cloned()));
+    }
+}
+
+/// The turn of a request to reopen a name.
+struct Reopening<'r>(&'r KnownErased, &'r TenantName);
+
+impl Drop for Reopening<'_> {
+    fn drop(&mut self) {
+        self.0.reopening.lock().remove(self.1);
+    }
+}
+
+impl PartitionedCoordinator {
+    /// The tenants that are known to be erased; `None` if there never was one. The caller of
+    /// [`write`](Self::write) refuses their items.
+    #[inline]
+    #[must_use]
+    pub fn erased(&self) -> Option<Arc<ErasedTenants>> {
+        self.erased.get()
+    }
+
+    /// The same, with all that the answers of counters have shown so far, as far as they can be
+    /// listed within seconds. It asks nobody if nothing has changed.
+    pub async fn learn_erased(&self) -> Option<Arc<ErasedTenants>> {
+        for part in self.parts() {
+            part.inner.members.learn_erased().await;
+        }
+        self.erased()
+    }
+
+    /// Whether the service runs alone, and can therefore [reopen](Self::reopen) names.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.part(Partition(0)).inner.writer.tells_new
+    }
+
+    /// Erases a tenant durably. That can be repeated.
+    ///
+    /// # Errors
+    /// [`EraseError::Write`], [`EraseError::TooMany`] or [`EraseError::Reopening`].
+    pub async fn erase(&self, tenant: &TenantName) -> Result<Receipt, EraseError> {
+        if self.erased.reopening.lock().contains(tenant) {
+            return Err(EraseError::Reopening);
+        }
+        let is_full = |it: Arc<ErasedTenants>| it.len() >= ERASED_TENANTS_MAX && !it.hides(tenant);
+        if self.erased().is_some_and(is_full) {
+            return Err(EraseError::TooMany);
+        }
+        let mut erasing = Erasing(&self.erased, Some(tenant));
+        let written = self.write_mark(tenant).await;
+        if written.as_ref().is_err_and(WriteError::is_rejection) {
+            erasing.1 = None;
+        }
+        Ok(written?)
+    }
+
+    async fn write_mark(&self, tenant: &TenantName) -> Result<Receipt, WriteError> {
+        let mark = TenantItems::mark(tenant, self.partitioning);
+        self.write(vec![mark].into()).await
+    }
+
+    /// Gives an erased name back, without items and voids. Returns `false`, and changes nothing, if
+    /// it is not erased. It takes as long as a purge. If the future is dropped, the name may stay
+    /// refused until the next call.
+    ///
+    /// # Errors
+    /// Any [`EraseError`] but `TooMany`.
+    pub async fn reopen(&self, tenant: &TenantName) -> Result<bool, EraseError> {
+        if !self.is_alone() {
+            return Err(EraseError::InCluster);
+        }
+        if !self.erased.reopening.lock().insert(tenant.clone()) {
+            return Err(EraseError::Reopening);
+        }
+        let _turn = Reopening(&self.erased, tenant);
+        if !self.learn_erased().await.is_some_and(|it| it.hides(tenant)) {
+            return Ok(false);
+        }
+        // A crash may have left the mark in some partitions only.
+        self.write_mark(tenant).await?;
+        let (mut request, mut problem) = (ErasureRequest::Reopen(tenant.clone()), None);
+        loop {
+            let counters = self.ask_all(&request).await;
+            let mut all = counters.iter().map(|it| &it.progress);
+            problem = problem.or(all.clone().find_map(|it| it.problem.clone()));
+            if !all.any(|it| it.running) {
+                break;
+            }
+            if !self.is_open() {
+                return Err(WriteError::Closed.into());
+            }
+            request = ErasureRequest::Progress;
+            tokio::time::sleep(REOPEN_POLL_INTERVAL).await;
+        }
+        // A purge that began after this one failed would hide its problem.
+        for part in self.parts() {
+            if part.inner.members.may_have_mark(tenant).await {
+                let why = problem.unwrap_or_else(|| "it was interrupted".to_owned());
+                return Err(EraseError::Purge(why));
+            }
+        }
+        self.erased.remove(tenant).await;
+        Ok(true)
+    }
+
+    /// Lets every counter begin to remove the keys of erased tenants from its files, once it has
+    /// everything that was acknowledged before.
+    ///
+    /// # Errors
+    /// If the log takes no barrier.
+    pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
+        let begun = self.parts.iter().map(async |part| {
+            let (writer, members) = (&part.inner.writer, &part.inner.members);
+            let limit = writer.options.accept_timeout;
+            let barriers = tokio::time::timeout(limit, writer.append_barriers()).await;
+            let barriers = barriers.unwrap_or(Err(WriteError::TimedOut))?;
+            Ok(members.ask_all(&ErasureRequest::Purge, barriers).await)
+        });
+        let begun: Result<_, _> = join_all(begun).await.into_iter().collect();
+        begun.map(|it| self.by_partition(it))
+    }
+
+    /// How far each counter is with its last purge.
+    pub async fn purge_progress(&self) -> Vec<CounterPurge> {
+        self.ask_all(&ErasureRequest::Progress).await
+    }
+
+    async fn ask_all(&self, request: &ErasureRequest) -> Vec<CounterPurge> {
+        let members = self.parts.iter().map(|part| &part.inner.members);
+        self.by_partition(join_all(members.map(|it| it.ask_all(request, Vec::new()))).await)
+    }
+
+    fn by_partition(&self, replies: Vec<Vec<(String, PurgeProgress)>>) -> Vec<CounterPurge> {
+        let each = self
+            .partitions()
+            .zip(replies)
+            .flat_map(|(partition, replies)| {
+                let replies = replies.into_iter();
+                replies.map(move |(name, progress)| CounterPurge {
+                    name,
+                    partition,
+                    progress,
+                })
+            });
+        each.collect()
+    }
+}

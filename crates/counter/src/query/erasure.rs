@@ -1,0 +1,37 @@
+//! How a counter answers about erased tenants and their purge.
+//!
+//! Invariant: only a counter that runs alone reopens a name. In a cluster, the snapshot of a peer
+//! would bring the mark back, over items that were acknowledged meanwhile.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use crate::LocalCounter;
+use headcount_model::{PurgeProgress, TenantName};
+use headcount_rpc::{ERASED_PAGE_MAX, ErasureReply, ErasureRequest};
+use headcount_store::StoreReader;
+
+/// Begins a purge, which may reopen a name; or says why it can't.
+pub(crate) type BeginPurge =
+    Arc<dyn Fn(Option<TenantName>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+impl<R: StoreReader> LocalCounter<R> {
+    pub(super) async fn reply(&self, request: ErasureRequest) -> ErasureReply {
+        let mut tenants = Vec::new();
+        let begun = match request {
+            ErasureRequest::List(after) => {
+                let committed = self.reader.committed();
+                let erased = committed.erased().after(after.as_ref());
+                tenants.extend(erased.take(ERASED_PAGE_MAX).cloned());
+                Ok(())
+            }
+            ErasureRequest::Purge => (self.begin_purge)(None).await,
+            ErasureRequest::Reopen(name) if self.is_alone => (self.begin_purge)(Some(name)).await,
+            ErasureRequest::Reopen(_) => Err("a counter of a cluster reopens no name".to_owned()),
+            ErasureRequest::Progress => Ok(()),
+        };
+        let purge = begun.map_or_else(PurgeProgress::failed, |()| self.reader.purge_progress());
+        ErasureReply { tenants, purge }
+    }
+}

@@ -1,0 +1,20 @@
+//! How a counter's handle has its task begin a purge.
+//!
+//! Invariant: a purge begins between two commits, after everything that was delivered before.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use super::control::{Command, CounterControl};
+use crate::query::erasure::BeginPurge;
+
+impl CounterControl {
+    pub(super) fn into_purger(self) -> BeginPurge {
+        Arc::new(move |reopen| {
+            let control = self.clone();
+            let begun = async move { control.send(Command::Purge(reopen)).await };
+            begun.map(|it| it.map_err(|why| why.to_string())).boxed()
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! The tenants that are erased, and the marks that erase them.
+//!
+//! Invariant: the digest of a set depends on its names alone, and is 0 for the empty set.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use super::{GroupKind, GroupName, ItemHash, Partitioning, TenantItems, TenantName};
+
+/// The most erased tenants of a service. Every node has their names in memory.
+pub const ERASED_TENANTS_MAX: usize = 100_000;
+
+/// A set of erased tenants.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ErasedTenants {
+    names: BTreeSet<TenantName>,
+    digest: u64,
+}
+
+impl ErasedTenants {
+    /// Adds a tenant.
+    pub fn insert(&mut self, tenant: TenantName) {
+        let digest = digest_of(&tenant);
+        if self.names.insert(tenant) {
+            self.digest ^= digest;
+        }
+    }
+
+    /// Removes a tenant.
+    pub fn remove(&mut self, tenant: &TenantName) {
+        if self.names.remove(tenant) {
+            self.digest ^= digest_of(tenant);
+        }
+    }
+
+    /// Whether a tenant is erased.
+    #[inline]
+    #[must_use]
+    pub fn contains(&self, tenant: &str) -> bool {
+        !self.is_empty() && self.names.contains(tenant)
+    }
+
+    /// Whether a group is that of an erased tenant, and not its mark.
+    #[inline]
+    #[must_use]
+    pub fn hides(&self, group: &GroupName) -> bool {
+        !self.is_empty()
+            && group.kind() != GroupKind::Mark
+            && self.names.contains(group.tenant().as_str())
+    }
+
+    /// The number of tenants.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    /// Whether there is none.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// A number by which two sets are compared.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// The tenants, ascending.
+    pub fn iter(&self) -> impl Iterator<Item = &TenantName> {
+        self.names.iter()
+    }
+
+    /// Those after a name, or all.
+    pub fn after(&self, name: Option<&TenantName>) -> impl Iterator<Item = &TenantName> {
+        let start = name.map_or(Bound::Unbounded, Bound::Excluded);
+        self.names.range::<TenantName, _>((start, Bound::Unbounded))
+    }
+}
+
+impl Extend<TenantName> for ErasedTenants {
+    fn extend<T: IntoIterator<Item = TenantName>>(&mut self, tenants: T) {
+        tenants.into_iter().for_each(|tenant| self.insert(tenant));
+    }
+}
+
+impl FromIterator<TenantName> for ErasedTenants {
+    fn from_iter<T: IntoIterator<Item = TenantName>>(tenants: T) -> Self {
+        let mut erased = Self::default();
+        erased.extend(tenants);
+        erased
+    }
+}
+
+fn digest_of(tenant: &TenantName) -> u64 {
+    let [digest @ .., _, _, _, _] = ItemHash::of_id(tenant.as_str()).0;
+    u64::from_le_bytes(digest)
+}
+
+impl TenantItems {
+    /// The mark that erases a tenant: the least hash of each partition, so that each gets one key.
+    #[must_use]
+    pub fn mark(tenant: &TenantName, partitioning: Partitioning) -> Self {
+        let ranges = partitioning.of_tenant(tenant.as_str()).ranges();
+        Self {
+            tenant: GroupName::of_mark(tenant.tenant()),
+            hashes: ranges.map(|(_, least)| least).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{GroupedItems, Quarter};
+
+    fn name(text: &str) -> TenantName {
+        TenantName::new(text).expect("valid")
+    }
+
+    #[test]
+    fn every_partition_gets_the_mark() {
+        for partitioning in (1..).map_while(Partitioning::new) {
+            let mark = TenantItems::mark(&name("asd"), partitioning);
+            let parts = GroupedItems::from(vec![mark]).split(partitioning);
+            assert!(parts.iter().map(|(of, _)| *of).eq(partitioning.all()));
+        }
+    }
+
+    #[test]
+    fn the_digest_knows_neither_order_nor_repetition() {
+        let mut one = ErasedTenants::from_iter(["b", "a", "c", "a"].map(name));
+        let other = ErasedTenants::from_iter(["a", "b"].map(name));
+        assert_ne!(one.digest(), other.digest());
+        one.remove(&name("c"));
+        one.remove(&name("c"));
+        assert_eq!(one.digest(), other.digest());
+    }
+
+    #[test]
+    fn all_groups_of_a_tenant_are_hidden_but_its_mark() {
+        let (asd, erased) = (name("asd"), ErasedTenants::from_iter([name("asd")]));
+        assert!(erased.hides(&asd) && erased.hides(&asd.voids()));
+        assert!(erased.hides(&asd.sightings(Quarter::FIRST)));
+        assert!(!erased.hides(&GroupName::of_mark(asd.tenant())) && !erased.hides(&name("as")));
+    }
+}

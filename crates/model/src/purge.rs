@@ -1,0 +1,27 @@
+//! How far a store is with removing the keys of erased tenants from its files.
+//!
+//! Invariant: a purge that does not run and has no problem has finished, or had nothing to do.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of the last purge since a store was opened.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgeProgress {
+    /// Whether files are still being rewritten or removed.
+    pub running: bool,
+    /// About how many keys are still to be read, erased or not.
+    pub keys_left: u64,
+    /// Why it ended before it was done.
+    pub problem: Option<String>,
+}
+
+impl PurgeProgress {
+    /// The state of a purge that did not begin, or is not known.
+    #[must_use]
+    pub fn failed(why: String) -> Self {
+        Self {
+            problem: Some(why),
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Pages of tenants with their counts.
+//!
+//! Invariant: a page is shorter than its limit only at the end of its range, however many tenants
+//! in it are erased or have no item left.
+
+use std::sync::Arc;
+
+use super::shared::Version;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::counts::TenantsIter;
+use crate::state::tenants::take_off;
+use crate::{CommittedState, GroupCounts, StoreError, TenantCounts};
+use headcount_model::{ErasedTenants, GroupName, Partitioning, TenantRange};
+
+/// The least number of groups that are read at once if some may not be shown. Each time costs a
+/// pass over the names of the memtables.
+const GROUPS_AT_ONCE_MIN: usize = 1_024;
+
+/// The groups of one commit.
+pub(crate) struct ListedCommit {
+    version: Arc<Version>,
+    views: Vec<MemtableView>,
+    partitioning: Partitioning,
+    erased: Arc<ErasedTenants>,
+    has_voids: bool,
+}
+
+impl ListedCommit {
+    /// The last commit, whose state must be locked.
+    pub(crate) fn of(committed: &CommittedState, version: Arc<Version>) -> Self {
+        Self {
+            views: version.memtables().map(MemtableView::of).collect(),
+            version,
+            partitioning: committed.partitioning(),
+            erased: Arc::clone(committed.erased()),
+            has_voids: committed.voids() > 0,
+        }
+    }
+
+    /// Whether a page takes too long for a thread that serves others.
+    pub(crate) fn is_slow(&self) -> bool {
+        !self.version.runs.is_empty() || self.views.iter().any(MemtableView::has_many_tenants)
+    }
+
+    /// The tenants of `range` that have items.
+    pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<TenantCounts>, StoreError> {
+        let (mut listed, mut rest) = (Vec::new(), range.clone());
+        while listed.len() < range.limit {
+            let is_in = |name: &GroupName| name.as_str().starts_with(&range.prefix);
+            let mut page = self.groups(|name| rest.begins_after(name), is_in, rest.limit)?;
+            let is_last = page.len() < rest.limit;
+            rest.after = page.last().map(|(name, _)| name.as_str().to_owned());
+            rest.limit = rest.limit.max(GROUPS_AT_ONCE_MIN);
+            page.retain(|(name, _)| !self.erased.hides(name));
+            if self.has_voids {
+                self.take_off_voids(&mut page)?;
+            }
+            let page = page.into_iter();
+            listed.extend(page.filter_map(|(name, counts)| Some((name.into_tenant()?, counts))));
+            if is_last {
+                break;
+            }
+        }
+        listed.truncate(range.limit);
+        Ok(listed)
+    }
+
+    /// Takes their voids off the ids of ascending tenants, and drops those that have none left.
+    fn take_off_voids(&self, page: &mut Vec<GroupCounts>) -> Result<(), StoreError> {
+        let voids_of = |(name, _): &GroupCounts| GroupName::of_voids(name.tenant());
+        let (Some(mut from), Some(last)) = (page.first().map(voids_of), page.last().map(voids_of))
+        else {
+            return Ok(());
+        };
+        let limit = page.len().max(GROUPS_AT_ONCE_MIN);
+        loop {
+            let mut voids = self.groups(|it| it < from.as_str(), |it| *it <= last, limit + 1)?;
+            let next = voids.drain(limit.min(voids.len())..).next();
+            for (name, voids) in voids {
+                let tenant = name.tenant().as_str();
+                if let Ok(at) = page.binary_search_by(|(it, _)| it.as_str().cmp(tenant)) {
+                    take_off(&mut page[at].1, &voids);
+                }
+            }
+            match next {
+                Some((name, _)) => from = name,
+                None => break,
+            }
+        }
+        page.retain(|(_, counts)| counts.iter().any(|count| *count > 0));
+        Ok(())
+    }
+
+    /// Up to `limit` groups, from the first for which `is_before` is false, while `is_in` holds.
+    fn groups(
+        &self,
+        is_before: impl Fn(&str) -> bool,
+        is_in: impl Fn(&GroupName) -> bool,
+        limit: usize,
+    ) -> Result<Vec<GroupCounts>, StoreError> {
+        let in_memory = self.views.iter().map(|view| view.list(&is_before, limit));
+        let runs = &self.version.runs;
+        let mut all = TenantsIter::new(in_memory.collect(), runs, self.partitioning, &is_before)?;
+        let mut groups = Vec::new();
+        while groups.len() < limit
+            && let Some(next) = all.next()?
+            && is_in(&next.0)
+        {
+            groups.push(next);
+        }
+        Ok(groups)
+    }
+}

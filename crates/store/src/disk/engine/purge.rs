@@ -1,0 +1,179 @@
+//! Purge: removes the keys of erased tenants from all files now, and reopens names.
+//!
+//! Invariant: a mark is dropped only when no file of the store has another key of its tenant, and
+//! by one manifest. So after a crash a tenant is erased, or empty.
+//!
+//! The writer empties the journal. The thread of compactions then rewrites one run at a time,
+//! between its other jobs, so no compaction that began before the mark can outlast the purge. A
+//! restart forgets the request; what was rewritten stays so.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::compaction;
+use super::shared::Shared;
+use crate::StoreError;
+use crate::disk::DiskStore;
+use crate::disk::files::journal;
+use crate::disk::run::{Run, kinds};
+use headcount_model::{ErasedTenants, PurgeProgress, TenantName};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Idle,
+    Rewriting,
+    /// Readers still use files that were replaced.
+    Removing,
+}
+
+/// The state of the purge of a store.
+#[derive(Debug, Default)]
+pub(crate) struct Purge {
+    stage: Stage,
+    /// The number of requests so far. A step cannot finish one that came after it began.
+    requests: u64,
+    /// The tenants whose marks go too.
+    reopening: ErasedTenants,
+    /// The keys of the runs that are still to be rewritten.
+    pub(crate) keys_left: u64,
+    problem: Option<String>,
+}
+
+impl Purge {
+    pub(crate) fn is_due(&self) -> bool {
+        self.stage == Stage::Rewriting
+    }
+
+    /// Notes that no replaced file is left.
+    pub(crate) fn note_removed(&mut self) {
+        if self.stage == Stage::Removing {
+            self.stage = Stage::Idle;
+        }
+    }
+
+    pub(crate) fn progress(&self, has_erased: bool) -> PurgeProgress {
+        // One that a restart has interrupted must not look finished.
+        if has_erased && self.requests == 0 {
+            return PurgeProgress::failed("no purge has run since its start".to_owned());
+        }
+        PurgeProgress {
+            running: self.stage != Stage::Idle,
+            keys_left: self.keys_left,
+            problem: self.problem.clone(),
+        }
+    }
+
+    fn end(&mut self, problem: Option<String>) {
+        *self = Self {
+            stage: Stage::Removing,
+            requests: self.requests,
+            problem,
+            ..Self::default()
+        };
+    }
+}
+
+impl DiskStore {
+    /// Empties the journal, and leaves the runs to the background.
+    pub(crate) fn begin_purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
+        if self.shared.committed.read().erased().is_empty() {
+            return Ok(());
+        }
+        // Segments are recycled, so even an empty journal may have old records.
+        self.remove_spare_segment()?;
+        self.freeze_if_room()?;
+        self.remove_spare_segment()?;
+        {
+            let purge = &mut self.shared.state().purge;
+            let erased = Arc::clone(self.shared.committed.read().erased());
+            let reopen = reopen.filter(|tenant| erased.contains(tenant.as_str()));
+            purge.reopening.extend(reopen.cloned());
+            (purge.stage, purge.problem) = (Stage::Rewriting, None);
+            purge.requests += 1;
+        }
+        self.shared.notify();
+        Ok(())
+    }
+
+    fn remove_spare_segment(&self) -> Result<(), StoreError> {
+        self.shared.wait_for_flush()?;
+        match self.shared.spare_bytes.swap(0, Ordering::AcqRel) {
+            0 => Ok(()),
+            _ => self.shared.files.remove_file(&journal::spare_name()),
+        }
+    }
+}
+
+/// Takes the next step of the purge that is due.
+pub(crate) fn step(shared: &Shared) {
+    let (requests, reopening) = {
+        let purge = &shared.state().purge;
+        (purge.requests, purge.reopening.clone())
+    };
+    match rewrite_next(shared, &reopening) {
+        Ok(true) => {}
+        Ok(false) => {
+            let purge = &mut shared.state().purge;
+            if purge.requests == requests {
+                purge.end(None);
+            }
+        }
+        Err(error) => {
+            shared.state().purge.end(Some(error.to_string()));
+            if !error.is_full() {
+                shared.fail(error);
+            }
+        }
+    }
+}
+
+/// Rewrites a run with hidden keys or, after the last of them, those with the marks of `reopening`.
+/// Returns whether there was any.
+fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, StoreError> {
+    let runs = shared.version().runs.clone();
+    let erased = kinds::marked(&runs)?;
+    let mut stale = Vec::new();
+    for run in &runs {
+        let hidden = run.hidden(&erased)?.all();
+        stale.extend((hidden > 0).then(|| (kept_bytes(run, hidden), run)));
+    }
+    shared.state().purge.keys_left = stale.iter().map(|(_, run)| run.keys).sum();
+    // The one that needs the least space makes room for the others.
+    if let Some((bytes, run)) = stale.into_iter().min_by_key(|(bytes, _)| *bytes) {
+        let run = Arc::clone(run);
+        drop(runs);
+        compaction::rewrite(shared, &[run], bytes, &ErasedTenants::default())?;
+        return Ok(true);
+    }
+    let mut with_marks = Vec::new();
+    for run in runs {
+        let marked = kinds::marked(std::slice::from_ref(&run))?;
+        if reopening.iter().any(|it| marked.contains(it.as_str())) {
+            with_marks.push(run);
+        }
+    }
+    if with_marks.is_empty() {
+        return Ok(false);
+    }
+    let bytes = with_marks.iter().map(|run| run.disk_bytes()).sum();
+    compaction::rewrite(shared, &with_marks, bytes, reopening).map(|()| true)
+}
+
+/// About the size of a run without `hidden` of its keys.
+fn kept_bytes(run: &Run, hidden: u64) -> u64 {
+    run.disk_bytes().div_ceil(run.keys.max(1)) * run.keys.saturating_sub(hidden)
+}
+
+/// Lets readers and the writer see that these names are open: the runs have lost their marks, which
+/// had so many keys.
+pub(crate) fn show_reopened(shared: &Shared, reopened: &ErasedTenants, marks: u64) {
+    // The request ends in the same step, or it would take the mark of a later erasure too.
+    let reopening = &mut shared.state().purge.reopening;
+    reopened.iter().for_each(|tenant| reopening.remove(tenant));
+    let mut committed = shared.committed.write();
+    shared.change_version(|next| next.generation += 1);
+    let generation = shared.version().generation;
+    shared.count_cache.lock().forget(generation);
+    committed.reopen(reopened, marks);
+}

@@ -1,0 +1,64 @@
+//! Numbers of keys, by kind.
+//!
+//! Invariant: a void has its id, so the items are the ids less the voids.
+
+use std::ops::{AddAssign, SubAssign};
+
+use headcount_model::{GroupKind, GroupName};
+
+/// See the module documentation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct KeyTotals {
+    pub(crate) marks: u64,
+    pub(crate) voids: u64,
+    pub(crate) sightings: u64,
+    pub(crate) ids: u64,
+}
+
+impl KeyTotals {
+    /// The totals of groups with their numbers of keys.
+    pub(crate) fn of<'g>(groups: impl IntoIterator<Item = (&'g GroupName, u64)>) -> Self {
+        let mut totals = Self::default();
+        for (group, keys) in groups {
+            match group.kind() {
+                GroupKind::Mark => totals.marks += keys,
+                GroupKind::Voids => totals.voids += keys,
+                GroupKind::Sightings => totals.sightings += keys,
+                GroupKind::Ids => totals.ids += keys,
+            }
+        }
+        totals
+    }
+
+    /// The totals of so many ids alone.
+    pub(crate) fn of_ids(ids: u64) -> Self {
+        Self {
+            ids,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn all(self) -> u64 {
+        self.marks + self.voids + self.sightings + self.ids
+    }
+
+    fn combine(&mut self, other: Self, with: fn(u64, u64) -> u64) {
+        self.marks = with(self.marks, other.marks);
+        self.voids = with(self.voids, other.voids);
+        self.sightings = with(self.sightings, other.sightings);
+        self.ids = with(self.ids, other.ids);
+    }
+}
+
+impl AddAssign for KeyTotals {
+    fn add_assign(&mut self, other: Self) {
+        self.combine(other, u64::saturating_add);
+    }
+}
+
+impl SubAssign for KeyTotals {
+    /// Only damage that no checksum notices would make one negative.
+    fn sub_assign(&mut self, other: Self) {
+        self.combine(other, u64::saturating_sub);
+    }
+}
