@@ -36,6 +36,11 @@ impl Routes {
         self.ask(Method::GET, path, Body::empty()).await
     }
 
+    /// Sends a DELETE. Returns the status and the body of the response.
+    pub async fn delete(&self, path: &str) -> (u16, Bytes) {
+        self.ask(Method::DELETE, path, Body::empty()).await
+    }
+
     /// Posts JSON, which may arrive in several parts. Returns the status and the body of the
     /// response.
     pub async fn post<S>(&self, path: &str, json: S) -> (u16, Bytes)
