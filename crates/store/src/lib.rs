@@ -183,7 +183,9 @@ pub trait Store: Send + 'static {
 
     /// Commits the write batch, and begins to remove the keys of erased tenants from all files.
     /// If `reopen` is one of them, its mark goes last: the name is then as if it was never used. No
-    /// replica of a cluster may do that. [`StoreReader::purge_progress`] tells the end.
+    /// replica of a cluster may do that. [`StoreReader::purge_progress`] tells the end. A purge
+    /// waits for an open ingest. The inserts between two records or commits all see the name
+    /// erased, or all open.
     ///
     /// # Errors
     /// [`StoreError::Full`] when there is no space; any other error when a write or flush failed.

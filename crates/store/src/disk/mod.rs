@@ -7,10 +7,10 @@
 //!
 //! # Overview
 //!
-//! A log-structured merge tree (O'Neil et al., 1996) without values, updates or deletions.
-//! Therefore a key is in exactly one place, places have no order among them, and a compaction never
-//! drops a key. A key is the name of a tenant and the hash of an item. The sightings of events are
-//! keys too, under [names of their own](headcount_model::GroupName), which only `scan` tells apart.
+//! A log-structured merge tree (O'Neil et al., 1996) without values or updates. Therefore a key is
+//! in exactly one place, and places have no order among them. A key is the name of a tenant and the
+//! hash of an item. Sightings, voids and the marks of erased tenants are keys too, under
+//! [names of their own](headcount_model::GroupName). Only the keys of erased tenants ever go.
 //!
 //! No list of tenants exists besides the keys, so neither memory nor the work of a flush grows with
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
@@ -94,6 +94,17 @@
 //! input, and for the index and filter of its output in addition to those of the inputs. Smaller
 //! compactions preempt larger ones. Readers hold references to the runs that they read; after the
 //! last one, the compaction thread removes an obsolete run, and frees its space in slices.
+//!
+//! # Taking back
+//!
+//! A count is a tenant's ids less its voids. A mark hides all other keys of its tenant from its
+//! commit on: readers skip them, totals lack them, and inserts and ingests drop new ones. A flush
+//! leaves them out, and so does a compaction once the mark is in a run. An opening reads the erased
+//! names and the totals from the runs (`kinds`), and compares the ids with the checkpoint.
+//!
+//! A `purge` starts a fresh segment, flushes, removes the old segments, and rewrites each run with
+//! hidden keys. It needs space for what stays of one run; a full store refuses it. A reopening then
+//! rewrites the runs with the mark, and replaces them by one manifest.
 //!
 //! # Cold epochs
 //!

@@ -63,7 +63,8 @@ impl Image {
     pub(crate) fn write(&self, files: &dyn Files, number: u64) -> Result<u64, StoreError> {
         let mut out = FrameWriter::create(files, &name(number), number, &FORMAT)?;
         let committed = &self.committed;
-        let tenants = committed.distinct_tenants().hashes();
+        let tenants = committed.distinct_tenants();
+        let tenants = tenants.hashes();
         let head = CheckpointHead {
             commit: self.commit,
             partitions: committed.partitioning().count(),

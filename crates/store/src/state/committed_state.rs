@@ -86,9 +86,19 @@ impl CommittedState {
             .saturating_sub(self.erased.len() as u64)
     }
 
-    /// The names of which [`Self::tenants`] is the number.
-    pub(crate) fn distinct_tenants(&self) -> &DistinctNames {
-        &self.tenants
+    /// The names of which [`Self::tenants`] is the number. A checkpoint has no erased ones, because
+    /// a reopening writes no new checkpoint.
+    pub(crate) fn distinct_tenants(&self) -> DistinctNames {
+        let mut tenants = self.tenants.clone();
+        tenants.remove(&self.erased);
+        tenants
+    }
+
+    /// Adds the tenants whose marks are in the runs to the state of a checkpoint.
+    pub(crate) fn restore_erased(&mut self, erased: ErasedTenants) {
+        self.tenants
+            .add(&Vec::from_iter(erased.iter().cloned().map(Into::into)));
+        self.erased = Arc::new(erased);
     }
 
     /// The number of counted items of all tenants.
@@ -200,8 +210,8 @@ impl CommittedState {
     pub(crate) fn reopen(&mut self, tenants: &ErasedTenants, marks: u64) {
         for tenant in tenants.iter() {
             Arc::make_mut(&mut self.erased).remove(tenant);
-            self.tenants.remove(tenant);
         }
+        self.tenants.remove(tenants);
         self.totals.marks = self.totals.marks.saturating_sub(marks);
         self.reopenings += 1;
     }

@@ -7,7 +7,9 @@
 //! tells how dense they are (Beyer et al., "On synopses for distinct-value estimation under
 //! multiset operations", SIGMOD 2007). The standard error is 1/√(k − 2), which is 0.8 %.
 
-use headcount_model::{GroupKind, GroupName};
+use std::collections::BTreeSet;
+
+use headcount_model::{ErasedTenants, GroupKind, GroupName};
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
 
@@ -56,11 +58,12 @@ impl DistinctNames {
         kept.truncate(KEPT);
     }
 
-    /// Removes a name, unless the number is an estimate anyway.
-    pub(crate) fn remove(&mut self, name: &GroupName) {
-        if self.0.len() < KEPT {
-            let removed = name_hash(name.as_str(), STORED_SEEDS);
-            self.0.retain(|hash| *hash != removed);
+    /// Removes names, unless the number is an estimate anyway.
+    pub(crate) fn remove(&mut self, names: &ErasedTenants) {
+        if !names.is_empty() && self.0.len() < KEPT {
+            let removed = names.iter().map(|it| name_hash(it.as_str(), STORED_SEEDS));
+            let removed = BTreeSet::from_iter(removed);
+            self.0.retain(|hash| !removed.contains(hash));
         }
     }
 

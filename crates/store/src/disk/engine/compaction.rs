@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::meters::timed;
-use super::shared::{Shared, State, Stop};
+use super::shared::{Shared, State, Stop, Version};
 use super::{flush, purge};
 use crate::StoreError;
 use crate::disk::DiskStore;
@@ -423,12 +423,13 @@ impl<'m> Merge<'m> {
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.as_ref().map(RunEntry::from));
         })?;
-        shared.change_version(|next| {
+        let replace = |next: &mut Version| {
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.map(Arc::new));
-        });
-        if let Some(reopened) = self.reopened.filter(|it| !it.is_empty()) {
-            purge::show_reopened(shared, reopened, self.marks);
+        };
+        match self.reopened.filter(|it| !it.is_empty()) {
+            Some(reopened) => purge::show_reopened(shared, reopened, self.marks, replace),
+            None => shared.change_version(replace),
         }
         drop(manifest);
         inputs.iter().for_each(|run| run.retire());

@@ -74,7 +74,8 @@ impl CountCache {
 
     /// Begins the generation in which `frozen` is not the memtable any more.
     pub(crate) fn freeze(&mut self, generation: u64, frozen: Weak<SharedMemtable>) {
-        (self.generation, self.frozen) = (generation, frozen);
+        // A reopening, on another thread, may have begun a later one.
+        (self.generation, self.frozen) = (generation.max(self.generation), frozen);
     }
 
     /// Begins a generation with other keys.

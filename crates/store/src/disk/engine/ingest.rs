@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::ingest_keys::{IngestKeys, KeyBuffer};
+use super::purge;
 use super::writer::DiskStore;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
@@ -20,6 +21,7 @@ impl DiskStore {
     /// Starts an ingest, and ends any other.
     pub(crate) fn start_ingest(&mut self) {
         self.drop_ingest();
+        purge::wait_for_reopening(&self.shared);
         self.ingest = Some(IngestKeys::default());
     }
 
@@ -97,6 +99,7 @@ impl DiskStore {
         position: &Position,
         complete: bool,
     ) -> Result<(), StoreError> {
+        self.erased_before = None;
         self.shared.check_space()?;
         if !self.staged.is_empty() {
             self.commit_staged()?;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::purge;
 use super::shared::Shared;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::run::filters::RunFilter;
@@ -165,6 +166,8 @@ impl IngestKeys {
     pub(crate) fn forget(self, shared: &Shared) {
         let bytes = self.runs.iter().map(|run| run.disk_bytes()).sum();
         shared.remove_ingest_bytes(bytes);
+        drop(self);
+        purge::note_ingest_ended(shared);
     }
 }
 

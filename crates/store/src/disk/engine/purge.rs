@@ -6,12 +6,15 @@
 //! The writer empties the journal. The thread of compactions then rewrites one run at a time,
 //! between its other jobs, so no compaction that began before the mark can outlast the purge. A
 //! restart forgets the request; what was rewritten stays so.
+//!
+//! The runs of an open ingest may have keys from before the mark, so a purge waits for its end. An
+//! ingest in turn begins after a reopening, or it would drop only some keys of that tenant.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::compaction;
-use super::shared::Shared;
+use super::shared::{Shared, Version};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::journal;
@@ -35,6 +38,8 @@ pub(crate) struct Purge {
     requests: u64,
     /// The tenants whose marks go too.
     reopening: ErasedTenants,
+    /// Whether the ingest that was open at the last request still is.
+    awaits_ingest: bool,
     /// The keys of the runs that are still to be rewritten.
     pub(crate) keys_left: u64,
     problem: Option<String>,
@@ -42,7 +47,7 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(crate) fn is_due(&self) -> bool {
-        self.stage == Stage::Rewriting
+        self.stage == Stage::Rewriting && !self.awaits_ingest
     }
 
     /// Notes that no replaced file is left.
@@ -91,6 +96,7 @@ impl DiskStore {
             purge.reopening.extend(reopen.cloned());
             (purge.stage, purge.problem) = (Stage::Rewriting, None);
             purge.requests += 1;
+            purge.awaits_ingest = self.ingest.is_some();
         }
         self.shared.notify();
         Ok(())
@@ -102,6 +108,21 @@ impl DiskStore {
             0 => Ok(()),
             _ => self.shared.files.remove_file(&journal::spare_name()),
         }
+    }
+}
+
+/// Lets a purge continue that waited for an ingest, whose files are gone.
+pub(crate) fn note_ingest_ended(shared: &Shared) {
+    if std::mem::take(&mut shared.state().purge.awaits_ingest) {
+        shared.notify();
+    }
+}
+
+/// Waits until no name is being reopened. No ingest may be open.
+pub(crate) fn wait_for_reopening(shared: &Shared) {
+    let mut state = shared.state();
+    while !state.purge.reopening.is_empty() && !shared.is_poisoned() {
+        shared.wait(&mut state);
     }
 }
 
@@ -165,14 +186,22 @@ fn kept_bytes(run: &Run, hidden: u64) -> u64 {
     run.disk_bytes().div_ceil(run.keys.max(1)) * run.keys.saturating_sub(hidden)
 }
 
-/// Lets readers and the writer see that these names are open: the runs have lost their marks, which
-/// had so many keys.
-pub(crate) fn show_reopened(shared: &Shared, reopened: &ErasedTenants, marks: u64) {
+/// Lets readers and the writer see that these names are open. `replace` takes their marks out of
+/// the runs, which had so many keys.
+pub(crate) fn show_reopened(
+    shared: &Shared,
+    reopened: &ErasedTenants,
+    marks: u64,
+    replace: impl FnOnce(&mut Version),
+) {
     // The request ends in the same step, or it would take the mark of a later erasure too.
     let reopening = &mut shared.state().purge.reopening;
     reopened.iter().for_each(|tenant| reopening.remove(tenant));
     let mut committed = shared.committed.write();
-    shared.change_version(|next| next.generation += 1);
+    shared.change_version(|next| {
+        replace(next);
+        next.generation += 1;
+    });
     let generation = shared.version().generation;
     shared.count_cache.lock().forget(generation);
     committed.reopen(reopened, marks);

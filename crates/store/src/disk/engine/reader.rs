@@ -67,6 +67,12 @@ impl DiskReader {
         })
     }
 
+    /// Whether the store has ever had a void or a mark. Until then its keys only grow.
+    #[must_use]
+    pub fn has_taken_back(&self) -> bool {
+        self.shared.manifest.lock().has_deletions
+    }
+
     /// Changes [`DiskOptions::memory_bytes_max`] of an open store, at the expense of its filters,
     /// which keep an eighth of it. Memtables and counts keep their memory, at most nine sixteenths
     /// of the limit at the opening.

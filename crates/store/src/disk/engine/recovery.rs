@@ -41,6 +41,15 @@ impl Recovered {
             totals += memtable.read().tenants.totals(|it| !erased.hides(it));
         }
         self.committed.totals = totals;
+        if let Some(Flush {
+            image, memtable, ..
+        }) = &mut self.flush
+        {
+            let erased = image.committed.erased();
+            let mut totals = kinds::visible(&self.version.runs, erased)?;
+            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
+            image.committed.totals = totals;
+        }
         Ok(())
     }
 
@@ -235,10 +244,18 @@ fn read_committed_state(
     if manifest.epochs != 0 {
         committed.position.open_cold(files, manifest.epochs)?;
     }
+    let differs = || StoreError::Damaged {
+        path: files.path(manifest::NAME),
+        offset: 0,
+        detail: "the runs and the checkpoint have different numbers of keys".to_owned(),
+    };
     if manifest.has_deletions {
-        committed.erased = Arc::new(kinds::marked(runs)?);
-        committed.totals = kinds::visible(runs, &committed.erased)?;
-        return Ok(committed);
+        let ids = committed.totals.ids;
+        committed.restore_erased(kinds::marked(runs)?);
+        committed.totals = kinds::visible(runs, committed.erased())?;
+        return (committed.totals.ids == ids)
+            .then_some(committed)
+            .ok_or_else(differs);
     }
     let keys = manifest
         .runs
@@ -249,11 +266,7 @@ fn read_committed_state(
         committed.totals.sightings = sightings;
         return Ok(committed);
     }
-    Err(StoreError::Damaged {
-        path: files.path(manifest::NAME),
-        offset: 0,
-        detail: "the runs and the checkpoint have different numbers of keys".to_owned(),
-    })
+    Err(differs())
 }
 
 /// Replays the commits of the journal into a committed state and memtables.

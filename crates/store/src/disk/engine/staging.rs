@@ -28,9 +28,10 @@ impl DiskStore {
         let tenants: Vec<_> = groups()
             .map(|group| AskedTenant::new(&group.tenant))
             .collect();
-        let erased = Arc::clone(self.shared.committed.read().erased());
+        let committed = || Arc::clone(self.shared.committed.read().erased());
+        let erased = self.erased_before.get_or_insert_with(committed);
         for (place, group) in (0..).zip(groups()) {
-            if self.staged.drops(&erased, &group.tenant) {
+            if self.staged.drops(erased, &group.tenant) {
                 if group.tenant.is_ids() {
                     telemetry::count(telemetry::ITEMS_ERASED, group.hashes.len() as u64);
                 }

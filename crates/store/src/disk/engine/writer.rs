@@ -20,8 +20,8 @@ use crate::fs::vfs::Files;
 use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
 use headcount_model::{
-    BatchId, EpochKey, EpochPosition, GroupKind, GroupName, ItemHash, KeptGeneration, Marks,
-    Partition, Position, TenantItems, TenantName, Verdict, item_count,
+    BatchId, EpochKey, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash,
+    KeptGeneration, Marks, Partition, Position, TenantItems, TenantName, Verdict, item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -44,6 +44,9 @@ pub struct DiskStore {
     pub(crate) first_kind: GroupKind,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
+    /// The erased tenants when the present batch began. A reopening between two of its inserts
+    /// must not separate a void or a sighting from its id.
+    pub(crate) erased_before: Option<Arc<ErasedTenants>>,
     /// The epochs of the staged batches, with everything that was applied of them.
     pub(crate) staged_position: Position,
     /// Those of them that the last commit has, as it has them. Any may be cold at the next commit.
@@ -118,6 +121,7 @@ impl DiskStore {
             commit,
             staged: WriteBatch::default(),
             staged_keys: KeySet::with_capacity(0),
+            erased_before: None,
             staged_position: Position::default(),
             continued: Vec::new(),
             epochs_added,
@@ -225,6 +229,7 @@ impl Store for DiskStore {
     }
 
     fn record(&mut self, id: BatchId, checksum: u32) {
+        self.erased_before = None;
         let (partition, epoch) = (id.partition, id.epoch);
         if self.staged_position.get(partition, epoch).is_none() {
             let (part, is_live) = self.committed_part((partition, epoch));
@@ -243,6 +248,7 @@ impl Store for DiskStore {
     }
 
     fn commit(&mut self) -> Result<(), StoreError> {
+        self.erased_before = None;
         if self.staged.is_empty() {
             // Nothing is written, but the caller acknowledges items that were committed earlier.
             // The check ensures that the next start will find them.
