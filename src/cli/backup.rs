@@ -165,6 +165,10 @@ pub(super) fn start_of(whole: &Path, count: u16) -> String {
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
 
+/// The warning after a loss in a store that has taken something back.
+const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
+                            again. Void and erase them again; to repeat that does no harm.\n";
+
 /// Makes a data directory from what can be read of a damaged one. Returns whether the summary was
 /// written.
 ///
@@ -191,13 +195,21 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     }
     let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
     if restored > 0 {
-        let _ = writeln!(text, "{restored} items were restored from their events.");
+        let or = if found.voids > 0 { " or voids" } else { "" };
+        let _ = writeln!(
+            text,
+            "{restored} items were restored from their events{or}."
+        );
     }
     if events > 0 {
         let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
     }
     let lost = salvaged.items_lost.saturating_sub(restored);
+    if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
+        text.push_str(BROUGHT_BACK);
+    }
     let kind = match salvaged.is_loss_mixed {
+        true if salvaged.has_taken_back => "items, events, voids or erasures",
         true => "items or events",
         false => "items",
     };

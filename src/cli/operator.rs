@@ -259,6 +259,7 @@ fn explain(request: &LossRequest, plan: &LossPlan) -> String {
             plan.silent.join(", ")
         ));
     }
+    text.push_str("Voids and erasures may be among the losses: their items then count again.\n");
     text.push_str("First bring back every counter and every disk that can still come back.");
     text
 }
@@ -357,6 +358,7 @@ mod tests {
         let text = explain(&request, &plan());
         for shown in [
             "batches 2-5",
+            "their items then count again",
             "these counters miss: c1. They",
             "Not lost yet: batch 6 of epoch",
             "its coordinator is there",

@@ -153,9 +153,10 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
     let verdict = match report.differences.len() {
         0 if report.misplaced > 0 => format!("{} belong to other partitions", report.misplaced),
         0 if report.orphans > 0 => format!(
-            "{} events lack their items; `headcount salvage` restores these, and a counter of a \
+            "{} events{} lack their items; `headcount salvage` restores these, and a counter of a \
              cluster can start with an empty data directory",
-            report.orphans
+            report.orphans,
+            if report.voids > 0 { " or voids" } else { "" }
         ),
         0 => "all counts agree".to_owned(),
         differing => format!("{differing} differ"),
@@ -165,5 +166,12 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
         "{} tenants, {} items: {verdict}",
         report.tenants, report.items
     );
+    if report.voids > 0 || report.marks > 0 {
+        let (voids, marks) = (report.voids, report.marks);
+        let _ = writeln!(
+            text,
+            "Not counted: {voids} voided ids, {marks} erased tenants."
+        );
+    }
     Ok((print(&text) && report.is_right()).then_some(report))
 }

@@ -6,7 +6,7 @@
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
 use crate::{GroupCounts, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupName, Partition, Partitioning, TenantItems};
+use headcount_model::{GroupKind, GroupName, Partition, Partitioning, TenantItems};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,12 +24,18 @@ pub struct Difference {
 pub struct Recount {
     /// Number of tenants recounted.
     pub tenants: u64,
-    /// Number of items read.
+    /// Number of items: the ids less the voids.
     pub items: u64,
+    /// Number of ids read, voided or not. Those of erased tenants are not read.
+    pub ids: u64,
+    /// Number of voids read.
+    pub voids: u64,
+    /// Number of marks read.
+    pub marks: u64,
     /// Number of sightings read, which are not items.
     pub sightings: u64,
     /// A checksum of all keys, to compare stores: the sum of a hash of each. It depends neither on
-    /// their order nor on how they are divided among partitions.
+    /// their order nor on how they are divided among partitions, so it leaves out marks.
     pub checksum: u64,
     /// Number of items that belong to another partition than the store's.
     pub misplaced: u64,
@@ -50,7 +56,7 @@ impl Recount {
     /// Number of keys of all kinds that were read.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.items + self.sightings
+        self.ids + self.sightings + self.voids + self.marks
     }
 
     /// Adds items that were read from the store of `partition`.
@@ -64,17 +70,24 @@ impl Recount {
             name_hash(tenant, STORED_SEEDS),
             partitioning.of_tenant(tenant),
         );
-        match items.tenant.is_sightings() {
-            true => self.sightings += items.hashes.len() as u64,
-            false => self.items += items.hashes.len() as u64,
+        let (kind, keys) = (items.tenant.kind(), items.hashes.len() as u64);
+        match kind {
+            GroupKind::Mark => self.marks += keys,
+            GroupKind::Voids => self.voids += keys,
+            GroupKind::Sightings => self.sightings += keys,
+            GroupKind::Ids => self.ids += keys,
         }
+        self.items = self.ids.saturating_sub(self.voids);
         for hash in &items.hashes {
+            self.misplaced += u64::from(of_tenant.of(hash) != partition);
+            if kind == GroupKind::Mark {
+                continue;
+            }
             let [a, b, c, d, rest @ ..] = hash.0;
             let head = u64::from(u32::from_le_bytes([a, b, c, d]));
             self.checksum = self
                 .checksum
                 .wrapping_add(fold(head ^ of_name, u64::from_le_bytes(rest)));
-            self.misplaced += u64::from(of_tenant.of(hash) != partition);
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{GroupKind, GroupName, ItemHash};
 
 /// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
 const DESCRIBED_MAX: usize = 100_000;
@@ -33,14 +33,17 @@ const DENIED: &str = "the filter does not know a key of this block, which could 
 /// What was found in the files of a store.
 #[derive(Debug, Clone, Default)]
 pub struct Examination {
-    /// The number of items in intact blocks.
+    /// The number of ids in intact blocks, also voided and erased ones.
     pub items: u64,
     /// The number of items in damaged blocks.
     pub items_lost: u64,
     /// The number of sightings in damaged blocks.
     pub sightings_lost: u64,
-    /// Whether lost sightings count as lost items, because the checkpoint is damaged too.
+    /// Whether lost keys of all kinds count as lost items, because the checkpoint is damaged too or
+    /// the store has taken something back.
     pub is_loss_mixed: bool,
+    /// Whether the store has ever had a void or a mark. A loss may then bring items back.
+    pub has_taken_back: bool,
     /// The first damage of the journal, which costs an unknown number of items in addition.
     pub journal_damage: Option<StoreError>,
     /// The number of damaged places.
@@ -67,6 +70,7 @@ impl fmt::Display for Examination {
             None => "",
         };
         let what = match (self.is_loss_mixed, self.sightings_lost) {
+            _ if self.has_taken_back => format!("{lost} items, events, voids or erasures"),
             (true, _) => format!("{lost} items or events"),
             (false, 0) => format!("{lost} of {all} items"),
             (false, events) => format!("{events} events and {lost} of {all} items"),
@@ -101,6 +105,7 @@ pub(crate) fn examine_files(
     let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
+    found.has_taken_back = manifest.has_deletions;
     let mut intact = Intact::default();
     for entry in &manifest.runs {
         match Run::open(Arc::clone(files), entry.number, entry.keys) {
@@ -276,11 +281,14 @@ fn is_in_place(
 fn describe_lost(run: &Run, number: u64) -> String {
     let group = |block| run.index.begin(block).map(|(group, _)| group);
     let keys = run.index.keys_of(number);
-    let kind = match [number, number + 1].map(|it| group(it).is_none_or(GroupName::is_ids)) {
-        [true, _] => "items",
-        [false, false] => "events",
-        // The names begin anew with the ids, so they have no range.
-        [false, true] => return format!("it had {keys} items or events"),
+    let kind = match [number, number + 1].map(|it| group(it).map(GroupName::kind)) {
+        [None | Some(GroupKind::Ids), _] => "items",
+        [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => "events",
+        [Some(GroupKind::Voids), Some(GroupKind::Voids)] => "voids",
+        // The names begin anew with each kind, so they have no range.
+        [Some(GroupKind::Sightings), _] => return format!("it had {keys} items or events"),
+        [Some(GroupKind::Voids), _] => return format!("it had {keys} keys, voids among them"),
+        [Some(GroupKind::Mark), _] => return format!("it had {keys} keys, erasures among them"),
     };
     let name = |block| group(block).map(|group| group.tenant().as_str());
     let tenants = match (name(number), name(number + 1)) {

@@ -18,7 +18,7 @@ pub(super) struct Intact {
 pub(super) struct Loss {
     pub(super) items: u64,
     pub(super) sightings: u64,
-    /// Whether `items` may include sightings.
+    /// Whether `items` may include keys of other kinds.
     pub(super) is_mixed: bool,
 }
 
@@ -36,6 +36,8 @@ impl Intact {
         let keys = all.fold(0, u64::saturating_add).saturating_sub(self.keys);
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         let items = match manifest.is_dated && keys > 0 {
+            // Which of the intact ids it counts depends on marks, which may be lost.
+            true if manifest.has_deletions => None,
             true => checkpoint::read(files, number, commit, manifest.partitioning)
                 .map(|before| before.items().saturating_sub(self.items).min(keys))
                 .ok(),

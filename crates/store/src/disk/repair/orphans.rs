@@ -1,4 +1,4 @@
-//! Orphans: keys of any other kind than ids, whose id the store lacks.
+//! Orphans: sightings and voids whose id the store lacks.
 //!
 //! Invariant: it holds about as many keys as a memtable, however many the store has.
 //!
@@ -12,7 +12,7 @@ use crate::disk::run::lookup::Lookups;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::{StoreError, StoreReader};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{GroupKind, GroupName, ItemHash};
 
 /// A batch of ids that other keys need, once for each such key.
 #[derive(Default)]
@@ -20,7 +20,9 @@ pub(super) struct NeededIds(KeyBuffer);
 
 impl NeededIds {
     pub(super) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
-        self.0.push(&group.tenant().into(), hashes);
+        if group.kind() != GroupKind::Mark {
+            self.0.push(&group.tenant().into(), hashes);
+        }
     }
 
     pub(super) fn is_full(&self, options: &DiskOptions) -> bool {

@@ -16,7 +16,7 @@ use crate::disk::run::merge_iter::{MergeIter, Source};
 use crate::disk::run::writer::RunWriter;
 use crate::fs::vfs::Files;
 use crate::{CommittedState, StoreError};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{ErasedTenants, GroupName, ItemHash};
 
 /// A store that has no manifest yet.
 pub(super) struct Unfinished<'a> {
@@ -33,11 +33,16 @@ pub(super) struct Unfinished<'a> {
 impl Unfinished<'_> {
     /// Adds the ids that other keys need. Returns their number.
     pub(super) fn restore_ids(mut self, options: &DiskOptions) -> Result<u64, StoreError> {
-        let (copied, items) = (self.runs.len(), self.committed.items());
+        let (copied, ids) = (self.runs.len(), self.committed.totals.ids);
+        let mut erased = ErasedTenants::clone(self.committed.erased());
+        erased.extend(self.journaled.keys().filter_map(GroupName::erased));
         let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
         let (journaled, mut needed) = (self.journaled, NeededIds::default());
         let mut need = |group: &GroupName, hashes: &[ItemHash]| {
-            needed.push(group, hashes);
+            // A compaction may have dropped the ids of hidden keys.
+            if !erased.hides(group) {
+                needed.push(group, hashes);
+            }
             match needed.is_full(options) {
                 true => self.write_missing(&mut needed, copied),
                 false => Ok(()),
@@ -52,7 +57,7 @@ impl Unfinished<'_> {
             need(group, hashes)?;
         }
         self.write_missing(&mut needed, copied)?;
-        Ok(self.committed.items() - items)
+        Ok(self.committed.totals.ids - ids)
     }
 
     /// Writes the missing ids as a run, merged with smaller ones after the first `copied`.

@@ -28,7 +28,7 @@ use crate::disk::run::filters::Filters;
 use crate::disk::run::lookup::Lookups;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
-use crate::disk::run::{self, Run, block_at};
+use crate::disk::run::{self, Run, block_at, kinds};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
 use crate::state::epoch_file;
@@ -45,8 +45,11 @@ pub struct Salvaged {
     pub items_lost: u64,
     /// The number of sightings in damaged blocks.
     pub sightings_lost: u64,
-    /// Whether lost sightings count as lost items, because the checkpoint is damaged too.
+    /// Whether lost keys of all kinds count as lost items, because the checkpoint is damaged too or
+    /// the store has taken something back.
     pub is_loss_mixed: bool,
+    /// Whether the store has ever had a void or a mark. A loss may then bring items back.
+    pub has_taken_back: bool,
     /// The number of lost items that were restored from their other keys.
     pub items_restored: u64,
     /// The number of keys that were dropped because the store had their item twice.
@@ -108,7 +111,7 @@ pub(crate) fn salvage_files(
         }
     }
     let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
-    let items_doubled = copies.intact.items - committed.items();
+    let items_doubled = copies.intact.items - committed.totals.ids;
     let unfinished = Unfinished {
         files: to,
         filters: &filters,
@@ -118,12 +121,15 @@ pub(crate) fn salvage_files(
         next_number: &mut manifest.next_number,
     };
     let items_restored = unfinished.restore_ids(options)?;
+    committed.totals -= kinds::hidden(&copies.runs, committed.erased())?;
+    let has_taken_back = manifest.has_deletions;
     manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
     let position_lost = finish(&**from, &**to, manifest, committed, &journaled.position)?;
     Ok(Salvaged {
         items_lost: loss.items,
         sightings_lost: loss.sightings,
         is_loss_mixed: loss.is_mixed,
+        has_taken_back,
         items_restored,
         items_doubled,
         position_lost,
