@@ -16,4 +16,5 @@ mod memory;
 mod migrate;
 mod obsolete;
 mod salvage;
+mod taking_back;
 mod usage;
