@@ -35,8 +35,11 @@ pub enum Scope {
     Read,
     /// Read the state of the service and its metrics.
     Metrics,
-    /// All of these.
+    /// All other scopes.
     Admin,
+    /// Void ids, erase and reopen tenants, and purge. A release without this scope can't read a
+    /// file in which a key has it.
+    Delete,
 }
 
 /// How much a key may use in a second; without a number, as much as the service allows anybody.
@@ -91,6 +94,7 @@ impl Scope {
             Self::Read => "read",
             Self::Metrics => "metrics",
             Self::Admin => "admin",
+            Self::Delete => "delete",
         }
     }
 }
@@ -280,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_key_may_do_and_name_only_what_it_lists() {
-        let all = [Scope::Write, Scope::Read, Scope::Metrics];
+        let all = [Scope::Write, Scope::Read, Scope::Metrics, Scope::Delete];
         for scope in all {
             let one = key(&[scope], &[], &[]).expect("a key");
             let may = all.map(|other| one.may(other));
