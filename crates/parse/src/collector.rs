@@ -6,7 +6,7 @@ use serde::de::MapAccess;
 
 use crate::faults::{Faults, Place};
 use crate::json::{Raw, RawItem};
-use crate::{Invalid, Items, ParseError};
+use crate::{Items, ParseError, Rules};
 use headcount_model::{GroupedItems, TenantItems};
 
 /// What the elements of a body are: which fields they have, and where the valid ones are kept.
@@ -43,13 +43,13 @@ pub(crate) struct Collector<'r, S> {
 }
 
 impl<'r, S: Shape> Collector<'r, S> {
-    pub(crate) fn new(shape: S, items_max: usize, invalid: Invalid<'r>) -> Self {
+    pub(crate) fn new(shape: S, items_max: usize, rules: Rules<'r>) -> Self {
         Self {
             items_max,
             read: 0,
             has_too_many: false,
             shape,
-            faults: Faults::new(invalid),
+            faults: Faults::new(rules),
         }
     }
 

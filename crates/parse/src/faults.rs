@@ -5,8 +5,8 @@
 use std::fmt::Display;
 
 use crate::json::Field;
-use crate::{INVALID_ITEMS_MAX, Invalid, ItemError, ParseError};
-use headcount_model::NameError;
+use crate::{ERASED, INVALID_ITEMS_MAX, Invalid, ItemError, ParseError, Rules};
+use headcount_model::{CheckedTenant, ErasedTenants, NameError};
 
 /// Size of an error without its texts, in bytes: an estimate that is rather too large. The texts
 /// count twice, because they are kept once and written once.
@@ -47,15 +47,17 @@ pub(crate) struct Faults<'r> {
     errors: Vec<ItemError>,
     invalid_items: usize,
     invalid: Invalid<'r>,
+    erased: Option<&'r ErasedTenants>,
     lack_room: bool,
 }
 
 impl<'r> Faults<'r> {
-    pub(crate) fn new(invalid: Invalid<'r>) -> Self {
+    pub(crate) fn new(Rules { invalid, erased }: Rules<'r>) -> Self {
         Self {
             errors: Vec::new(),
             invalid_items: 0,
             invalid,
+            erased,
             lack_room: false,
         }
     }
@@ -111,6 +113,21 @@ impl<'r> Faults<'r> {
         value: Result<T, impl Display>,
     ) -> Option<T> {
         value.map_err(|why| self.of_field(place, name, &why)).ok()
+    }
+
+    /// Returns the tenant of a field, or adds the error that it is erased.
+    #[inline]
+    pub(crate) fn unless_erased<'i>(
+        &mut self,
+        place: Place,
+        name: &str,
+        tenant: CheckedTenant<'i>,
+    ) -> Option<CheckedTenant<'i>> {
+        if self.erased.is_some_and(|it| it.contains(tenant.as_str())) {
+            self.of_field(place, name, &ERASED);
+            return None;
+        }
+        Some(tenant)
     }
 
     /// Adds the error of a field. `why` continues its name.

@@ -49,7 +49,7 @@ impl ItemFields<'_> {
     ) -> Option<(CheckedTenant<'_>, &str)> {
         let id = faults.field(place, "id", &self.id, |id| check_item_id(id).map(|()| id));
         let tenant = faults.field(place, "tenant", &self.tenant, CheckedTenant::new);
-        tenant.zip(id)
+        faults.unless_erased(place, "tenant", tenant?).zip(id)
     }
 }
 

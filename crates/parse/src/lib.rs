@@ -32,12 +32,15 @@ use crate::collector::{Collector, Shape};
 use crate::event::EventShape;
 use crate::item::ItemShape;
 use crate::json::{BodySeed, ItemSeed, Raw, read_unpaired, unpaired_item};
-use headcount_model::{BYTE_ORDER_MARK, GroupedItems, Quarter};
+use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
-pub use crate::cloud_event::binary::{is_attribute_header, parse_binary};
+pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
+
+/// What is wrong with an erased tenant. It continues the name of the field.
+pub const ERASED: &str = "is erased, and takes no items, events or voids";
 
 /// The format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +71,21 @@ pub enum Invalid<'r> {
     /// The valid items are returned, with the errors of the others. The function is called before
     /// each error is kept, and returns whether there is room for that many bytes.
     IsLeftOut(&'r mut dyn FnMut(usize) -> bool),
+}
+
+/// What the caller decides about invalid items.
+pub struct Rules<'r> {
+    /// How they are handled.
+    pub invalid: Invalid<'r>,
+    /// Tenants whose items are invalid. That costs a search for each item.
+    pub erased: Option<&'r ErasedTenants>,
+}
+
+impl<'r> From<Invalid<'r>> for Rules<'r> {
+    fn from(invalid: Invalid<'r>) -> Self {
+        let erased = None;
+        Self { invalid, erased }
+    }
 }
 
 /// An error of one item.
@@ -145,7 +163,20 @@ pub fn parse(
     items_max: usize,
     invalid: Invalid<'_>,
 ) -> Result<Items, ParseError> {
-    let collector = Collector::new(ItemShape::new(None), items_max, invalid);
+    parse_by(format, body, items_max, invalid.into())
+}
+
+/// Like [`parse`], with all [`Rules`].
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_by(
+    format: Format,
+    body: &[u8],
+    items_max: usize,
+    rules: Rules<'_>,
+) -> Result<Items, ParseError> {
+    let collector = Collector::new(ItemShape::new(None), items_max, rules);
     read(format, body, collector)
 }
 
@@ -161,18 +192,32 @@ pub fn parse_dated(
     items_max: usize,
     invalid: Invalid<'_>,
 ) -> Result<Items, ParseError> {
+    parse_dated_by(dated, now, body, items_max, invalid.into())
+}
+
+/// Like [`parse_dated`], with all [`Rules`].
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_dated_by(
+    dated: Dated,
+    now: i64,
+    body: &[u8],
+    items_max: usize,
+    rules: Rules<'_>,
+) -> Result<Items, ParseError> {
     match dated {
         Dated::Items(format) => {
             let shape = ItemShape::new(Some(Quarter::nearest(now)));
-            read(format, body, Collector::new(shape, items_max, invalid))
+            read(format, body, Collector::new(shape, items_max, rules))
         }
         Dated::Events(format) => {
             let shape = EventShape::new(now);
-            read(format, body, Collector::new(shape, items_max, invalid))
+            read(format, body, Collector::new(shape, items_max, rules))
         }
         Dated::CloudEvent | Dated::CloudEventBatch => {
             cloud_event::check_mode(dated == Dated::CloudEventBatch, body)?;
-            let collector = Collector::new(CloudEventShape::new(now), items_max, invalid);
+            let collector = Collector::new(CloudEventShape::new(now), items_max, rules);
             read(Format::Json, body, collector)
         }
     }

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use super::{Attribute, Attributes, CloudEventShape, Fault, Name};
 use crate::collector::Collector;
 use crate::json::{FieldName, RawItem};
-use crate::{Invalid, Items, ParseError};
+use crate::{Invalid, Items, ParseError, Rules};
 use headcount_model::is_percent_encoded;
 
 fn name_of(header: &str) -> Option<Name> {
@@ -33,13 +33,25 @@ pub fn parse_binary(
     now: i64,
     invalid: Invalid<'_>,
 ) -> Result<Items, ParseError> {
+    parse_binary_by(headers, now, invalid.into())
+}
+
+/// Like [`parse_binary`], with all [`Rules`].
+///
+/// # Errors
+/// As for [`parse_binary`].
+pub fn parse_binary_by(
+    headers: &mut dyn Iterator<Item = (&str, &[u8])>,
+    now: i64,
+    rules: Rules<'_>,
+) -> Result<Items, ParseError> {
     let mut attributes = Attributes::default();
     for (name, value) in headers {
         if let Some(name) = name_of(name) {
             attributes.set(name, decoded(value));
         }
     }
-    let mut collector = Collector::new(CloudEventShape::new(now), 1, invalid);
+    let mut collector = Collector::new(CloudEventShape::new(now), 1, rules);
     collector.take(0, None, &RawItem::Object(attributes));
     collector.finish()
 }

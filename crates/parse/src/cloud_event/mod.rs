@@ -231,6 +231,7 @@ impl Shape for CloudEventShape {
         let id = id.and_then(|id| source.map(|source| self.join(source, id)).transpose());
         let id = faults.checked(place, "id", id).flatten();
         let tenant = faults.checked(place, "subject", event.tenant());
+        let tenant = tenant.and_then(|tenant| faults.unless_erased(place, "subject", tenant));
         let quarter = faults.checked(place, "time", event.quarter(self.now));
         if !matches!(event.text(Name::Value), Err(Fault::Missing)) {
             return faults.of_field(place, "value", &NOT_SUMMED);
