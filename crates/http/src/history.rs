@@ -1,6 +1,6 @@
 //! What the dashboard shows: the last event, and the last hour of a node for its charts.
 //!
-//! Invariant: memory is bounded, and a rate is never negative, whatever restarts.
+//! Invariant: memory is bounded, and a rate is never negative, whatever restarts or is taken back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -25,11 +25,20 @@ pub(crate) struct Reading {
     posted: f64,
     /// Items that are counted, over all tenants; none if no counter of a partition answered.
     pub(crate) items: Option<u64>,
-    /// Each counter that answered, with its partition and the number of its duplicates since it
-    /// started.
-    duplicates: Vec<(Option<Partition>, String, u64)>,
+    /// Each counter that answered.
+    counters: Vec<CounterReading>,
     /// The histogram of appends: upper bounds in seconds, and the number of appends up to each.
     appends: Vec<(f64, f64)>,
+}
+
+/// The values of a counter at one moment.
+#[derive(Debug, Clone)]
+struct CounterReading {
+    partition: Option<Partition>,
+    name: String,
+    items: u64,
+    /// Since it started.
+    duplicates: u64,
 }
 
 /// What happened between two readings. Rates are per second.
@@ -39,7 +48,7 @@ pub(crate) struct Point {
     pub(crate) time_ms: u64,
     /// Items in posts that this node acknowledged, with duplicates.
     posted: f64,
-    /// Ids that were counted for the first time, whichever node got them.
+    /// Ids that were counted for the first time, whichever node got them, less those taken back.
     new: f64,
     /// Items that had been counted before, whichever node got them.
     duplicates: f64,
@@ -83,13 +92,19 @@ impl Reading {
         });
         let items = counters.clone();
         let items = items.map(|(of, status)| (of, status.map(|status| status.items)));
+        let counters = counters.filter_map(|(partition, status)| {
+            status.map(|status| CounterReading {
+                partition,
+                name: status.name.clone(),
+                items: status.items,
+                duplicates: status.duplicates,
+            })
+        });
         Self {
             at,
             posted: posted.sum(),
             items: over_partitions(items),
-            duplicates: counters
-                .filter_map(|(of, status)| Some((of, status?.name.clone(), status?.duplicates)))
-                .collect(),
+            counters: counters.collect(),
             appends: buckets.collect(),
         }
     }
@@ -106,20 +121,26 @@ impl Reading {
             .collect();
         let items = self.items.zip(before.items);
         let new = items.map(|(now, before)| now.saturating_sub(before));
-        // One that restarted begins at 0.
-        let duplicates = self.duplicates.iter().filter_map(|(of, name, now)| {
-            let mut before = before.duplicates.iter();
-            let (.., before) = before.find(|(_, other, _)| other == name)?;
-            Some((*of, Some(now.checked_sub(*before)?)))
-        });
+        // A counter that returns may have items that were taken back meanwhile: they are not new.
+        let new = new.min(self.growth(before, |counter| counter.items));
+        let duplicates = self.growth(before, |counter| counter.duplicates);
         Point {
             time_ms,
             posted: (self.posted - before.posted).max(0.0) / seconds,
             new: new.unwrap_or(0) as f64 / seconds,
-            duplicates: over_partitions(duplicates).unwrap_or(0) as f64 / seconds,
+            duplicates: duplicates.unwrap_or(0) as f64 / seconds,
             append_p50_ms: quantile_ms(&appends, 0.5),
             append_p99_ms: quantile_ms(&appends, 0.99),
         }
+    }
+
+    /// How much a value has grown, by the counters of both readings at which it has not fallen.
+    fn growth(&self, before: &Self, value: fn(&CounterReading) -> u64) -> Option<u64> {
+        over_partitions(self.counters.iter().filter_map(|now| {
+            let mut before = before.counters.iter();
+            let before = before.find(|it| it.partition == now.partition && it.name == now.name)?;
+            Some((now.partition, Some(value(now).checked_sub(value(before))?)))
+        }))
     }
 }
 
@@ -225,6 +246,25 @@ mod tests {
         let restarted = first.since(&second, 6);
         assert_eq!((restarted.posted, restarted.new), (0.0, 0.0));
         assert_eq!(second.since(&second, 7).append_p99_ms, None);
+    }
+
+    #[test]
+    fn what_is_taken_back_makes_no_rate() {
+        let begun = Instant::now();
+        let reading = |second: u64, items: &[u64]| {
+            let status = |(name, &items): (&str, &u64)| Status {
+                name: name.to_owned(),
+                items,
+                ..Status::default()
+            };
+            let counters: Vec<_> = ["c1", "c2"].into_iter().zip(items).map(status).collect();
+            let at = begun + Duration::from_secs(second);
+            Reading::new(at, counters.iter().map(|it| (None, Some(it))), "")
+        };
+        let (full, erased) = (reading(0, &[900]), reading(1, &[10]));
+        assert_eq!(erased.since(&full, 1).new, 0.0);
+        let outdated_returns = reading(2, &[15, 900]);
+        assert_eq!(outdated_returns.since(&erased, 2).new, 5.0);
     }
 
     #[test]
