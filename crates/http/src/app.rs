@@ -109,6 +109,12 @@ impl App {
         Self { keys, ..self }
     }
 
+    /// Whether a tenant is erased, by all that reads have shown so far.
+    pub(crate) async fn is_erased(&self, tenant: &str) -> bool {
+        let erased = self.coordinator.learn_erased().await;
+        erased.is_some_and(|erased| erased.contains(tenant))
+    }
+
     /// Creates a JSON response that may be large: a client that does not take it holds memory.
     pub(crate) fn large_answer(
         &self,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use headcount_coordinator::{ReadError, WriteError};
+use headcount_coordinator::{EraseError, ReadError, WriteError};
 use headcount_parse::{ItemError, ParseError};
 use headcount_telemetry as telemetry;
 
@@ -97,7 +97,10 @@ problems! {
     no_such_path: 404 "not-found", "The path does not exist";
     method_not_allowed: 405 "method-not-allowed", "The method is not allowed here";
     request_timeout: 408 "request-timeout", "The body was not received in time";
+    in_cluster: 409 "in-cluster", "A cluster can't reopen a tenant";
     loss_refused: 409 "loss-refused", "The loss can't be accepted";
+    reopening: 409 "reopening", "The tenant is being reopened";
+    too_many_erased: 409 "too-many-erased", "The limit of erased tenants is reached";
     batch_too_large: 413 "batch-too-large", "The broker's message size limit is exceeded";
     too_large: 413 "body-too-large", "The body is too large";
     too_many_items: 413 "too-many-items", "The body has too many items";
@@ -121,6 +124,7 @@ problems! {
     older_counter: 503 "older-counter", "A node must be upgraded";
     outcome_unknown: 503 "outcome-unknown", "The outcome is unknown";
     overloaded: 503 "overloaded", "A limit of waiting requests is reached";
+    purge_failed: 503 "purge-failed", "The purge failed";
     store_unreadable: 503 "store-unreadable", "The counter's store can't be read";
 }
 
@@ -176,6 +180,18 @@ impl Problem {
         Self {
             header: Some(Box::new((header::ACCEPT_ENCODING, ENCODINGS.to_owned()))),
             ..Self::unsupported_media_type(detail)
+        }
+    }
+
+    /// The problem of a write that has no items.
+    pub(crate) fn of_change(error: WriteError) -> Self {
+        let detail = format!("The request was not completed: {error}. It is safe to resend it.");
+        match error {
+            WriteError::OlderCounter(_) | WriteError::FormatUnknown => error.into(),
+            _ => Self {
+                detail,
+                ..error.into()
+            },
         }
     }
 
@@ -276,6 +292,27 @@ impl From<WriteError> for Problem {
                     "The items may count or not: {error}. Resend them; no item counts twice."
                 ))
             }
+        }
+    }
+}
+
+impl From<EraseError> for Problem {
+    fn from(error: EraseError) -> Self {
+        match error {
+            EraseError::Write(error) => Self::of_change(error),
+            EraseError::TooMany => Self::too_many_erased(format!(
+                "Nothing was erased: {error}. Void the tenant's ids instead or, on a service that \
+                 runs alone, reopen other names."
+            )),
+            EraseError::Reopening => Self::reopening(
+                "An earlier request to reopen the tenant has not ended. Resend this one later.",
+            ),
+            EraseError::InCluster => Self::in_cluster(format!(
+                "Nothing was changed: {error}. Use another name for the tenant."
+            )),
+            EraseError::Purge(why) => Self::purge_failed(format!(
+                "The tenant stays erased: {why}. Remove the cause, then resend the request."
+            )),
         }
     }
 }

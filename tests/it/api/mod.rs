@@ -8,6 +8,7 @@ pub(crate) mod edge;
 pub(crate) mod events;
 pub(crate) mod limits;
 pub(crate) mod reads;
+pub(crate) mod taking_back;
 pub(crate) mod usage;
 pub(crate) mod waiting;
 
@@ -204,7 +205,9 @@ async fn names_are_percent_decoded_and_compared_byte_for_byte() {
             .await;
         assert_eq!(
             item.json,
-            json!({"tenant": tenant, "id": "an id/ü", "counted": true, "exact": true})
+            json!({
+                "tenant": tenant, "id": "an id/ü", "counted": true, "voided": false, "exact": true
+            })
         );
     }
     assert_eq!(node.count("a").await, 0);

@@ -38,7 +38,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 26] = [
+const ANSWERS: [(&str, &str, &str); 33] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -49,6 +49,13 @@ const ANSWERS: [(&str, &str, &str); 26] = [
     ("GET", "/usage?from=2025-05-01", "kkkks.s..."),
     ("GET", "/tenants", "kkkks.s..."),
     ("GET", "/tenants/growing", "kkkks.s.ss"),
+    ("POST", "/voids", "kkkksss.ss"),
+    ("DELETE", "/items/eu-1/ids/5", "kkkksss.ss"),
+    ("DELETE", "/tenants/eu-1?dry_run=true", "kkkksss.ss"),
+    ("DELETE", "/tenants/growing", "kkkksss.ss"),
+    ("POST", "/tenants/eu-1/reopen", "kkkksss.ss"),
+    ("POST", "/purge", "kkkksss.ss"),
+    ("GET", "/purge", "kkkksss.ss"),
     ("GET", "/counters", "kkkkss..ss"),
     ("GET", "/metrics", "kkkkss..ss"),
     ("GET", "/healthz", ".........."),
@@ -129,13 +136,14 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
 
 /// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
 /// `tests/cluster/security/locked.rs` has those between nodes.
-const CHECKED_OTHERWISE: [&str; 13] = [
+const CHECKED_OTHERWISE: [&str; 14] = [
     "/docs/{*path}",
     "/dashboard/{name}",
     "BACKUP_PATH",
     "BACKUP_PLAN_PATH",
     "CONTAINS_PATH",
     "COUNTS_PATH",
+    "ERASURE_PATH",
     "GROWTH_PATH",
     "LIST_PATH",
     "LOSS_PATH",

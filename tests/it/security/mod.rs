@@ -5,4 +5,5 @@
 pub(crate) mod hostile;
 pub(crate) mod keys;
 pub(crate) mod strangers;
+pub(crate) mod taking_back;
 pub(crate) mod tls;

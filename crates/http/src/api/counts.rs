@@ -44,8 +44,12 @@ pub(crate) struct TenantText(String);
 pub(crate) struct CountAnswer<'t> {
     /// The tenant.
     tenant: &'t str,
-    /// The number of distinct ids that were accepted for the tenant; 0 for an unknown tenant.
+    /// The number of distinct ids that were accepted and are not voided; 0 for an unknown tenant.
     count: u64,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
     /// Whether the count includes everything that the read requires.
     exact: bool,
     /// Only with several partitions: those whose items are not included, because none of the
@@ -60,8 +64,12 @@ pub(crate) struct CountAnswer<'t> {
 pub(crate) struct TenantCount {
     /// The name of the tenant.
     pub tenant: String,
-    /// The number of distinct ids that were accepted for the tenant.
+    /// The number of distinct ids that were accepted and are not voided.
     pub count: u64,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
 }
 
 /// The counts of several tenants, all read at one moment (in each partition, if there are several).
@@ -112,23 +120,12 @@ where
     caller.read(options, read)
 }
 
-/// Returns the count of a tenant: the number of distinct ids that were accepted for it.
+/// Returns the count of a tenant: the number of distinct ids that were accepted, less its voids.
 #[utoipa::path(
     get,
     path = COUNT_ROUTE,
     tag = "counts",
-    params(
-        (
-            "tenant" = String,
-            Path,
-            description = "The tenant, percent-encoded.",
-            min_length = 1,
-            max_length = 256,
-            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-            example = "asd",
-        ),
-        super::ReadParams,
-    ),
+    params(super::TenantParam, super::ReadParams),
     responses(
         (status = 200, description = "The count of the tenant.", body = CountAnswer),
         super::ReadProblems,
@@ -154,9 +151,12 @@ pub(crate) async fn count(
 ) -> Result<Whole, Problem> {
     let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
     let (_, read) = read(app, caller, query, COUNT_PARAMS, tenant).await?;
+    let count = read.value.first().copied().unwrap_or(0);
+    let erased = count == 0 && app.is_erased(name).await;
     let answer = CountAnswer {
         tenant: name,
-        count: read.value.first().copied().unwrap_or(0),
+        count,
+        erased,
         exact: read.exact,
         missing_partitions: read.missing,
     };
@@ -220,10 +220,18 @@ pub(crate) async fn get_counts(
         Ok(CountsQuery(tenants))
     };
     let (CountsQuery(tenants), read) = read(&app, &caller, &query, COUNTS_PARAMS, tenants).await?;
+    let erased = match read.value.contains(&0) {
+        true => app.coordinator.learn_erased().await,
+        false => None,
+    };
     let counts = tenants.iter().zip(read.value);
+    let counts = counts.map(|(name, count)| TenantCount {
+        erased: count == 0 && erased.as_ref().is_some_and(|it| it.hides(name)),
+        ..row(name, count)
+    });
     let missing_partitions = read.missing;
     let answer = CountsAnswer {
-        counts: counts.map(|(name, count)| row(name, count)).collect(),
+        counts: counts.collect(),
         exact: read.exact,
         missing_partitions,
     };
@@ -234,5 +242,6 @@ pub(crate) fn row(name: &TenantName, count: u64) -> TenantCount {
     TenantCount {
         tenant: name.to_string(),
         count,
+        erased: false,
     }
 }

@@ -37,6 +37,7 @@ use crate::response::JSON;
     tags(
         (name = "items", description = "Post items and events, and look up an item"),
         (name = "counts", description = "Counts of tenants"),
+        (name = "taking back", description = "Void ids and erase tenants, with the scope delete"),
         (name = "operation", description = "State of the service"),
     ),
 )]
@@ -114,8 +115,8 @@ mod tests {
     use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ITEM_PARAMS, POST_PARAMS, READY_PARAMS,
-        TENANTS_PARAMS, USAGE_PARAMS,
+        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, ITEM_PARAMS, POST_PARAMS,
+        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -132,7 +133,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 13);
+        assert_eq!(paths.len(), 17);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -144,9 +145,12 @@ mod tests {
     fn the_parameters_that_are_described_are_those_that_are_taken() {
         let description: Value = description();
         let paths = description["paths"].as_object().expect("paths");
-        for (path, operations) in paths {
-            let operation = operations.as_object().and_then(|of| of.values().next());
-            let parameters = operation.expect("one")["parameters"].as_array();
+        let operations = paths.iter().flat_map(|(path, operations)| {
+            let operations = operations.as_object().expect("methods").iter();
+            operations.map(move |(method, operation)| (path, method, operation))
+        });
+        for (path, method, operation) in operations {
+            let parameters = operation["parameters"].as_array();
             let mut described: Vec<_> = parameters
                 .into_iter()
                 .flatten()
@@ -154,11 +158,12 @@ mod tests {
                 .filter_map(|parameter| parameter["name"].as_str())
                 .collect();
             let taken = match path.as_str() {
-                "/items" | "/events" => POST_PARAMS,
+                "/items" | "/events" | "/voids" => POST_PARAMS,
                 "/items/{tenant}/usage" => USAGE_PARAMS,
                 "/usage" => ALL_USAGE_PARAMS,
                 "/items/{tenant}/count" => COUNT_PARAMS,
-                "/items/{tenant}/ids/{id}" => ITEM_PARAMS,
+                "/items/{tenant}/ids/{id}" if method == "get" => ITEM_PARAMS,
+                "/tenants/{tenant}" | "/tenants/growing" if method == "delete" => ERASE_PARAMS,
                 "/counts" => COUNTS_PARAMS,
                 "/tenants" => TENANTS_PARAMS,
                 "/readyz" => READY_PARAMS,
@@ -167,7 +172,7 @@ mod tests {
             let mut taken = taken.to_vec();
             described.sort_unstable();
             taken.sort_unstable();
-            assert_eq!(described, taken, "{path}");
+            assert_eq!(described, taken, "{method} {path}");
         }
     }
 }

@@ -17,9 +17,8 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
-use crate::request::params::{ITEM_PARAMS, PathParams, QueryParams};
+use crate::request::params::{ITEM_PARAMS, PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
-use headcount_model::{ItemHash, check_item_id};
 use headcount_rpc::ContainsQuery;
 
 /// The route of posts of items.
@@ -45,7 +44,7 @@ pub(super) enum PostProblems {
         content_type = PROBLEM_JSON,
     )]
     Unsupported(Problem),
-    /// Some items are invalid. No items were accepted.
+    /// Some items are invalid, or their tenant is erased. No items were accepted.
     #[response(status = 422, content_type = PROBLEM_JSON, example = json!({
         "type": "urn:headcount:problem:invalid-items",
         "title": "Some items are not valid",
@@ -71,7 +70,13 @@ pub(super) enum PostProblems {
 
 /// Whether an item is counted.
 #[derive(Debug, Serialize, ToSchema)]
-#[schema(example = json!({"tenant": "asd", "id": "5", "counted": true, "exact": true}))]
+#[schema(example = json!({
+    "tenant": "asd",
+    "id": "5",
+    "counted": true,
+    "voided": false,
+    "exact": true,
+}))]
 pub(crate) struct ItemAnswer {
     /// The tenant of the item.
     tenant: String,
@@ -79,6 +84,12 @@ pub(crate) struct ItemAnswer {
     id: String,
     /// Whether the item is counted.
     counted: bool,
+    /// Whether the id is voided: then it is not counted, even if it is posted again.
+    voided: bool,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
 }
@@ -142,27 +153,7 @@ pub(crate) async fn post_items(
     get,
     path = "/items/{tenant}/ids/{id}",
     tag = "items",
-    params(
-        (
-            "tenant" = String,
-            Path,
-            description = "The tenant, percent-encoded.",
-            min_length = 1,
-            max_length = 256,
-            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-            example = "asd",
-        ),
-        (
-            "id" = String,
-            Path,
-            description = "The item's id, percent-encoded.",
-            min_length = 1,
-            max_length = 512,
-            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-            example = "5",
-        ),
-        super::ReadParams,
-    ),
+    params(super::TenantParam, super::IdParam, super::ReadParams),
     responses(
         (status = 200, description = "Whether the item is counted.", body = ItemAnswer),
         super::ReadProblems,
@@ -177,16 +168,17 @@ pub(crate) async fn get_item(
 ) -> Result<Whole, Problem> {
     let item = || {
         let tenant = grant.tenant(&name)?;
-        check_item_id(&id)
-            .map_err(|error| Problem::invalid_parameter(format!("The id {error}.")))?;
-        let hash = ItemHash::of_id(&id);
+        let hash = item_hash(&id)?;
         Ok(ContainsQuery { tenant, hash })
     };
     let (_, read) = counts::read(&app, &caller, &query, ITEM_PARAMS, item).await?;
+    let erased = !read.value && app.is_erased(&name).await;
     Ok(json(&ItemAnswer {
         tenant: name,
         id,
         counted: read.value,
+        voided: read.voided,
+        erased,
         exact: read.exact,
     }))
 }

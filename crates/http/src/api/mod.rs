@@ -5,6 +5,7 @@
 pub(crate) mod counters;
 pub(crate) mod counts;
 pub(crate) mod docs;
+pub(crate) mod erasure;
 pub(crate) mod event_schema;
 pub(crate) mod events;
 pub(crate) mod gauges;
@@ -14,8 +15,11 @@ pub(crate) mod item_schema;
 pub(crate) mod items;
 pub(crate) mod loss;
 pub(crate) mod post;
+pub(crate) mod purge;
 pub(crate) mod tenants;
 pub(crate) mod usage;
+mod validity;
+pub(crate) mod voids;
 
 use std::sync::Arc;
 
@@ -58,6 +62,48 @@ pub(crate) enum KeyProblems {
     Limited(Problem),
 }
 
+/// The problems with which a change that has no body can be answered.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum ChangeProblems {
+    /// A parameter is invalid.
+    #[response(status = 400, content_type = PROBLEM_JSON)]
+    Invalid(Problem),
+    /// The request was rejected, has failed, or its outcome is unknown. Send it again.
+    #[response(status = 503, content_type = PROBLEM_JSON)]
+    Unavailable(Problem),
+}
+
+/// The tenant in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct TenantParam {
+    /// The tenant, percent-encoded.
+    #[param(
+        min_length = 1,
+        max_length = 256,
+        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+        example = "asd"
+    )]
+    tenant: String,
+}
+
+/// The id in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct IdParam {
+    /// The item's id, percent-encoded.
+    #[param(
+        min_length = 1,
+        max_length = 512,
+        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+        example = "5"
+    )]
+    id: String,
+}
+
 /// The options of a read.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -66,8 +112,8 @@ pub(crate) enum KeyProblems {
     reason = "used only for the OpenAPI description; `options` parses the parameters"
 )]
 pub(crate) struct ReadParams {
-    /// The `token` of a response to `POST /items` or `POST /events`. An exact answer includes the
-    /// items of that request.
+    /// The `token` of a response to a post, a void or an erasure. An exact answer includes the
+    /// effect of that request.
     #[param(nullable = false, min_length = 28, pattern = "^[A-Za-z0-9_-]+$")]
     after: Option<String>,
     /// What an answer must include to be exact. `session` (default): every item that this
@@ -99,13 +145,17 @@ pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
     OpenApiRouter::with_openapi(docs::Description::openapi())
         .routes(routes!(items::post_items))
         .routes(routes!(events::post_events))
-        .routes(routes!(items::get_item))
+        .routes(routes!(items::get_item, voids::void_item))
+        .routes(routes!(voids::post_voids))
         .routes(routes!(counts::get_count))
         .routes(routes!(counts::get_counts))
         .routes(routes!(tenants::get_tenants))
         .routes(routes!(usage::get_usage))
         .routes(routes!(usage::get_all_usage))
-        .routes(routes!(growth::get_growing))
+        .routes(routes!(growth::get_growing, erasure::erase_growing))
+        .routes(routes!(erasure::erase_tenant))
+        .routes(routes!(erasure::reopen_tenant))
+        .routes(routes!(purge::post_purge, purge::get_purge))
         .routes(routes!(counters::get_counters))
         .routes(routes!(health::healthz))
         .routes(routes!(health::readyz))

@@ -1,4 +1,4 @@
-//! What `POST /items` and `POST /events` share: from the body to the answer.
+//! What `POST /items`, `POST /events` and `POST /voids` share: from the body to the answer.
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
@@ -10,17 +10,20 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::validity::Validity;
 use crate::app::App;
 use crate::body::decompress::unpack;
 use crate::body::media::{self, EventMedia, Packing};
-use crate::body::memory_budget::{BodyPermit, Client};
+use crate::body::memory_budget::BodyPermit;
 use crate::body::sniff;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::params::{POST_PARAMS, QueryParams};
 use crate::response::{Whole, whole};
 use headcount_model::Token;
-use headcount_parse::{Dated, Format, Invalid, ItemError, Items, parse, parse_binary, parse_dated};
+use headcount_parse::{
+    Dated, Format, ItemError, Items, Rules, parse_binary_by, parse_by, parse_dated_by,
+};
 use headcount_runtime::clock::now_ms;
 
 /// Maximum size of a body that is parsed on the thread that received it, in bytes. A longer one
@@ -40,7 +43,7 @@ pub(crate) struct Accepted {
     accepted: usize,
     /// The number of items that were counted for the first time. If concurrent requests contain the
     /// same new id, only one of them reports it as new. Absent with RabbitMQ, where the number is
-    /// not known when the response is sent, and for an API key that may not read.
+    /// not known when the response is sent, for voids, and for an API key that may not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     new: Option<u64>,
@@ -55,11 +58,24 @@ pub(crate) struct Accepted {
     errors: Option<Vec<ItemError>>,
 }
 
+impl Accepted {
+    /// The response to the void of one id.
+    pub(super) fn one(token: Token) -> Self {
+        Self {
+            accepted: 1,
+            new: None,
+            token: Some(token),
+            errors: None,
+        }
+    }
+}
+
 /// The route that a post was sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Posted {
     Items,
     Events,
+    Voids,
 }
 
 /// What a body has.
@@ -70,11 +86,10 @@ enum Content {
 }
 
 /// How a body is parsed.
-#[derive(Clone, Copy)]
 struct ParseOptions {
     content: Content,
     packing: Option<Packing>,
-    partial: bool,
+    validity: Validity,
     items_max: usize,
 }
 
@@ -97,7 +112,7 @@ where
 {
     // A key that is over its limit must not cost the parsing of a body.
     grant.take_items(0)?;
-    let asked = (grant.client(), posted, partial);
+    let asked = (grant, posted, partial);
     let (items, permit) = receive_items(app, asked, &mut headers, body).await?;
     // The key may have been revoked while the body arrived.
     if !grant.is_valid(&app.keys) {
@@ -107,7 +122,11 @@ where
     grant.take_items(items.count)?;
     // The coordinator has its own limit for what waits.
     let held = (!items.left_out.is_empty()).then_some(permit);
-    let written = app.coordinator.write(items.tenants).await;
+    let groups = match posted {
+        Posted::Items | Posted::Events => items.tenants,
+        Posted::Voids => items.tenants.into_voids(),
+    };
+    let written = app.coordinator.write(groups).await;
     let receipt = written.inspect_err(|error| {
         if error.is_rejection() {
             grant.give_back(items.count);
@@ -116,7 +135,9 @@ where
     let answer = Accepted {
         accepted: items.count,
         // It tells whether ids were counted before.
-        new: receipt.new.filter(|_| grant.may_read()),
+        new: receipt
+            .new
+            .filter(|_| posted != Posted::Voids && grant.may_read()),
         token: (!partial || items.count > 0).then_some(receipt.token),
         errors: partial.then_some(items.left_out),
     };
@@ -134,7 +155,7 @@ where
 /// dropped. So they are dropped before the items wait.
 async fn receive_items<B>(
     app: &App,
-    (client, posted, partial): (Client, Posted, bool),
+    (grant, posted, partial): (&Grant, Posted, bool),
     headers: &mut HeaderMap,
     body: B,
 ) -> Result<(Items, BodyPermit), Problem>
@@ -142,16 +163,18 @@ where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin,
 {
     let declared = declared(posted, app.dates_items, headers)?;
+    let client = grant.client();
     let (body, mut permit) = app.bodies.receive(client, body).await?;
+    let validity = Validity::now(app, grant, partial);
     let Some((content, packing)) = declared else {
-        let event = of_headers(headers, partial, &mut permit);
+        let event = validity.apply(&mut permit, |rules| of_headers(headers, rules));
         headers.clear();
         return Ok((event?, permit));
     };
     let options = ParseOptions {
         content,
         packing,
-        partial,
+        validity,
         items_max: app.limits.items_max,
     };
     headers.clear();
@@ -197,8 +220,8 @@ fn declared(
     headers: &HeaderMap,
 ) -> Result<Option<(Content, Option<Packing>)>, Problem> {
     Ok(match posted {
-        Posted::Items => match media::of(headers)? {
-            (format, packing) if dates_items => {
+        Posted::Items | Posted::Voids => match media::of(headers)? {
+            (format, packing) if dates_items && posted == Posted::Items => {
                 Some((Content::Dated(Dated::Items(format)), packing))
             }
             (format, packing) => Some((Content::Items(format), packing)),
@@ -211,12 +234,15 @@ fn declared(
 }
 
 impl ParseOptions {
-    fn parse(self, body: &[u8], permit: &mut BodyPermit) -> Result<Items, Problem> {
-        let mut has_room = |bytes| permit.take(bytes);
-        let invalid = invalid(self.partial, &mut has_room);
+    fn parse(&self, body: &[u8], permit: &mut BodyPermit) -> Result<Items, Problem> {
+        self.validity
+            .apply(permit, |rules| self.parse_by(body, rules))
+    }
+
+    fn parse_by(&self, body: &[u8], rules: Rules<'_>) -> Result<Items, Problem> {
         let parsed = match self.content {
-            Content::Items(format) => parse(format, body, self.items_max, invalid),
-            Content::Dated(dated) => parse_dated(dated, now(), body, self.items_max, invalid),
+            Content::Items(format) => parse_by(format, body, self.items_max, rules),
+            Content::Dated(dated) => parse_dated_by(dated, now(), body, self.items_max, rules),
         };
         match (parsed, self.content) {
             (Ok(items), _) if items.left_out.is_empty() => Ok(items),
@@ -232,27 +258,11 @@ impl ParseOptions {
 }
 
 /// Reads a CloudEvent in binary mode. Its body is its data, which does not count.
-fn of_headers(
-    headers: &HeaderMap,
-    partial: bool,
-    permit: &mut BodyPermit,
-) -> Result<Items, Problem> {
-    let mut has_room = |bytes| permit.take(bytes);
+fn of_headers(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
     let mut headers = headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_bytes()));
-    Ok(parse_binary(
-        &mut headers,
-        now(),
-        invalid(partial, &mut has_room),
-    )?)
-}
-
-fn invalid(partial: bool, has_room: &mut dyn FnMut(usize) -> bool) -> Invalid<'_> {
-    match partial {
-        true => Invalid::IsLeftOut(has_room),
-        false => Invalid::RefusesAll,
-    }
+    Ok(parse_binary_by(&mut headers, now(), rules)?)
 }
 
 /// The Unix time, in seconds.

@@ -105,6 +105,10 @@ pub(crate) struct UsageAnswer<'a> {
     tz: &'a str,
     /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
     total: u64,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
     /// All buckets in order, also those without ids.
     buckets: Vec<Bucket<'a>>,
     /// Whether the answer includes everything that the read requires.
@@ -156,19 +160,7 @@ pub(crate) struct UsagePage<'a> {
     get,
     path = "/items/{tenant}/usage",
     tag = "counts",
-    params(
-        (
-            "tenant" = String,
-            Path,
-            description = "The tenant, percent-encoded.",
-            min_length = 1,
-            max_length = 256,
-            pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-            example = "asd",
-        ),
-        PeriodParams,
-        super::ReadParams,
-    ),
+    params(super::TenantParam, PeriodParams, super::ReadParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
         super::ReadProblems,
@@ -191,12 +183,14 @@ pub(crate) async fn get_usage(
         .value
         .pop()
         .unwrap_or_else(|| Usage::none(query.period()));
+    let erased = usage.total == 0 && app.is_erased(&name).await;
     let boundaries = schedule.boundaries();
     let answer = UsageAnswer {
         tenant: &name,
         measure: measure.as_str(),
         tz: schedule.zone_name(),
         total: usage.total,
+        erased,
         buckets: buckets(&boundaries, &usage),
         exact: read.exact,
         missing_partitions: read.missing,

@@ -1,7 +1,8 @@
-//! The audit log: what administrators and operators did.
+//! The audit log: what administrators and operators did, and who took something back.
 //!
 //! Invariant: each request that an administrator's key or the cluster's secret allowed has one
-//! line, whatever the log filter is. A line has no secret and no body.
+//! line, whatever the log filter is. So has each use of the scope `delete`, also without keys. A
+//! line has no secret, no body and no id of a void.
 //!
 //! A line is a JSON object:
 //!
@@ -10,8 +11,9 @@
 //!  "status":200}
 //! ```
 //!
-//! `who` is `key NAME`, or `operator` for a command that has the cluster's secret. `status` is null
-//! if the connection was cut before the answer: the request may have had its effect.
+//! `who` is `key NAME`, `anonymous` on a service without keys, or `operator` for a command that has
+//! the cluster's secret. `status` is null if the connection was cut before the answer: the request
+//! may have had its effect.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,6 +21,8 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use axum::http::Method;
+use axum::http::request::Parts;
 use serde::Serialize;
 
 /// Where the lines go.
@@ -65,6 +69,16 @@ impl AuditLog {
             tracing::error!(%path, %error, "line not written to the audit log");
         }
     }
+}
+
+/// The path of a request that voids an id, as logs have it: an id may be personal data.
+pub(crate) fn without_voided_id(parts: &Parts) -> Option<String> {
+    let (tenant, _) = parts
+        .uri
+        .path()
+        .strip_prefix("/items/")?
+        .split_once("/ids/")?;
+    (parts.method == Method::DELETE).then(|| format!("/items/{tenant}/ids/(hidden)"))
 }
 
 fn open(path: &Path) -> io::Result<File> {

@@ -34,7 +34,7 @@ enum Needed {
 
 /// What the routes require, by method and path. A path that ends in `*` stands for all that begin
 /// like it. Nodes and operators show the cluster's secret to the internal routes.
-const ROUTES: [(&str, &str, Needed); 22] = [
+const ROUTES: [(&str, &str, Needed); 28] = [
     ("POST", "/items", Needed::One(Scope::Write)),
     ("POST", "/events", Needed::One(Scope::Write)),
     ("GET", "/items/*", Needed::One(Scope::Read)),
@@ -42,6 +42,12 @@ const ROUTES: [(&str, &str, Needed); 22] = [
     ("GET", "/usage", Needed::One(Scope::Read)),
     ("GET", "/tenants", Needed::One(Scope::Read)),
     ("GET", "/tenants/growing", Needed::One(Scope::Read)),
+    ("POST", "/voids", Needed::One(Scope::Delete)),
+    ("DELETE", "/items/*", Needed::One(Scope::Delete)),
+    ("DELETE", "/tenants/*", Needed::One(Scope::Delete)),
+    ("POST", "/tenants/*", Needed::One(Scope::Delete)),
+    ("POST", "/purge", Needed::One(Scope::Delete)),
+    ("GET", "/purge", Needed::One(Scope::Delete)),
     ("GET", "/counters", Needed::One(Scope::Metrics)),
     ("GET", "/metrics", Needed::One(Scope::Metrics)),
     ("GET", "/healthz", Needed::Nothing),
@@ -76,6 +82,11 @@ fn needed(method: &Method, path: &str) -> Needed {
     let mut routes = ROUTES.iter();
     let found = routes.find(|(of, route, _)| *of == method && is_at(route));
     found.map_or(Needed::Any, |(.., needed)| *needed)
+}
+
+/// Whether the route of a request has the scope `delete`, also if the service needs no keys.
+pub(crate) fn takes_back(parts: &Parts) -> bool {
+    needed(&parts.method, parts.uri.path()) == Needed::One(Scope::Delete)
 }
 
 /// Counts a request without a valid key, and returns its answer.
@@ -151,10 +162,9 @@ impl Grant {
         }
     }
 
-    /// The name of the key, if the key is an administrator's.
-    pub(crate) fn admin(&self) -> Option<&str> {
-        let key = self.key.as_ref().filter(|key| key.may(Scope::Admin));
-        key.map(|key| &*key.name)
+    /// Whether the key is an administrator's.
+    pub(crate) fn is_admin(&self) -> bool {
+        self.key().is_some_and(|key| key.may(Scope::Admin))
     }
 
     /// Gives items back that were counted and not accepted.

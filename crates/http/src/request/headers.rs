@@ -82,3 +82,10 @@ pub(crate) fn is_own_page(headers: &HeaderMap) -> bool {
     let site = headers.get("sec-fetch-site");
     site.is_some_and(|site| site == "same-origin")
 }
+
+/// Whether the browser says that a request comes from a page of another origin. A proxy may have
+/// removed or replaced `Origin`.
+pub(crate) fn is_other_page(headers: &HeaderMap) -> bool {
+    let site = headers.get("sec-fetch-site");
+    site.is_some_and(|site| site == "cross-site" || site == "same-site")
+}

@@ -3,7 +3,7 @@
 //! Invariant: an invalid parameter is rejected with its name, and its value is never guessed. That
 //! includes an unknown parameter, bytes that are not UTF-8, a value out of range, and a repeated
 //! single-valued parameter. Invalid percent-encoding is rejected. Routes without parameters ignore
-//! the query string.
+//! the query string, unless they change something.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -18,7 +18,9 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Problem;
 use headcount_coordinator::{Consistency, ReadOptions};
-use headcount_model::{Partition, Partitioning, TenantName, Token, is_percent_encoded};
+use headcount_model::{
+    ItemHash, Partition, Partitioning, TenantName, Token, check_item_id, is_percent_encoded,
+};
 
 /// The default of `timeout_ms`.
 pub(crate) const TIMEOUT_MS_DEFAULT: u64 = 5_000;
@@ -27,7 +29,9 @@ pub(crate) const TIMEOUT_MS_MAX: u64 = 30_000;
 
 /// The parameters of `GET /readyz`.
 pub(crate) const READY_PARAMS: &[&str] = &["for"];
-/// The parameters of `POST /items` and `POST /events`.
+/// The parameters of `DELETE /tenants/{tenant}`.
+pub(crate) const ERASE_PARAMS: &[&str] = &["dry_run"];
+/// The parameters of `POST /items`, `POST /events` and `POST /voids`.
 pub(crate) const POST_PARAMS: &[&str] = &["partial"];
 /// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
 pub(crate) const COUNT_PARAMS: &[&str] = &["after", "consistency", "timeout_ms"];
@@ -96,6 +100,17 @@ impl QueryParams {
         names
             .find(|name| !known.contains(name))
             .map_or(Ok(()), |name| Err(unknown(name, known)))
+    }
+
+    /// Rejects every parameter: a change that was meant as a dry run must not happen.
+    pub(crate) fn none(&self) -> Result<(), Problem> {
+        let Some((name, _)) = self.0.first() else {
+            return Ok(());
+        };
+        let shown: String = name.chars().take(UNKNOWN_CHARS_MAX).collect();
+        Err(Problem::invalid_parameter(format!(
+            "Unknown parameter {shown:?}. This request takes none."
+        )))
     }
 
     /// Returns all values of a parameter.
@@ -271,6 +286,12 @@ pub(crate) fn path_segment(raw: &str) -> Result<Cow<'_, str>, Problem> {
 pub(crate) fn tenant(text: &str) -> Result<TenantName, Problem> {
     TenantName::new(text)
         .map_err(|error| Problem::invalid_parameter(format!("The tenant {error}.")))
+}
+
+/// Checks and hashes an id from a path.
+pub(crate) fn item_hash(id: &str) -> Result<ItemHash, Problem> {
+    check_item_id(id).map_err(|error| Problem::invalid_parameter(format!("The id {error}.")))?;
+    Ok(ItemHash::of_id(id))
 }
 
 #[cfg(test)]

@@ -30,12 +30,13 @@ use crate::api::health::PROBES;
 use crate::api::post::{self, Posted};
 use crate::api::{counts, events, items};
 use crate::app::App;
+use crate::connection::audit::without_voided_id;
 use crate::connection::caller::{Audited, Caller};
 use crate::connection::drain_body;
 use crate::dashboard;
 use crate::error::Problem;
-use crate::request::grant::Grant;
-use crate::request::headers::{Headers, is_own_page};
+use crate::request::grant::{Grant, takes_back};
+use crate::request::headers::{Headers, is_other_page, is_own_page};
 use crate::request::origin::Foreign;
 use crate::request::params::{QueryParams, path_segment};
 use crate::response::{ResponseBody, SERVER, Whole};
@@ -223,7 +224,9 @@ impl Routes {
         let id = info
             .id
             .get_or_insert_with(|| self.inner.error_log.make_id());
-        let (request_id, path) = (id.to_str().unwrap_or_default(), parts.uri.path());
+        let hidden = without_voided_id(parts);
+        let path = hidden.as_deref().unwrap_or(parts.uri.path());
+        let request_id = id.to_str().unwrap_or_default();
         tracing::debug_span!("request", request_id, method = %parts.method, path)
     }
 
@@ -338,6 +341,15 @@ impl Routes {
         if let Some(answer) = methods::preflight(parts, &foreign) {
             return answer.map(Either::Left);
         }
+        if (foreign.is_some() || is_other_page(&parts.headers)) && takes_back(parts) {
+            let problem = Problem::foreign_origin(
+                "Pages of other origins can't void, erase, reopen or purge, even if cors-origins \
+                 names them. Use the dashboard, or send the request from a server.",
+            );
+            let mut response = self.refuse(problem, &parts.method);
+            methods::share(&mut response, foreign);
+            return response;
+        }
         let (nothing, ()) = Request::new(()).into_parts();
         let mut parts = std::mem::replace(parts, nothing);
         parts.extensions.insert(caller.clone());
@@ -358,17 +370,23 @@ impl Routes {
 
 /// What the audit log will have about a request.
 fn audited(grant: &Grant, parts: &Parts, caller: &Caller) -> Option<Box<Audited>> {
-    let name = grant.admin().filter(|_| caller.audit_log().is_some())?;
-    let who = format!("key {name}");
-    let path = parts.uri.to_string();
+    if caller.audit_log().is_none() || !(grant.is_admin() || takes_back(parts)) {
+        return None;
+    }
+    let who = match grant.key() {
+        Some(key) => format!("key {}", key.name),
+        None => "anonymous".to_owned(),
+    };
+    let path = without_voided_id(parts).unwrap_or_else(|| parts.uri.to_string());
     Some(Box::new(Audited::new(caller, who, &parts.method, path)))
 }
 
 impl FastPath {
     fn posts(&self, posted: Posted) -> &Series {
-        match posted {
-            Posted::Items => &self.items,
-            Posted::Events => &self.events,
+        // Voids go through the router, behind the check for pages of other origins.
+        match posted == Posted::Events {
+            true => &self.events,
+            false => &self.items,
         }
     }
 
@@ -665,6 +683,7 @@ pub(crate) mod tests {
         for (method, path) in [
             (Method::GET, "/items"),
             (Method::POST, "/items/"),
+            (Method::POST, "/voids"),
             (Method::POST, "/items/a/count"),
             (Method::HEAD, "/items/a/count"),
             (Method::GET, "/items//count"),

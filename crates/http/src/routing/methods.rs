@@ -13,7 +13,9 @@ use crate::request::origin::Foreign;
 use crate::response::Whole;
 
 /// All methods of the service.
-const METHODS: &str = "GET, HEAD, POST, OPTIONS";
+const METHODS: &str = "GET, HEAD, POST, DELETE, OPTIONS";
+/// The methods that a page of another origin may use.
+const SHARED: &str = "GET, HEAD, POST, OPTIONS";
 /// The headers that a page may send; the last are the attributes of a CloudEvent.
 const HEADERS: &str = "authorization, content-encoding, content-type, x-request-id, \
                        ce-dataschema, ce-id, ce-source, ce-specversion, ce-subject, ce-time, \
@@ -35,7 +37,7 @@ pub(crate) fn preflight(parts: &Parts, foreign: &Foreign) -> Option<Whole> {
     let mut response = nothing();
     match foreign {
         Some(_) if asked => {
-            put(&mut response, header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
+            put(&mut response, header::ACCESS_CONTROL_ALLOW_METHODS, SHARED);
             put(&mut response, header::ACCESS_CONTROL_ALLOW_HEADERS, HEADERS);
             put(&mut response, header::ACCESS_CONTROL_MAX_AGE, AGE_MAX_S);
         }

@@ -1,0 +1,200 @@
+//! `DELETE /tenants/{tenant}`, `POST /tenants/{tenant}/reopen`.
+//!
+//! Invariant: a dry run changes nothing. A reopening that has begun does not depend on its client.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
+use axum::extract::State;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+use utoipa::{IntoParams, IntoResponses, ToSchema};
+
+use crate::app::App;
+use crate::error::{PROBLEM_JSON, Problem};
+use crate::request::grant::Grant;
+use crate::request::params::{ERASE_PARAMS, PathParams, QueryParams};
+use crate::response::{Whole, json};
+use headcount_coordinator::{EraseError, WriteError};
+use headcount_model::Token;
+
+/// Maximum number of tenants that a process reopens at a time.
+const REOPENINGS_MAX: usize = 64;
+
+static REOPENINGS: Semaphore = Semaphore::const_new(REOPENINGS_MAX);
+
+/// The options of an erasure.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct EraseParams {
+    /// If `true`, nothing changes: the answer says whether the tenant is erased already, and
+    /// whether its name could be reopened.
+    #[param(nullable = false)]
+    dry_run: Option<bool>,
+}
+
+/// The limit of erased names is reached (`too-many-erased`), or the tenant is being reopened
+/// (`reopening`).
+#[derive(IntoResponses)]
+#[response(status = 409, content_type = PROBLEM_JSON)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct EraseConflict(Problem);
+
+/// The response to an erasure, or to its dry run.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({
+    "tenant": "asd",
+    "erased": true,
+    "token": "AQ8vWw0sYI8tqJd3uQx8a1kAAAEAAAAAAAAAk2c1Ow",
+}))]
+pub(crate) struct EraseAnswer {
+    /// The tenant.
+    tenant: String,
+    /// Whether it is erased. Only a dry run can answer `false`.
+    erased: bool,
+    /// Pass it as `after` to a read on any coordinator, and an exact answer includes the erasure.
+    /// Absent in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = String, required = false, nullable = false)]
+    token: Option<Token>,
+    /// Only in a dry run: whether this service can reopen names. A cluster cannot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    can_reopen: Option<bool>,
+}
+
+/// The response to a reopening.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(example = json!({"tenant": "asd", "reopened": true}))]
+pub(crate) struct ReopenAnswer {
+    /// The tenant.
+    tenant: String,
+    /// `false` if it was not erased: then nothing has changed.
+    reopened: bool,
+}
+
+/// Erases a tenant with all its items, events and voids.
+///
+/// From then on it reads 0 with `erased`, is in no list, and its items are invalid. Responds once
+/// that is durable. It is safe to repeat; do so after a 503. Compaction removes the tenant's data
+/// from the files, and `POST /purge` does so at once.
+#[utoipa::path(
+    delete,
+    path = "/tenants/{tenant}",
+    tag = "taking back",
+    params(super::TenantParam, EraseParams),
+    responses(
+        (status = 200, description = "The tenant's state.", body = EraseAnswer),
+        EraseConflict,
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn erase_tenant(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    PathParams(name): PathParams<String>,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    query.only(ERASE_PARAMS)?;
+    let tenant = grant.tenant(&name)?;
+    if query.flag("dry_run")? {
+        let erased = app.is_erased(&name).await;
+        return Ok(json(&EraseAnswer {
+            tenant: name,
+            erased,
+            token: None,
+            can_reopen: Some(app.coordinator.is_alone()),
+        }));
+    }
+    let receipt = app.coordinator.erase(&tenant).await?;
+    tracing::info!(%tenant, "tenant erased");
+    Ok(json(&EraseAnswer {
+        tenant: name,
+        erased: true,
+        token: Some(receipt.token),
+        can_reopen: None,
+    }))
+}
+
+/// Erases the tenant whose name is `growing`.
+///
+/// This is `DELETE /tenants/{tenant}` for the one name whose path is also that of a list.
+#[utoipa::path(
+    delete,
+    path = "/tenants/growing",
+    tag = "taking back",
+    params(EraseParams),
+    responses(
+        (status = 200, description = "The tenant's state.", body = EraseAnswer),
+        EraseConflict,
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn erase_growing(
+    app: State<Arc<App>>,
+    grant: Grant,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    erase_tenant(app, grant, PathParams("growing".to_owned()), query).await
+}
+
+/// Gives the name of an erased tenant back, without items and voids.
+///
+/// Only a service that runs alone can do that. It purges first, which may take minutes, and goes on
+/// if the client leaves.
+#[utoipa::path(
+    post,
+    path = "/tenants/{tenant}/reopen",
+    tag = "taking back",
+    params(super::TenantParam),
+    responses(
+        (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
+        (
+            status = 409,
+            description = "The service is a cluster (`in-cluster`), or an earlier request for this \
+                tenant has not ended (`reopening`).",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn reopen_tenant(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    PathParams(name): PathParams<String>,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    query.none()?;
+    let tenant = grant.tenant(&name)?;
+    let permit = REOPENINGS.try_acquire().map_err(|_| {
+        Problem::overloaded("Too many tenants are being reopened. Resend the request later.")
+    })?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it has a permit, and ends with its purge or when the coordinator is closed"
+    )]
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        let reopened = app.coordinator.reopen(&tenant).await;
+        match &reopened {
+            Ok(true) => tracing::info!(%tenant, "tenant reopened"),
+            Ok(false) | Err(EraseError::InCluster | EraseError::Reopening) => {}
+            Err(error) => tracing::warn!(%tenant, %error, "reopening did not finish"),
+        }
+        reopened
+    });
+    let reopened = match task.await {
+        Ok(reopened) => reopened?,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => return Err(WriteError::Closed.into()),
+    };
+    Ok(json(&ReopenAnswer {
+        tenant: name,
+        reopened,
+    }))
+}

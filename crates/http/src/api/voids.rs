@@ -1,0 +1,119 @@
+//! `POST /voids`, `DELETE /items/{tenant}/ids/{id}`.
+//!
+//! Invariant: a void has the promises and limits of an item, and never a time.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+
+use super::item_schema::{Item, ItemOrItems};
+use super::items::PostProblems;
+use super::post::{Accepted, Posted, partial, post};
+use crate::app::App;
+use crate::error::{PROBLEM_JSON, Problem};
+use crate::request::grant::Grant;
+use crate::request::params::{PathParams, QueryParams, item_hash};
+use crate::response::{Whole, json};
+use headcount_model::TenantItems;
+use headcount_parse::{ERASED, ItemError, ParseError};
+
+/// Voids ids: they leave the count and every period, for ever.
+///
+/// It does not matter whether an item or its void comes first. Bodies and limits are those of
+/// `POST /items`. Responds once all voids are durable. It is always safe to post them again.
+#[utoipa::path(
+    post,
+    path = "/voids",
+    tag = "taking back",
+    params(
+        (
+            "partial" = Option<bool>,
+            Query,
+            description = "If `true`, the valid items of the body are voided, and `errors` in the \
+                response lists all others, as for `POST /items`.",
+        ),
+    ),
+    request_body(
+        description = "One item, an array of items or, in NDJSON, one item per line without \
+            brackets and commas.",
+        content(
+            (ItemOrItems = "application/json"),
+            (
+                Vec<Item> = "application/x-ndjson",
+                example = "{\"id\":\"5\",\"tenant\":\"asd\"}\n{\"id\":\"6\",\"tenant\":\"asd\"}\n",
+            ),
+        ),
+    ),
+    responses(
+        (
+            status = 200,
+            description = "All voids are durable; with `partial`, all valid ones.",
+            body = Accepted,
+        ),
+        PostProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn post_voids(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    query: QueryParams,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Whole, Problem> {
+    let asked = (Posted::Voids, partial(&query)?);
+    post(&app, &grant, asked, headers, body).await
+}
+
+/// Voids one id, as `POST /voids` does.
+#[utoipa::path(
+    delete,
+    path = "/items/{tenant}/ids/{id}",
+    tag = "taking back",
+    params(super::TenantParam, super::IdParam),
+    responses(
+        (status = 200, description = "The void is durable.", body = Accepted),
+        (
+            status = 422,
+            description = "The tenant is erased.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn void_item(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    PathParams((name, id)): PathParams<(String, String)>,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
+    query.none()?;
+    let void = TenantItems {
+        tenant: grant.tenant(&name)?.voids(),
+        hashes: [item_hash(&id)?].into(),
+    };
+    if app
+        .coordinator
+        .erased()
+        .is_some_and(|it| it.contains(&name))
+    {
+        let error = ItemError {
+            index: 0,
+            pointer: "/tenant".to_owned(),
+            detail: format!("tenant {ERASED}"),
+        };
+        return Err(ParseError::Invalid(vec![error]).into());
+    }
+    grant.take_items(1)?;
+    let written = app.coordinator.write(vec![void].into()).await;
+    let receipt = written.inspect_err(|error| {
+        if error.is_rejection() {
+            grant.give_back(1);
+        }
+    })?;
+    Ok(json(&Accepted::one(receipt.token)))
+}

@@ -1,0 +1,152 @@
+//! Who may void, erase, reopen and purge, and what is noted about it.
+//!
+//! Invariant: a refused request changes nothing, and does not tell whether a tenant is erased.
+
+use std::path::Path;
+
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Value, json};
+
+use super::keys::add;
+use crate::node::{ApiResponse, Node, items};
+
+/// Each use of the scope, in an order in which all succeed.
+const USES: [(Method, &str); 7] = [
+    (Method::POST, "/voids"),
+    (Method::DELETE, "/items/eu-1/ids/personal"),
+    (Method::DELETE, "/tenants/eu-1?dry_run=true"),
+    (Method::DELETE, "/tenants/eu-1"),
+    (Method::POST, "/tenants/eu-1/reopen"),
+    (Method::POST, "/purge"),
+    (Method::GET, "/purge"),
+];
+
+fn uses(node: &Node) -> [RequestBuilder; 7] {
+    USES.map(|(method, path)| match path {
+        "/voids" => node
+            .request(method, path)
+            .json(&json!({"id": "personal", "tenant": "eu-1"})),
+        _ => node.request(method, path),
+    })
+}
+
+async fn statuses(node: &Node, headers: &[(&str, &str)]) -> Vec<u16> {
+    let mut statuses = Vec::new();
+    for request in uses(node) {
+        let request = headers
+            .iter()
+            .fold(request, |it, (name, value)| it.header(*name, *value));
+        statuses.push(ApiResponse::of(request).await.status.as_u16());
+    }
+    statuses
+}
+
+/// The audit log has exactly one successful line for each use.
+#[track_caller]
+fn assert_audited(file: &Path, who: &str) {
+    let text = std::fs::read_to_string(file).expect("lines");
+    let lines = text.lines().map(|line| {
+        let line: Value = serde_json::from_str(line).expect("JSON");
+        json!([line["who"], line["method"], line["path"], line["status"]])
+    });
+    let expected = USES.map(|(method, path)| {
+        let path = path.replace("personal", "(hidden)");
+        json!([who, method.as_str(), path, 200])
+    });
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn the_scope_delete_is_audited_and_limited_to_its_tenants() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data_dir, audit) = (dir.path().join("data"), dir.path().join("audit"));
+    let key = |name: &str, args: &[&str]| format!("Bearer {}", add(&data_dir, name, args));
+    let all = key("all", &["--scope=delete"]);
+    let eu = key("eu", &["--scope=delete", "--prefix=eu-"]);
+    let us = key("us", &["--scope=delete", "--scope=write", "--tenant=us"]);
+    let node = Node::start_in(&data_dir, &["--audit-file", &audit.display().to_string()]);
+    assert_eq!(statuses(&node, &[("authorization", &all)]).await, [200; 7]);
+    assert_audited(&audit, "key all");
+    assert_eq!(
+        statuses(&node, &[("authorization", &eu)]).await,
+        [200, 200, 200, 200, 200, 403, 403]
+    );
+
+    let ask =
+        |method, path: &str, key: &str| node.request(method, path).header("authorization", key);
+    for (method, path) in [(Method::POST, "/items"), (Method::GET, "/tenants")] {
+        ApiResponse::of(ask(method, path, &all))
+            .await
+            .assert_problem(403, "forbidden");
+    }
+    let refusals = async || {
+        let body = json!([{"id": 1, "tenant": "us"}, {"id": 1, "tenant": "eu-1"}]);
+        let posts = ["/items", "/items?partial=true", "/events"]
+            .map(|path| node.request(Method::POST, path).json(&body));
+        let mut texts = Vec::new();
+        for request in posts.into_iter().chain(uses(&node)) {
+            let refused = ApiResponse::of(request.header("authorization", &us)).await;
+            refused.assert_problem(403, "forbidden");
+            texts.push(refused.text);
+        }
+        texts
+    };
+    let before = refusals().await;
+    for path in ["/tenants/eu-1", "/tenants/us"] {
+        assert_eq!(
+            ApiResponse::of(ask(Method::DELETE, path, &all))
+                .await
+                .status,
+            200
+        );
+        assert_eq!(refusals().await, before);
+    }
+}
+
+#[tokio::test]
+async fn taking_back_is_audited_without_keys_and_without_ids() {
+    let audit = tempfile::NamedTempFile::new().expect("a file");
+    let path = audit.path().display().to_string();
+    let node = Node::start(&["--audit-file", &path, "--log", "debug"]);
+    assert_eq!(node.post(&items("eu-1", 0, 1)).await.status, 200);
+    assert_eq!(statuses(&node, &[]).await, [200; 7]);
+    assert_audited(audit.path(), "anonymous");
+    let log = node.log();
+    assert!(
+        log.contains("tenant erased") && !log.contains("personal"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+async fn no_page_of_another_origin_takes_anything_back() {
+    for flags in [&[][..], &["--cors-origins", "*"]] {
+        let node = Node::start(flags);
+        node.post(&json!({"id": "personal", "tenant": "eu-1"}))
+            .await;
+        for header in [
+            ("origin", "https://app.example"),
+            ("origin", "null"),
+            ("sec-fetch-site", "cross-site"),
+            ("sec-fetch-site", "same-site"),
+        ] {
+            assert_eq!(statuses(&node, &[header]).await, [403; 7], "{header:?}");
+        }
+        assert_eq!(node.count("eu-1").await, 1);
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = add(dir.path(), "ops", &["--scope=admin"]);
+    let (cookie, bearer) = (format!("headcount-key={key}"), format!("Bearer {key}"));
+    let allowed = "https://app.example";
+    let node = Node::start_in(dir.path(), &["--cors-origins", allowed]);
+    for (origin, key, status) in [
+        (allowed, ("cookie", &*cookie), 401),
+        (allowed, ("authorization", &*bearer), 403),
+        (node.url(), ("cookie", &*cookie), 200),
+    ] {
+        assert_eq!(
+            statuses(&node, &[("origin", origin), key]).await,
+            [status; 7]
+        );
+    }
+}
