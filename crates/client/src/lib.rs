@@ -8,6 +8,7 @@ mod error;
 mod node_url;
 mod post;
 mod public;
+mod taking_back;
 mod tenants;
 mod usage;
 
@@ -18,6 +19,7 @@ pub use post::{FailedPost, PostOutcome};
 pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
 };
+pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};
 pub use usage::{Bucket, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
 

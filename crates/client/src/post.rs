@@ -87,7 +87,7 @@ impl PublicClient {
         })
     }
 
-    async fn post_to(
+    pub(super) async fn post_to(
         &self,
         url: Url,
         body: Bytes,

@@ -282,6 +282,18 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn counts(&self, request: &CountsRequest) -> Result<Vec<TenantCount>, ClientError> {
+        let rows = self.counts_and_erased(request).await?;
+        Ok(rows.into_iter().map(|(count, _)| count).collect())
+    }
+
+    /// Returns the same as [`Self::counts`], and with each count whether its tenant is erased.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn counts_and_erased(
+        &self,
+        request: &CountsRequest,
+    ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
         let mut rows = Vec::with_capacity(request.tenants.len());
         for tenants in requests(&request.tenants) {
             let mut url = self.counts.clone();
@@ -297,11 +309,14 @@ impl PublicClient {
                 query.extend_pairs(request.after.iter().map(|value| ("after", value)));
             }
             let counts: Counts = self.ask(self.http.get(url)).await?;
-            rows.extend(counts.counts.into_iter().map(|row| TenantCount {
-                tenant: row.tenant,
-                count: row.count,
-                exact: counts.exact,
-                missing_partitions: counts.missing_partitions.clone(),
+            rows.extend(counts.counts.into_iter().map(|row| {
+                let count = TenantCount {
+                    tenant: row.tenant,
+                    count: row.count,
+                    exact: counts.exact,
+                    missing_partitions: counts.missing_partitions.clone(),
+                };
+                (count, row.erased)
             }));
         }
         Ok(rows)

@@ -39,6 +39,8 @@ pub struct TenantsPage {
 pub(super) struct Row {
     pub(super) tenant: String,
     pub(super) count: u64,
+    #[serde(default)]
+    pub(super) erased: bool,
 }
 
 #[derive(Deserialize)]

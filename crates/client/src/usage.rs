@@ -73,6 +73,9 @@ pub struct TenantUsage {
     /// The partitions whose events are not included, because none of their counters answered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u16>,
+    /// Whether the tenant is erased. Pages have no such tenants.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erased: bool,
 }
 
 /// A page of tenants with their usage.
@@ -146,6 +149,7 @@ impl From<Listed> for UsagePage {
             tenant: row.tenant,
             measure: listed.measure.clone(),
             tz: listed.tz.clone(),
+            erased: false,
             total: row.total,
             buckets: row.buckets,
             exact: listed.exact,

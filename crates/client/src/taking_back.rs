@@ -1,0 +1,160 @@
+//! Voids ids, erases and reopens tenants, and purges their keys.
+//!
+//! Invariant: each of these requests is safe to repeat.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::{RequestBuilder, Url};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::error::ClientError;
+use super::post::{FailedPost, PostOutcome};
+use super::public::{PublicClient, endpoint};
+use super::usage::segment;
+
+/// Timeout of a reopening, which may rewrite a whole store.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+
+/// What an erasure would meet.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct ErasurePreview {
+    /// Whether the tenant is erased already.
+    pub erased: bool,
+    /// Whether the service can give the name back. A cluster can't.
+    pub can_reopen: bool,
+}
+
+/// How far the counters are with their last purge.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct PurgeStatus {
+    /// Whether any counter is still purging.
+    pub running: bool,
+    /// Each counter, once for each of its partitions.
+    pub counters: Vec<CounterPurge>,
+}
+
+/// How far one counter is with its last purge.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct CounterPurge {
+    /// Its name.
+    pub name: String,
+    /// The partition that it holds, if there are several.
+    pub partition: Option<u16>,
+    /// Whether it is still purging.
+    pub running: bool,
+    /// About how many keys it has still to read, erased or not.
+    pub keys_left: u64,
+    /// Why it has not purged.
+    pub problem: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Erased {
+    erased: bool,
+}
+
+#[derive(Deserialize)]
+struct Reopened {
+    reopened: bool,
+}
+
+impl PublicClient {
+    /// Voids items in NDJSON for ever, as [`Self::try_post`] posts them.
+    ///
+    /// # Errors
+    /// [`FailedPost`], whose `may_count` tells whether the voids may hold.
+    pub async fn post_voids(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
+        let url = endpoint(&self.base, "voids").map_err(|error| FailedPost {
+            error,
+            may_count: false,
+        })?;
+        let posted = self.post_to(url, body, partial).await;
+        posted.map_err(|failed| FailedPost {
+            error: needing_upgrade(failed.error),
+            ..failed
+        })
+    }
+
+    /// Checks that the key may erase a tenant, and changes nothing.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn preview_erasure(&self, tenant: &str) -> Result<ErasurePreview, ClientError> {
+        let url = self.tenant_url(tenant, "?dry_run=true")?;
+        self.take_back(self.http.delete(url)).await
+    }
+
+    /// Erases a tenant durably.
+    ///
+    /// # Errors
+    /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
+    pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
+        let url = self.tenant_url(tenant, "")?;
+        let Erased { erased } = self.take_back(self.http.delete(url)).await?;
+        match erased {
+            true => Ok(()),
+            false => Err(ClientError::Unexpected("it erased nothing".to_owned())),
+        }
+    }
+
+    /// Gives an erased name back, empty. That takes as long as a purge. Returns `false` if the
+    /// tenant was not erased.
+    ///
+    /// # Errors
+    /// [`ClientError`]; always in a cluster.
+    pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
+        let request = self.http.post(self.tenant_url(tenant, "/reopen")?);
+        let Reopened { reopened } = self.take_back(request.timeout(REOPEN_TIMEOUT)).await?;
+        Ok(reopened)
+    }
+
+    /// Lets every counter begin to remove the keys of erased tenants from its files. A counter with
+    /// a problem has not begun, whatever [`Self::purge_status`] says later.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn begin_purge(&self) -> Result<PurgeStatus, ClientError> {
+        let url = endpoint(&self.base, "purge")?;
+        self.take_back(self.http.post(url)).await
+    }
+
+    /// Returns how far the counters are with their last purge.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn purge_status(&self) -> Result<PurgeStatus, ClientError> {
+        let url = endpoint(&self.base, "purge")?;
+        self.take_back(self.http.get(url)).await
+    }
+
+    fn tenant_url(&self, tenant: &str, rest: &str) -> Result<Url, ClientError> {
+        endpoint(&self.base, &format!("tenants/{}{rest}", segment(tenant)))
+    }
+
+    async fn take_back<T: DeserializeOwned>(
+        &self,
+        request: RequestBuilder,
+    ) -> Result<T, ClientError> {
+        self.ask(request).await.map_err(needing_upgrade)
+    }
+}
+
+/// Explains the 404 of a release without these paths. It does not mean that a tenant is unknown.
+fn needing_upgrade(mut error: ClientError) -> ClientError {
+    if let ClientError::Refused {
+        status: 404,
+        detail,
+        ..
+    } = &mut error
+    {
+        *detail = "the release of the service can't void, erase or purge yet, so upgrade it; or \
+                   the URL is not that of a coordinator, or a proxy hides the path"
+            .to_owned();
+    }
+    error
+}
