@@ -18,9 +18,17 @@ use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, Te
 /// The counts in JSON.
 #[derive(Serialize)]
 struct Counts {
-    counts: Vec<TenantCount>,
+    counts: Vec<Row>,
     /// Whether all counts are exact.
     exact: bool,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    count: TenantCount,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    erased: bool,
 }
 
 /// Prints the counts of tenants. Returns whether they were written, and are as exact as asked for.
@@ -36,17 +44,21 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
     };
     let counts = PublicClient::new(&args.node.url)?
         .with_key(&args.key.key)?
-        .counts(&request)
+        .counts_and_erased(&request)
         .await?;
-    let exact = counts.iter().all(|row| row.exact);
-    let is_whole = counts.iter().all(|row| row.missing_partitions.is_empty());
+    let exact = counts.iter().all(|(row, _)| row.exact);
+    let is_whole = counts
+        .iter()
+        .all(|(row, _)| row.missing_partitions.is_empty());
     let is_as_asked = is_whole && (exact || may_be_inexact);
     if args.json {
+        let row = |(count, erased)| Row { count, erased };
+        let counts = counts.into_iter().map(row).collect();
         return Ok(print_json(&Counts { counts, exact }) && is_as_asked);
     }
     let mut text = String::new();
-    for row in counts {
-        let note = exactness(&row);
+    for (row, erased) in counts {
+        let note = exactness(&row) + if erased { "\terased" } else { "" };
         let _ = writeln!(text, "{}\t{}{note}", row.tenant, row.count);
     }
     Ok(print(&text) && is_as_asked)
