@@ -93,6 +93,12 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error, format, error.exit_status()),
         },
+        Command::Void(args) => match cli::void(&args).await {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => failed(&error, format, error.exit_status()),
+        },
+        Command::Erase(args) => asked(cli::erase(&args).await, format),
+        Command::Purge(args) => asked(cli::purge(&args).await, format),
         Command::Bench(args) => {
             let output = &mut std::io::stdout();
             done(

@@ -1,24 +1,25 @@
 //! `headcount add`: posts the ids on the command line.
 //!
 //! Invariant: nothing is posted unless every argument is valid, and no mistyped flag is taken for
-//! an id: items can't be deleted.
+//! an id.
 
 use bytes::Bytes;
 use clap::{ArgAction, Args};
 use jiff::Timestamp;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
+use super::target::Target;
 use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
 /// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
-const REQUEST_ITEMS_MAX: usize = 1_000;
+pub(super) const REQUEST_ITEMS_MAX: usize = 1_000;
 
 /// The arguments of `headcount add`.
 #[derive(Debug, Args)]
@@ -79,8 +80,9 @@ pub enum AddError {
     Client(#[from] ClientError),
     /// A request failed.
     #[error(
-        "{accepted} of {ids} ids were acknowledged{}: {error}{}",
+        "{accepted} of {ids} ids were acknowledged{}: {}{}",
         if *.in_doubt { ", and others may count (no id counts twice)" } else { "" },
+        with_reason(.error),
         remedy(.error)
     )]
     Stopped {
@@ -93,6 +95,21 @@ pub enum AddError {
         /// The last failure.
         error: ClientError,
     },
+}
+
+/// The text of an error about ids of one tenant. They were checked, so the service rejects all for
+/// one reason, such as the tenant's erasure.
+pub(super) fn with_reason(error: &ClientError) -> String {
+    if let ClientError::Refused {
+        status,
+        item_errors,
+        ..
+    } = error
+        && let Some((_, reason)) = item_errors.first()
+    {
+        return format!("rejected with {status}: {reason}");
+    }
+    error.to_string()
 }
 
 /// What the service acknowledged.
@@ -119,8 +136,14 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
     }
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     let (mut accepted, mut new) = (0, Some(0));
+    let target = Target::adding(args.time.is_some());
+    let item = |id| match args.time {
+        Some(seconds) => json!({"id": id, "tenant": tenant, "time": seconds}),
+        None => json!({"id": id, "tenant": tenant}),
+    };
     for ids in args.ids.chunks(REQUEST_ITEMS_MAX) {
-        let (posted, in_doubt) = post(&client, tenant, ids, args).await;
+        let items = Vec::from_iter(ids.iter().map(item));
+        let (posted, in_doubt) = post(&client, target, &items, args.retry, args.json).await;
         let told = posted.map_err(|error| AddError::Stopped {
             accepted,
             ids: args.ids.len(),
@@ -141,31 +164,22 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
 
 /// Posts one request until it is acknowledged. Returns the number of new ids if the service tells
 /// it, and whether the outcome of an attempt is unknown.
-async fn post(
+pub(super) async fn post(
     client: &PublicClient,
-    tenant: &str,
-    ids: &[String],
-    args: &AddArgs,
+    target: Target,
+    items: &[Value],
+    retry: RetryArgs,
+    json: bool,
 ) -> (Result<Option<u64>, ClientError>, bool) {
-    let line = |id| {
-        let mut item = json!({"id": id, "tenant": tenant});
-        if let Some(seconds) = args.time {
-            item["time"] = seconds.into();
-        }
-        item.to_string() + "\n"
-    };
-    let body = Bytes::from(ids.iter().map(line).collect::<String>());
-    let (mut retry, mut in_doubt) = (Retry::new(args.retry), false);
+    let lines = items.iter().map(|item| item.to_string() + "\n");
+    let (body, sent) = (Bytes::from(lines.collect::<String>()), items.len() as u64);
+    let (mut retry, mut in_doubt) = (Retry::new(retry), false);
     loop {
-        let posted = match args.time {
-            Some(_) => client.post_events(body.clone(), false).await,
-            None => client.try_post(body.clone(), false).await,
-        };
-        let error = match posted {
-            Ok(posted) if posted.accepted == ids.len() as u64 => return (Ok(posted.new), in_doubt),
+        let error = match target.post(client, body.clone(), false).await {
+            Ok(posted) if posted.accepted == sent => return (Ok(posted.new), in_doubt),
             Ok(posted) => {
                 in_doubt = true;
-                let (accepted, sent) = (posted.accepted, ids.len());
+                let accepted = posted.accepted;
                 ClientError::Unexpected(format!("it accepted {accepted} of {sent} items"))
             }
             Err(failed) => {
@@ -173,7 +187,7 @@ async fn post(
                 failed.error
             }
         };
-        if let Err(error) = retry.after(error, |text| warn(text, args.json)).await {
+        if let Err(error) = retry.after(error, |text| warn(text, json)).await {
             return (Err(error), in_doubt);
         }
     }

@@ -17,6 +17,7 @@ use super::operator_args::{
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
 use super::placement::PlacementCommand;
+use super::taking_back::{EraseArgs, PurgeArgs, VoidArgs};
 use super::usage::UsageArgs;
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
@@ -153,6 +154,26 @@ Load them with their times, for headcount usage:
 Count a list of ids for one tenant:
   headcount load ids.txt --no-header --tenant acme")]
     Load(LoadArgs),
+    /// Take ids out of the count and of every period, for ever; safe to run again.
+    ///
+    /// A voided id never counts again, even if it is posted later. To correct a wrong load and load
+    /// the same ids again, use `headcount erase --reopen` instead.
+    ///
+    /// If all arguments are files, they are read as by `headcount load`. If none is or looks like a
+    /// file, they are a tenant and its ids. Anything between is refused. A key needs the scope
+    /// delete.
+    Void(VoidArgs),
+    /// Erase tenants with all their items, permanently.
+    ///
+    /// The command shows what would go, and asks. An erased tenant counts 0, leaves the lists, and
+    /// its items are refused. In a cluster its name cannot come back. A key needs the scope delete.
+    Erase(EraseArgs),
+    /// Remove the items of erased tenants from the disks now.
+    ///
+    /// Every counter rewrites the files that have such items, while the service runs. The exit
+    /// status is 0 only if all have done so. Ctrl-C ends only the waiting. The names of the tenants
+    /// remain, and so do backups and the queues of counters that are down.
+    Purge(PurgeArgs),
     /// Generate load on a coordinator, measure it, check its counts.
     ///
     /// Each connection sends its next request once the previous one is answered (a closed loop).
@@ -165,7 +186,7 @@ Count a list of ids for one tenant:
     /// answered is sent again until it is acknowledged; one that never is stays in doubt: its items
     /// may or may not count. The exit status is 0 only if the counts are right.
     ///
-    /// Items can't be deleted: use a data directory of its own.
+    /// Its tenants stay until `headcount erase --prefix`: prefer a data directory of its own.
     #[command(after_help = headcount_loadgen::EXAMPLES)]
     Bench(BenchArgs),
     /// Delete the queue of a counter that will not come back.

@@ -92,7 +92,7 @@ pub enum ListError {
     Incomplete(u64, ClientError),
     /// A page was not exact.
     #[error(
-        "the list is not exact: counts may be too low and tenants may be missing; see \
+        "the list is not exact: counts may be outdated and tenants may be missing; see \
          `headcount status`, then run the command again"
     )]
     NotExact,

@@ -29,6 +29,8 @@ mod retry;
 mod status;
 mod step;
 mod table;
+mod taking_back;
+mod target;
 mod usage;
 
 pub use add::{AddArgs, AddError, add};
@@ -52,6 +54,7 @@ pub use queries::{count, health, verify};
 pub use repartition::repartition;
 pub use retry::RetryArgs;
 pub use status::status;
+pub use taking_back::*;
 pub use usage::{UsageArgs, UsageError, usage};
 
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Retries of the requests of `add`, `tenants`, `export` and `usage`.
+//! Retries of the requests of client commands. Batches from files have their own.
 //!
 //! Invariant: only a request that may succeed later is sent again, and only for a limited time.
 

@@ -125,6 +125,21 @@ fn quotes() -> impl TypedValueParser<Value = Quotes> {
 }
 
 impl LoadArgs {
+    /// Whether an option is set that makes sense only for files.
+    pub(in crate::cli) fn describes_files(&self) -> bool {
+        let columns = [&self.id_column, &self.tenant_column, &self.time_column];
+        columns.iter().any(|column| column.is_some())
+            || self.skip_invalid
+            || self.no_header
+            || self.quotes != Quotes::default()
+            || !self.nulls.is_empty()
+            || self.format.is_some()
+            || self.delimiter.is_some()
+            || self.encoding.is_some()
+            || self.sheet.is_some()
+            || self.skip_lines.is_some()
+    }
+
     pub(super) fn options(&self) -> Options {
         Options {
             format: match self.format.as_deref() {

@@ -29,6 +29,7 @@ use self::report::Report;
 use self::source::{SourceError, read_files};
 use self::summary::{Summary, Totals};
 use super::print::{print, print_json};
+use super::target::Target;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::ReadError;
 
@@ -73,7 +74,7 @@ pub enum LoadError {
     #[error("{0} items were rejected")]
     Skipped(u64),
     /// The signal with this number arrived.
-    #[error("stopped by signal {0}; loading the same input again is safe")]
+    #[error("stopped by signal {0}; running the command again with the same input is safe")]
     Signal(u8),
 }
 
@@ -91,6 +92,7 @@ impl LoadError {
 /// What the reading thread and the posting task share.
 struct Load {
     args: LoadArgs,
+    target: Target,
     totals: Totals,
     report: Report,
     /// Tells the reader to end.
@@ -111,10 +113,16 @@ impl Load {
 /// # Errors
 /// Not every item was acknowledged. Load the same files again once the cause is fixed.
 pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
+    post_files(args, Target::adding(args.time_column.is_some())).await
+}
+
+/// Does the same as [`load`], for any kind of row.
+pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), LoadError> {
     let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
     let client = (!args.dry_run).then(client).transpose()?;
     let load = Arc::new(Load {
         args: args.clone(),
+        target,
         totals: Totals::default(),
         report: Report::new(args),
         stop: AtomicBool::new(false),
@@ -145,7 +153,7 @@ pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
         refused => outcome.and(Err(LoadError::Skipped(refused))),
     };
     load.report.finish();
-    let summary = Summary::new(&load.totals, args, started.elapsed(), &outcome);
+    let summary = Summary::new(&load.totals, args, target, started.elapsed(), &outcome);
     // The items are loaded even if the summary can't be written.
     let _ = match args.json {
         true => print_json(&summary),

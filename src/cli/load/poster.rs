@@ -11,6 +11,7 @@ use indicatif::HumanCount;
 use tokio::sync::watch;
 
 use super::batch::SourceBatch;
+use super::report::SHOWN_ROWS_MAX;
 use super::{Load, LoadError};
 use crate::cli::step::{
     BACKOFF_MIN, ItemErrors, Step, TOO_LARGE, indexes, longer, retry_after, step, wait,
@@ -119,10 +120,7 @@ impl<'a> Poster<'a> {
             totals.in_doubt.add(items as u64);
         }
         let (body, partial) = (part.body.clone(), args.skip_invalid);
-        let posted = match args.time_column {
-            Some(_) => self.client.post_events(body, partial).await,
-            None => self.client.try_post(body, partial).await,
-        };
+        let posted = self.load.target.post(&self.client, body, partial).await;
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
         *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
         let posted = posted.map_err(|failed| failed.error);
@@ -199,10 +197,13 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
     } = &mut error
     {
         *detail = without_index(detail).to_owned();
-        for (index, detail) in named {
+        for (index, detail) in named.iter().take(SHOWN_ROWS_MAX as usize) {
             if let Some(line) = part.lines.get(*index) {
                 item_errors.push_str(&format!("\n  line {line}: {}", without_index(detail)));
             }
+        }
+        if named.len() as u64 > SHOWN_ROWS_MAX {
+            item_errors.push_str("\n  and more; --skip-invalid continues without such rows");
         }
     }
     LoadError::Batch {

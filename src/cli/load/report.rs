@@ -17,7 +17,7 @@ use super::LoadArgs;
 use crate::cli::print::{print, print_error, print_json_error};
 
 /// Rejected rows of one kind that get a line of their own.
-const SHOWN_ROWS_MAX: u64 = 10;
+pub(super) const SHOWN_ROWS_MAX: u64 = 10;
 /// Ranges of lines that are listed for the others of that kind.
 const LISTED_RANGES_MAX: usize = 20;
 /// Minimum interval between messages about retries when no progress bar shows them.

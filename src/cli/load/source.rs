@@ -19,6 +19,7 @@ use super::Load;
 use super::batch::{SourceBatch, write_item};
 use super::input::Polled;
 use super::summary::TimeRange;
+use crate::cli::target::Target;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -84,7 +85,7 @@ fn read_file(name: &str, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result<()
     }
     if file.is_terminal() {
         load.report
-            .note("reading what you type until Ctrl-D; to load a file, name it");
+            .note("reading what you type until Ctrl-D; to read a file, name it");
     }
     let tick = || cutter.borrow_mut().send_if_old();
     let input = Input {
@@ -189,6 +190,7 @@ impl Cutter<'_> {
             self.begun = Instant::now();
         }
         self.lines.push(line);
+        let time = time.filter(|_| self.load.target == Target::Events);
         write_item(&mut self.body, id, tenant, time);
         if self.lines.len() >= self.load.args.batch_items || self.body.len() >= BATCH_BYTES_MAX {
             self.send()?;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::{LoadArgs, LoadError};
+use crate::cli::target::Target;
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -72,6 +73,8 @@ pub(super) struct Summary {
     dry_run: bool,
     #[serde(skip)]
     skips: bool,
+    #[serde(skip)]
+    voids: bool,
     /// Whether all files were read and posted completely.
     #[serde(skip)]
     to_the_end: bool,
@@ -108,6 +111,7 @@ impl Summary {
     pub(super) fn new(
         totals: &Totals,
         args: &LoadArgs,
+        target: Target,
         elapsed: Duration,
         outcome: &Result<(), LoadError>,
     ) -> Self {
@@ -119,6 +123,7 @@ impl Summary {
             loaded: outcome.is_ok() && !args.dry_run,
             dry_run: args.dry_run,
             skips: args.skip_invalid,
+            voids: target == Target::Voids,
             to_the_end: matches!(outcome, Ok(()) | Err(LoadError::Skipped(_))),
             lines: totals.lines.get(),
             read,
@@ -141,10 +146,10 @@ impl Summary {
             true => "Dry run: nothing was posted\n".to_owned(),
             false => format!(
                 "{} {} items in {:.1} s ({} items/s) from {} lines read, {} retries\n",
-                if self.to_the_end {
-                    "Loaded"
-                } else {
-                    "Stopped after"
+                match (self.to_the_end, self.voids) {
+                    (true, false) => "Loaded",
+                    (true, true) => "Voided",
+                    (false, _) => "Stopped after",
                 },
                 HumanCount(self.items),
                 self.seconds,
@@ -166,7 +171,10 @@ impl Summary {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
         if self.in_doubt > 0 {
-            text += "Items in doubt may count or not; load them again, nothing counts twice\n";
+            text += match self.voids {
+                true => "Items in doubt may be voided or not; void them again\n",
+                false => "Items in doubt may count or not; load them again, nothing counts twice\n",
+            };
         }
         if self.refused > 0 && !self.dry_run {
             let _ = match self.skips {
@@ -191,12 +199,14 @@ impl Summary {
     fn rows(&self) -> String {
         let new = self.new.map(|new| format!(" ({} new)", HumanCount(new)));
         let acknowledged = format!("acknowledged{}", new.unwrap_or_default());
+        let others = match (self.dry_run, self.voids) {
+            (true, _) => "valid",
+            (false, true) => "not voided",
+            (false, false) => "not loaded",
+        };
         let parts = [
             (self.items, acknowledged.as_str()),
-            (
-                self.not_loaded,
-                if self.dry_run { "valid" } else { "not loaded" },
-            ),
+            (self.not_loaded, others),
             (self.in_doubt, "in doubt"),
             (self.left_out, "left out without a value"),
             (self.refused, "rejected"),

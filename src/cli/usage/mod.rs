@@ -73,6 +73,7 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
     let mut layout = Layout::new(args, std::io::stdout().is_terminal());
     let tell = |text: &str| progress.suspend(|| warn(text, args.json));
     let (mut exact, mut missing, mut has_events) = (true, BTreeSet::new(), false);
+    let mut is_erased = false;
     loop {
         let page = pages.next(tell).await.map_err(|it| match layout.listed() {
             0 => UsageError::Client(it),
@@ -83,6 +84,7 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
         }
         exact &= page.exact;
         has_events |= page.tenants.iter().any(|tenant| tenant.total > 0);
+        is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
         missing.extend(page.missing_partitions);
         if page.next_cursor.is_none() {
             break;
@@ -90,7 +92,9 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
         progress.set_position(layout.listed());
     }
     let is_written = print(&layout.tail(exact));
-    if exact && !has_events && args.format == UsageFormat::Table && !args.json {
+    if is_erased {
+        tell("the tenant is erased, with all its events");
+    } else if exact && !has_events && args.format == UsageFormat::Table && !args.json {
         tell(NO_EVENTS);
     }
     let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");

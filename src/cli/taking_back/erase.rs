@@ -1,0 +1,273 @@
+//! `headcount erase`: erases tenants, and may give their names back.
+//!
+//! Invariant: only tenants that were shown are erased, and none before the service has said that
+//! the key may erase them all and, with `--reopen`, that it can reopen them.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use clap::Args;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use indicatif::HumanCount;
+use thiserror::Error;
+
+use super::retried;
+use crate::cli::listing::visible;
+use crate::cli::operator::confirm;
+use crate::cli::print::{print, print_error};
+use crate::cli::retry::{RetryArgs, remedy};
+use crate::cli::table::table;
+use crate::cli::{KeyArgs, UrlArgs};
+use headcount_client::{
+    ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsRequest,
+};
+use headcount_model::{ERASED_TENANTS_MAX, TenantName};
+
+/// Requests in flight.
+const REQUESTS_MAX: usize = 8;
+/// Tenants in a page of the list.
+const PAGE_TENANTS_MAX: usize = 1_000;
+
+const UNLISTED: &str =
+    "--prefix does not find tenants that are erased, or whose ids are all voided: name those";
+
+/// The arguments of `headcount erase`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Remove a customer, also from the disks:
+  headcount erase acme
+  headcount purge
+
+Start over after a wrong load, on a service that runs alone:
+  headcount erase acme --reopen")]
+pub struct EraseArgs {
+    /// The coordinator.
+    #[command(flatten)]
+    pub node: UrlArgs,
+    /// The API key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+    /// Tenant to erase.
+    #[arg(value_name = "TENANT", required_unless_present = "prefix")]
+    #[arg(allow_negative_numbers = true, value_parser = TenantName::new)]
+    pub tenants: Vec<TenantName>,
+    /// Erase the tenants that `headcount tenants --prefix` lists; needs the scope read too.
+    #[arg(long, value_name = "TEXT", conflicts_with = "tenants", value_parser = prefix)]
+    pub prefix: Option<String>,
+    /// Purge, and give the names back without items and voids. A cluster can't.
+    #[arg(long)]
+    pub reopen: bool,
+    /// Only show what would be erased.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+    /// How long to retry.
+    #[command(flatten)]
+    pub retry: RetryArgs,
+}
+
+fn prefix(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" => Err("an empty prefix would erase every tenant"),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+/// Why not every tenant was erased, or reopened.
+#[derive(Debug, Error)]
+pub enum EraseError {
+    /// A request before the first erasure failed.
+    #[error("nothing was erased: {0}{remedy}", remedy = remedy(.0))]
+    Client(#[from] ClientError),
+    /// The key may not list the tenants of the prefix.
+    #[error("nothing was erased: --prefix needs the scope read for these tenants, too: {0}")]
+    MayNotList(ClientError),
+    /// The list may lack tenants.
+    #[error(
+        "nothing was erased: the list of tenants is not exact; see `headcount status`, or name \
+         the tenants"
+    )]
+    NotExact,
+    /// No listed tenant has this prefix.
+    #[error("nothing was erased: no tenant begins with {0:?}. {UNLISTED}")]
+    NoTenant(String),
+    /// The prefix has more tenants than can be erased.
+    #[error("nothing was erased: at most {ERASED_TENANTS_MAX} tenants can be; use a longer prefix")]
+    TooMany,
+    /// A cluster was asked to reopen names.
+    #[error(
+        "nothing was erased: a cluster cannot reopen a name. Void the wrong ids, or erase without \
+         --reopen and use a new name"
+    )]
+    InCluster,
+    /// The erasure of this tenant was not acknowledged.
+    #[error(
+        "stopped at {0:?}, which {state}: {1}{remedy}",
+        state = if .1.is_retryable() { "may be erased or not" } else { "was refused" },
+        remedy = remedy(.1)
+    )]
+    Erase(String, ClientError),
+    /// The reopening of this tenant was not acknowledged.
+    #[error("stopped while reopening {0:?}: {1}")]
+    Reopen(String, ClientError),
+}
+
+/// A tenant, with its count if the key may read.
+type Chosen = (String, Option<TenantCount>);
+
+/// Shows what would be erased, asks, and erases it. Returns whether that was confirmed.
+///
+/// # Errors
+/// Not every tenant was erased, or reopened. Standard output has those that were.
+pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
+    let client = &PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let chosen = match &args.prefix {
+        Some(prefix) => listed(client, prefix, args.retry).await?,
+        None => named(client, args).await?,
+    };
+    let names = Vec::from_iter(chosen.iter().map(|(name, _)| name.as_str()));
+    let previews = stream::iter(&names)
+        .map(|name| retried(args.retry, async move || client.preview_erasure(name).await));
+    let previews: Vec<_> = previews.buffered(REQUESTS_MAX).try_collect().await?;
+    let can_reopen = previews.iter().all(|it| it.can_reopen);
+    if args.reopen && !can_reopen {
+        return Err(EraseError::InCluster);
+    }
+    let what = overview(&chosen, &previews) + &consequences(args, names.len(), can_reopen);
+    if args.dry_run {
+        return Ok(print(&format!("{what}\nDry run: nothing was erased\n")));
+    }
+    if !confirm(&what, args.yes) {
+        if !std::io::stdin().is_terminal() {
+            print_error("to erase without a terminal, pass --yes");
+        }
+        return Ok(false);
+    }
+    let done = carry_out(client, &names, args).await;
+    if done.is_err() && args.reopen {
+        print_error("name each tenant that is not reopened to `headcount erase --reopen` again");
+    }
+    done.map(|()| true)
+}
+
+async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, ClientError> {
+    let names = BTreeSet::from_iter(args.tenants.iter().map(|it| it.as_str().to_owned()));
+    let request = CountsRequest {
+        tenants: names.iter().cloned().collect(),
+        ..CountsRequest::default()
+    };
+    let mut counts = match retried(args.retry, async || client.counts(&request).await).await {
+        Ok(counts) => counts.into_iter(),
+        // Erasing needs neither the scope read nor a counter that answers.
+        Err(ClientError::Refused { status: 403, .. } | ClientError::Unavailable { .. }) => {
+            Vec::new().into_iter()
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(names.into_iter().map(|it| (it, counts.next())).collect())
+}
+
+async fn listed(
+    client: &PublicClient,
+    prefix: &str,
+    retry: RetryArgs,
+) -> Result<Vec<Chosen>, EraseError> {
+    let mut request = TenantsRequest {
+        prefix: Some(prefix.to_owned()),
+        limit: Some(PAGE_TENANTS_MAX),
+        ..TenantsRequest::default()
+    };
+    let mut chosen = Vec::new();
+    loop {
+        let page = match retried(retry, async || client.tenants(&request).await).await {
+            Err(error @ ClientError::Refused { status: 403, .. }) => {
+                return Err(EraseError::MayNotList(error));
+            }
+            page => page?,
+        };
+        if !page.exact {
+            return Err(EraseError::NotExact);
+        }
+        if page.tenants.iter().any(|it| !it.tenant.starts_with(prefix)) {
+            let why = "it lists other tenants; check that no proxy ignores the query";
+            return Err(ClientError::Unexpected(why.to_owned()).into());
+        }
+        let rows = page.tenants.into_iter();
+        chosen.extend(rows.map(|row| (row.tenant.clone(), Some(row))));
+        match page.next_cursor {
+            _ if chosen.len() > ERASED_TENANTS_MAX => return Err(EraseError::TooMany),
+            None if chosen.is_empty() => return Err(EraseError::NoTenant(prefix.to_owned())),
+            None => return Ok(chosen),
+            cursor => request.cursor = cursor,
+        }
+    }
+}
+
+fn overview(chosen: &[Chosen], previews: &[ErasurePreview]) -> String {
+    let rows = chosen.iter().zip(previews).map(|((name, row), preview)| {
+        let count = match row {
+            _ if preview.erased => "erased already".to_owned(),
+            None => "not readable".to_owned(),
+            Some(row) if !row.exact => format!("{} (not exact)", HumanCount(row.count)),
+            Some(row) if row.count == 0 => "0 (check the name)".to_owned(),
+            Some(row) => HumanCount(row.count).to_string(),
+        };
+        [visible(name, true).into_owned(), count]
+    });
+    let head = ["TENANT", "COUNT"].map(str::to_owned);
+    table(1, [head].into_iter().chain(rows).collect())
+}
+
+fn consequences(args: &EraseArgs, tenants: usize, can_reopen: bool) -> String {
+    let unlisted = args.prefix.as_ref().map(|_| format!("{UNLISTED}.\n"));
+    let tenants = match tenants {
+        1 => "1 tenant".to_owned(),
+        _ => format!("{} tenants", HumanCount(tenants as u64)),
+    };
+    let afterwards = match (args.reopen, can_reopen) {
+        (true, _) => "Each name then comes back empty, after a purge that may take minutes.",
+        (false, true) => "An erased name takes no items until `headcount erase --reopen`.",
+        (false, false) => "In a cluster the name cannot come back: its items are refused for ever.",
+    };
+    format!(
+        "{}This erases {tenants} permanently, with all items, events and voids.\n{afterwards}",
+        unlisted.unwrap_or_default()
+    )
+}
+
+/// Erases all tenants before it reopens any, so that their keys take one purge.
+async fn carry_out(
+    client: &PublicClient,
+    names: &[&str],
+    args: &EraseArgs,
+) -> Result<(), EraseError> {
+    for names in names.chunks(REQUESTS_MAX) {
+        let requests = names.iter();
+        let requests = requests.map(|it| retried(args.retry, async move || client.erase(it).await));
+        let mut failure = None;
+        for (&name, erased) in names.iter().zip(join_all(requests).await) {
+            match erased.map_err(|error| EraseError::Erase(name.to_owned(), error)) {
+                Ok(()) => tell(name, "erased"),
+                Err(error) if failure.is_some() => print_error(&error.to_string()),
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(()), Err)?;
+    }
+    for &name in names.iter().filter(|_| args.reopen) {
+        // The name is open also if it "was not erased": an attempt without an answer reopened it.
+        let reopened = retried(args.retry, async || client.reopen(name).await).await;
+        reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))?;
+        tell(name, "reopened");
+    }
+    Ok(())
+}
+
+fn tell(name: &str, what: &str) {
+    let name = visible(name, std::io::stdout().is_terminal());
+    // A closed pipe must not leave the work half done.
+    let _ = print(&format!("{name}\t{what}\n"));
+}

@@ -1,0 +1,131 @@
+//! `headcount purge`: removes the keys of erased tenants from the files of all counters.
+//!
+//! Invariant: a counter has purged only if it began, and then ended without a problem. A later
+//! answer does not clear a problem, because it may tell of an earlier purge.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::{HumanCount, ProgressBar};
+use thiserror::Error;
+
+use super::retried;
+use crate::cli::print::{print, print_error};
+use crate::cli::retry::{RetryArgs, remedy};
+use crate::cli::{KeyArgs, UrlArgs};
+use headcount_client::{ClientError, CounterPurge, PublicClient};
+
+/// The first pause between requests for the progress; it doubles.
+const POLL_MIN: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// Interval between lines of progress without a terminal.
+const NOTICE_EVERY: Duration = Duration::from_secs(10);
+
+/// The arguments of `headcount purge`.
+#[derive(Debug, Args)]
+pub struct PurgeArgs {
+    /// The coordinator.
+    #[command(flatten)]
+    pub node: UrlArgs,
+    /// The API key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+    /// How long to retry.
+    #[command(flatten)]
+    pub retry: RetryArgs,
+}
+
+/// Why keys of erased tenants may remain.
+#[derive(Debug, Error)]
+pub enum PurgeError {
+    /// A request failed.
+    #[error("{0}{remedy}", remedy = remedy(.0))]
+    Client(#[from] ClientError),
+    /// Not every counter has purged, or none is known.
+    #[error(
+        "only {purged} of {stores} stores are purged; see `headcount status`, then run the command \
+         again"
+    )]
+    Incomplete {
+        /// The number of purged stores.
+        purged: usize,
+        /// The number of all stores: a counter has one for each of its partitions.
+        stores: usize,
+    },
+}
+
+/// Begins a purge, and shows its progress until it ends. Returns whether the result was written.
+///
+/// # Errors
+/// A counter did not purge, or that is not known.
+pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
+    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let progress = match std::io::stderr().is_terminal() {
+        true => ProgressBar::new_spinner(),
+        false => ProgressBar::hidden(),
+    };
+    let counters = follow(&client, args.retry, &progress).await;
+    progress.finish_and_clear();
+    let counters = counters?;
+    let (stores, mut purged) = (counters.len(), 0);
+    for counter in counters {
+        let name = match counter.partition {
+            Some(partition) => format!("{}, partition {partition},", counter.name),
+            None => counter.name,
+        };
+        match counter.problem {
+            Some(problem) => print_error(&format!("counter {name} did not purge: {problem}")),
+            None => purged += 1,
+        }
+    }
+    match purged == stores && stores > 0 {
+        true => Ok(print(
+            "Purged. Earlier backups still have the erased tenants.\n",
+        )),
+        false => Err(PurgeError::Incomplete { purged, stores }),
+    }
+}
+
+/// Returns how the purge ended at each counter.
+async fn follow(
+    client: &PublicClient,
+    retry: RetryArgs,
+    progress: &ProgressBar,
+) -> Result<Vec<CounterPurge>, ClientError> {
+    progress.set_message("waiting for the counters to begin");
+    let begun = retried(retry, async || client.begin_purge().await).await?;
+    let (mut counters, mut pause, mut noticed_at) = (begun.counters, POLL_MIN, None::<Instant>);
+    while counters.iter().any(is_purging) {
+        let purging = counters.iter().filter(|it| is_purging(it));
+        let text = match purging.fold(0, |sum, it| it.keys_left.saturating_add(sum)) {
+            0 => "purging".to_owned(),
+            keys => format!("purging: {} keys left to read", HumanCount(keys)),
+        };
+        if progress.is_hidden() && noticed_at.is_none_or(|at| at.elapsed() >= NOTICE_EVERY) {
+            noticed_at = Some(Instant::now());
+            print_error(&text);
+        }
+        progress.set_message(text);
+        progress.tick();
+        tokio::time::sleep(pause).await;
+        pause = POLL_MAX.min(2 * pause);
+        let now = retried(retry, async || client.purge_status().await).await?;
+        update(&mut counters, &now.counters);
+    }
+    Ok(counters)
+}
+
+fn is_purging(counter: &CounterPurge) -> bool {
+    counter.running && counter.problem.is_none()
+}
+
+fn update(counters: &mut [CounterPurge], now: &[CounterPurge]) {
+    for counter in counters.iter_mut().filter(|it| is_purging(it)) {
+        let mut all = now.iter();
+        match all.find(|it| it.name == counter.name && it.partition == counter.partition) {
+            Some(state) => counter.clone_from(state),
+            None => counter.problem = Some("the coordinator no longer lists it".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! `headcount void`: takes back the ids on the command line, or the rows of files.
+//!
+//! Invariant: a void is for ever, so arguments that may be meant as files are never taken for a
+//! tenant and its ids.
+
+use std::path::Path;
+
+use clap::{ArgAction, Args};
+use serde_json::json;
+use thiserror::Error;
+
+use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
+use crate::cli::load::{LoadArgs, LoadError, post_files};
+use crate::cli::print::{print, print_json};
+use crate::cli::retry::{RetryArgs, remedy, warn};
+use crate::cli::target::Target;
+use headcount_client::{ClientError, PublicClient};
+use headcount_model::{NameError, TenantName, check_item_id};
+
+/// Extensions by which an argument is taken for a file, even for one that does not exist.
+const EXTENSIONS: [&str; 13] = [
+    "csv", "tsv", "psv", "tab", "txt", "dat", "json", "jsonl", "ndjson", "parquet", "xlsx", "gz",
+    "zst",
+];
+
+/// The arguments of `headcount void`.
+#[derive(Debug, Args)]
+#[command(
+    disable_help_flag = true,
+    override_usage = "headcount void [OPTIONS] <TENANT> <ID>...\n       \
+                      headcount void [OPTIONS] [FILE]...",
+    mut_arg("files", |arg| arg.allow_negative_numbers(true)
+        .help("File with the items to void; - is standard input. Or a tenant and its ids")),
+    mut_arg("tenant", |arg| arg.help("Tenant of all rows, or of --id")),
+    mut_arg("time_column", |arg| arg
+        .help("Column of the time. It is only checked, as by load: an id leaves every period")),
+    after_help = "\
+Void two ids:
+  headcount void acme 5 6
+
+See which items of a file would be voided, then void them:
+  headcount void test-users.csv --id-column user --tenant acme --dry-run
+  headcount void test-users.csv --id-column user --tenant acme
+
+In a script, or if a name looks like a file:
+  headcount void --tenant=acme --id=report.csv"
+)]
+pub struct VoidArgs {
+    /// Id to void for --tenant, which is never taken for a file; can be repeated.
+    #[arg(
+        long = "id",
+        value_name = "ID",
+        requires = "tenant",
+        conflicts_with = "files"
+    )]
+    #[arg(allow_negative_numbers = true)]
+    pub ids: Vec<String>,
+    /// The files and how to read them. In place of files it may have a tenant and its ids.
+    #[command(flatten)]
+    pub load: LoadArgs,
+    /// Print help.
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
+    // Clap's own -h would answer an id such as -hX3 with the help, and exit status 0.
+    #[arg(short = 'h', conflicts_with_all = ["files", "ids"], hide = true)]
+    short_help: bool,
+}
+
+/// Why not every id was voided.
+#[derive(Debug, Error)]
+pub enum VoidError {
+    /// The arguments are not all files, and not clearly a tenant and its ids.
+    #[error(
+        "there is no file {0:?}; nothing was voided. To void ids, write `headcount void TENANT \
+         ID...`, or --tenant TENANT --id ID if a name looks like a file. To void a file's ids for \
+         one tenant, write --tenant TENANT FILE"
+    )]
+    NoFile(String),
+    /// `--id` came with an option for files.
+    #[error("--id takes no options for files; did you mean --id-column? Nothing was voided")]
+    IdWithFileOption,
+    /// The tenant or an id is not valid.
+    #[error("the {0} {1:?} {2}; nothing was voided")]
+    Invalid(&'static str, String, NameError),
+    /// The URL or the key is not valid.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// Not every row of the files was voided.
+    #[error(transparent)]
+    Files(#[from] LoadError),
+    /// A request failed.
+    #[error(
+        "{accepted} of {ids} ids were voided{}: {}{}",
+        if *.in_doubt { ", and others may be" } else { "" },
+        with_reason(.error),
+        remedy(.error)
+    )]
+    Stopped {
+        /// The number of acknowledged voids.
+        accepted: usize,
+        /// The number of all ids.
+        ids: usize,
+        /// Whether the outcome of an attempt is unknown.
+        in_doubt: bool,
+        /// The last failure.
+        error: ClientError,
+    },
+}
+
+impl VoidError {
+    /// The exit status, which after a signal is that of `load`.
+    #[must_use]
+    pub fn exit_status(&self) -> u8 {
+        match self {
+            Self::Files(error) => error.exit_status(),
+            _ => 1,
+        }
+    }
+}
+
+/// Voids ids of one tenant, or the items of files.
+///
+/// # Errors
+/// The arguments are invalid or ambiguous, or not every void was acknowledged.
+pub async fn void(args: &VoidArgs) -> Result<(), VoidError> {
+    if args.short_help {
+        // This prints the help and ends the process.
+        let _ = crate::cli::parse(["headcount", "void", "--help"].map(Into::into));
+        return Ok(());
+    }
+    if let Some((tenant, ids)) = named_ids(args)? {
+        return void_ids(tenant, ids, &args.load).await;
+    }
+    if args.load.time_column.is_some() {
+        let text = "a voided id leaves every period, not only that of its row";
+        warn(text, args.load.json);
+    }
+    Ok(post_files(&args.load, Target::Voids).await?)
+}
+
+/// The tenant and the ids on the command line; `None` if it names files.
+fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
+    let (load, words) = (&args.load, args.load.files.as_slice());
+    if !args.ids.is_empty() {
+        return match &load.tenant {
+            Some(tenant) if !load.describes_files() => Ok(Some((tenant.as_str(), &args.ids))),
+            _ => Err(VoidError::IdWithFileOption),
+        };
+    }
+    let is_missing = |word: &&String| *word != "-" && !Path::new(word).exists();
+    let Some(missing) = words.iter().find(is_missing) else {
+        return Ok(None);
+    };
+    let may_mean_files =
+        load.tenant.is_some() || load.describes_files() || words.iter().any(|it| is_like_file(it));
+    match words {
+        [tenant, ids @ ..] if !ids.is_empty() && !may_mean_files && !tenant.contains('/') => {
+            Ok(Some((tenant, ids)))
+        }
+        _ => Err(VoidError::NoFile(missing.clone())),
+    }
+}
+
+fn is_like_file(word: &str) -> bool {
+    let path = Path::new(word);
+    let extension = path.extension().unwrap_or_default();
+    word == "-"
+        // A shell passes on a pattern that matches nothing.
+        || word.contains('*')
+        || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it))
+        || path.metadata().is_ok_and(|it| !it.is_dir())
+}
+
+async fn void_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), VoidError> {
+    TenantName::new(tenant).map_err(|why| VoidError::Invalid("tenant", tenant.to_owned(), why))?;
+    for id in ids {
+        check_item_id(id).map_err(|why| VoidError::Invalid("id", id.clone(), why))?;
+    }
+    if !args.dry_run {
+        post_ids(tenant, ids, args).await?;
+    }
+    // The ids are voided even if the result can't be written.
+    let _ = match (args.dry_run, args.json) {
+        (false, false) => print(&format!("{} voided\n", ids.len())),
+        (false, true) => print_json(&json!({"accepted": ids.len()})),
+        (true, false) => print(&format!(
+            "Dry run: would void {ids:?} of the tenant {tenant:?}\n"
+        )),
+        (true, true) => print_json(&json!({"dry_run": true, "tenant": tenant, "ids": ids})),
+    };
+    Ok(())
+}
+
+async fn post_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), VoidError> {
+    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let retry = RetryArgs {
+        retry_for_s: args.retry_for_s,
+    };
+    let mut accepted = 0;
+    for part in ids.chunks(args.batch_items.clamp(1, REQUEST_ITEMS_MAX)) {
+        let items = Vec::from_iter(part.iter().map(|id| json!({"id": id, "tenant": tenant})));
+        let (posted, in_doubt) = post(&client, Target::Voids, &items, retry, args.json).await;
+        posted.map_err(|error| VoidError::Stopped {
+            accepted,
+            ids: ids.len(),
+            in_doubt,
+            error,
+        })?;
+        accepted += part.len();
+    }
+    Ok(())
+}
