@@ -5,6 +5,7 @@ browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line be
 browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             writes the pictures of the README
+browser.py taking-back URL              an empty service without keys
 browser.py usage URL                    an empty service without keys
 browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
 browser.py usage-pictures URL DIR       posts events to an empty service, and writes the pictures of usage
@@ -16,6 +17,7 @@ import signal
 import sys
 import urllib.request
 
+from browser_taking_back import UNFOLD, run_taking_back
 from browser_usage import run_usage, run_usage_keys, run_usage_pictures
 from pages import check_accessible, new_page, sign_in
 from playwright.sync_api import expect, sync_playwright
@@ -207,6 +209,7 @@ def run_keys(browser, url, write, read, admin):
     page.goto(f"{url}/#/tenants/asd")
     expect(page.get_by_label("Is an id counted?")).to_be_visible()
     expect(page.get_by_label("Count an id")).to_have_count(0)
+    expect(page.get_by_text(UNFOLD)).to_have_count(0)
     page.get_by_role("button", name="Sign out").click()
     sign_in(page, write)
     expect(page.get_by_text("The API key does not allow this")).to_be_visible()
@@ -299,7 +302,7 @@ with sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
-                 "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures}
+                 "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures, "taking-back": run_taking_back}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -38,6 +38,12 @@ fn people_choose_read_and_download_usage_in_any_zone() {
 }
 
 #[test]
+fn people_void_erase_and_reopen_after_a_confirmation() {
+    let node = Node::start(&[]);
+    Browser::start("taking-back", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn a_key_shows_the_usage_of_its_tenants_only() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");

@@ -187,19 +187,42 @@ function idForm(label, action, work) {
     answer);
 }
 
+/** The forms that void and erase. They are loaded when they are unfolded. */
+function takeBack(tenant, changed) {
+  const forms = h("div", {});
+  const part = {};
+  const ontoggle = async () => {
+    try {
+      part.show ??= await (await import("./taking-back.js")).takingBack(forms, tenant, changed);
+    } catch (failure) {
+      refill(forms, trouble(failure.message, failure.status ? failure.detail : "Reload the page."));
+    }
+  };
+  part.element = h("details", { class: "back", ontoggle }, h("summary", {}, "Void, erase or reopen"), forms);
+  return part;
+}
+
 export function tenant(tenant, parameters, session) {
   const path = `items/${encodeURIComponent(tenant)}`;
   const value = h("p", { class: "big" }, "–");
   const detail = h("p", { class: "quiet" }, "Loading…");
   let before = null;
   let speed = "different ids";
+  let [asked, shown] = [0, 0];
   const refresh = async () => {
     try {
+      const turn = ++asked;
       const answer = await request(`${path}/count`);
+      if (turn < shown) return;
+      shown = turn;
+      if (open.hidden && !answer.erased) used?.reload();
+      open.hidden = answer.erased === true;
+      refill(erased, open.hidden ? trouble("This tenant is erased", "Its items are refused.") : null);
+      back?.show?.(open.hidden);
       const at = performance.now();
       const passed = before ? at - before.at : Infinity;
       if (passed >= REFRESH_MS / 2) {
-        if (before) speed = `different ids, ${rate(((answer.count - before.count) / passed) * 1000)} new`;
+        if (before) speed = `different ids, ${rate((Math.max(answer.count - before.count, 0) / passed) * 1000)} new`;
         before = { count: answer.count, at };
       }
       setText(value, count(answer.count));
@@ -208,8 +231,11 @@ export function tenant(tenant, parameters, session) {
       setText(detail, [failure.message, failure.detail].filter(Boolean).join(". "));
     }
   };
+  const find = (id) => request(`${path}/ids/${encodeURIComponent(id)}`);
+  const voided = (id) => `${id} is voided, and never counts.`;
   const look = async (id) => {
-    const answer = await request(`${path}/ids/${encodeURIComponent(id)}`);
+    const answer = await find(id);
+    if (answer.voided) return voided(id);
     if (!answer.counted && !answer.exact) return `${id} may be counted: the answer is not exact.`;
     return answer.counted ? `${id} is counted.` : `${id} is not counted.`;
   };
@@ -219,16 +245,21 @@ export function tenant(tenant, parameters, session) {
     const answer = await request("items", { method: "POST", headers, body });
     await refresh();
     if (answer.new == null) return `${id} is accepted.`;
+    const known = answer.new ? null : await find(id);
+    if (known?.voided) return voided(id);
     return answer.new ? `${id} is new, and counted.` : `${id} was counted before.`;
   };
   const used = may(session, "read") ? usage(tenant, parameters, session) : null;
-  const element = h("div", {},
-    h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
-    h("h1", {}, name(tenant)),
-    value, detail, used?.element,
+  const back = may(session, "delete") ? takeBack(tenant, () => refresh().then(used?.reload)) : null;
+  const erased = h("div", { role: "status" });
+  const open = h("div", {}, used?.element,
     h("div", { class: "boxes" },
       may(session, "read") ? idForm("Is an id counted?", "Look up", look) : null,
       may(session, "write") ? idForm("Count an id", "Add", add) : null));
+  const element = h("div", {},
+    h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
+    h("h1", {}, name(tenant)),
+    value, detail, erased, open, back?.element);
   const stop = repeat(refresh, REFRESH_MS);
   const close = () => {
     stop();

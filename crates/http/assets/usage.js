@@ -161,9 +161,13 @@ export function usage(tenant, address, session) {
     begin();
   });
   begin();
+  const reload = () => {
+    months.clear();
+    if (!running.signal.aborted) load();
+  };
   const close = () => {
     running.abort();
     chart.close();
   };
-  return { element: h("section", { class: "usage" }, h("div", { class: "row" }, h("h2", {}, "Usage"), loading), form.element, problem, result), close };
+  return { element: h("section", { class: "usage" }, h("div", { class: "row" }, h("h2", {}, "Usage"), loading), form.element, problem, result), reload, close };
 }

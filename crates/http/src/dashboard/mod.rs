@@ -22,12 +22,13 @@ use crate::api::docs::NO_REFERRER;
 use crate::app::App;
 use crate::error::Problem;
 
+const JS: &str = "text/javascript; charset=utf-8";
+
 /// The files of the page: name, media type, content. uPlot's are unchanged; `README.md` beside them
 /// says where they are from.
 const FILES: [(&str, &str, &str); 14] = {
     const HTML: &str = "text/html; charset=utf-8";
     const CSS: &str = "text/css; charset=utf-8";
-    const JS: &str = "text/javascript; charset=utf-8";
     [
         ("", HTML, include_str!("../../assets/index.html")),
         ("style.css", CSS, include_str!("../../assets/style.css")),
@@ -58,6 +59,13 @@ const FILES: [(&str, &str, &str); 14] = {
     ]
 };
 
+/// The files that the page loads only when its user unfolds their part.
+const LATER_FILES: [(&str, &str, &str); 1] = [(
+    "taking-back.js",
+    JS,
+    include_str!("../../assets/taking-back.js"),
+)];
+
 /// What the page may load, and who may show it in a frame (Content Security Policy, level 3).
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; \
@@ -85,7 +93,10 @@ pub(crate) fn routes() -> Router<Arc<App>> {
 
 /// A file of the page.
 fn file(name: &str) -> Result<Response, Problem> {
-    let found = FILES.iter().find(|(file, ..)| *file == name);
+    let found = FILES
+        .iter()
+        .chain(&LATER_FILES)
+        .find(|(file, ..)| *file == name);
     let (_, kind, content) = found.ok_or_else(Problem::not_found)?;
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(kind)),
@@ -113,7 +124,7 @@ mod tests {
             assert!(FILES.iter().any(|(file, ..)| *file == name), "{name}");
         }
         let own = FILES.iter().filter(|(name, ..)| !name.starts_with("uplot"));
-        for (name, _, content) in own {
+        for (name, _, content) in own.chain(&LATER_FILES) {
             let others =
                 content.matches("://").count() - content.matches("http://www.w3.org").count();
             assert_eq!(others, 0, "{name} names another host");

@@ -1,0 +1,64 @@
+"""The scenario of browser.py that voids an id, erases its tenant, and reopens the name."""
+
+from urllib.parse import quote
+
+from pages import check_accessible, new_page
+from playwright.sync_api import Browser, Page, expect
+
+TENANT = "<b>a/b?c</b>"
+UNFOLD = "Void, erase or reopen"
+
+
+def submit(page: Page, label: str, text: str, answer: str) -> None:
+    page.get_by_label(label).fill(text)
+    page.get_by_label(label).press("Enter")
+    expect(page.locator("p[role=status]", has_text=answer)).to_be_visible()
+
+
+def voids(page: Page) -> None:
+    page.once("dialog", lambda dialog: dialog.dismiss())
+    submit(page, "Id to void", "x/2", "Nothing was voided.")
+    page.once("dialog", lambda dialog: dialog.accept())
+    submit(page, "Id to void", "x/1", "x/1 is voided.")
+    expect(page.locator(".big")).to_have_text("2")
+    expect(page.locator(".total")).to_have_text("2")
+    submit(page, "Is an id counted?", "x/1", "x/1 is voided, and never counts.")
+    submit(page, "Is an id counted?", "x/2", "x/2 is counted.")
+    submit(page, "Count an id", "x/1", "x/1 is voided, and never counts.")
+
+
+def erases_and_reopens(page: Page) -> None:
+    submit(page, "Type its name to confirm", "other", "Nothing was erased.")
+    submit(page, "Type its name to confirm", TENANT, "The erasure is done.")
+    expect(page.get_by_text("This tenant is erased")).to_be_visible()
+    expect(page.locator(".big")).to_have_text("0")
+    expect(page.get_by_label("Count an id")).to_be_hidden()
+    check_accessible(page, "an erased tenant")
+    page.get_by_role("button", name="Reopen", exact=True).click()
+    expect(page.get_by_text("The name is open again, and empty.")).to_be_visible()
+    expect(page.get_by_text("This tenant is erased")).to_be_hidden()
+    expect(page.locator(".total")).to_have_text("0")
+    submit(page, "Count an id", "x/1", "x/1 is new, and counted.")
+
+
+def run_taking_back(browser: Browser, url: str) -> None:
+    messages: list[str] = []
+    loaded: list[str] = []
+    page = new_page(browser, messages, viewport={"width": 360, "height": 900})
+    page.on("request", lambda request: loaded.append(request.url))
+    events = [{"id": f"x/{number}", "tenant": TENANT} for number in range(3)]
+    assert page.request.post(f"{url}/events", data=events).ok
+    page.goto(f"{url}/#/tenants/{quote(TENANT, safe='')}")
+    expect(page.locator(".total")).to_have_text("3")
+    assert not any("taking-back" in address for address in loaded), "it is not part of the first load"
+    page.get_by_text(UNFOLD).click()
+    voids(page)
+    check_accessible(page, "the forms that take back")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    erases_and_reopens(page)
+    assert messages == [], messages
+    of_cluster = {"erased": False, "can_reopen": False}
+    page.route(lambda address: "dry_run" in address, lambda route: route.fulfill(json=of_cluster))
+    page.reload()
+    page.get_by_text(UNFOLD).click()
+    expect(page.get_by_text("are refused. A cluster can never use the name again.")).to_be_visible()
