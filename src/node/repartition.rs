@@ -21,7 +21,9 @@ use super::local_partition::open_local;
 use super::system::{new_epoch, raise_files_limit};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::StoreArgs;
-use headcount_model::{BatchId, KEYS_FILE, Origin, Partition, Partitioning};
+use headcount_model::{
+    BatchId, ErasedTenants, KEYS_FILE, Origin, Partition, Partitioning, TenantItems,
+};
 use headcount_store::data_dir::{Identity, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};
 use headcount_store::verify::Recount;
@@ -62,7 +64,7 @@ const NOT_NEW: &str = "exists: name a directory that does not";
 const INSIDE: &str = "is inside of the old directory, and would be deleted with it: name another";
 const CALLED_A_PART: &str = "is called like one partition: choose another name";
 const LEFT_OVER: &str = "is of another run of this command: if none runs any more, delete it";
-const ORPHANS: &str = "would have events without their items: verify the old directory";
+const ORPHANS: &str = "would have events or voids without their ids: verify the old directory";
 const DIFFERS: &str = "did not have the items that were written to it: check the disk";
 
 fn refuse_if(is_wrong: bool, path: &Path, why: &'static str) -> Result<(), RepartitionError> {
@@ -231,7 +233,8 @@ fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin
     Ok(origin_at(dir, service_of(old), restored))
 }
 
-/// Adds each item to the open ingest of its new partition.
+/// Adds each item to the open ingest of its new partition. A tenant that any source has erased is
+/// erased in all partitions. Returns what was added.
 fn copy_items(
     sources: &[Source],
     stores: &mut [DiskStore],
@@ -242,25 +245,39 @@ fn copy_items(
         .iter()
         .map(|source| source.reader.committed().keys())
         .sum();
+    let mut copied = Recount::default();
+    let mut copy = |group: &TenantItems| {
+        copied.add(group, (Partition(0), Partitioning::SINGLE));
+        let of_tenant = partitioning.of_tenant(group.tenant.as_str());
+        let mut parts = group
+            .hashes
+            .chunk_by(|one, next| of_tenant.of(one) == of_tenant.of(next));
+        parts.try_for_each(|hashes| {
+            stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)
+        })
+    };
+    let mut erased = ErasedTenants::default();
+    for source in sources {
+        erased.extend(source.reader.committed().erased().iter().cloned());
+    }
+    for tenant in erased.iter() {
+        copy(&TenantItems::mark(tenant, partitioning))?;
+    }
     let mut read = Recount::default();
     for source in sources {
         let expected = read.keys() + source.reader.committed().keys();
         for group in source.reader.snapshot()?.items {
             let group = group?;
             read.add(&group, source.part);
-            let of_tenant = partitioning.of_tenant(group.tenant.as_str());
-            for hashes in group
-                .hashes
-                .chunk_by(|one, next| of_tenant.of(one) == of_tenant.of(next))
-            {
-                stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)?;
+            if !erased.contains(group.tenant.tenant().as_str()) {
+                copy(&group)?;
             }
             progress(read.keys(), all);
         }
         refuse_if(read.misplaced > 0, &source.path, MISPLACED)?;
         refuse_if(read.keys() != expected, &source.path, INCOMPLETE)?;
     }
-    Ok(read)
+    Ok(copied)
 }
 
 /// Copies the API keys, if there are any: without them, a service on loopback would be open.

@@ -282,9 +282,10 @@ impl<'a> Run<'a> {
             continued => return continued,
         }
         // The files of two stores have the same names, and nothing else in common.
-        let summary = self.store(&source, &set::next_dir(&dir), progress).await?;
-        let keys = summary.items + summary.sightings;
-        if keys < keys_min {
+        let next = set::next_dir(&dir);
+        let summary = self.store(&source, &next, progress).await?;
+        let keys = BackupDir::label(&next)?.map_or(0, |label| label.keys);
+        if keys < keys_min && !BackupDir::has_shrunk_from(&next, &dir)? {
             let why = format!(
                 "it has {} items or events more than the service; keep this backup, and use an \
                  empty directory",

@@ -384,13 +384,25 @@ fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
     Err(unusable(dir.display(), why))
 }
 
+/// What tells the states of a stopped store apart, together with the number of its keys. Once that
+/// can fall, only the keys themselves do.
+fn name_of(source: &Source) -> Result<String, StoreError> {
+    let cluster = source.dir.identity().cluster;
+    if !source.reader.has_taken_back() {
+        return Ok(cluster.to_string());
+    }
+    let checksum = headcount_store::verify::recount(&source.reader)?.checksum;
+    let erased = source.reader.committed().erased().digest();
+    Ok(format!("{cluster} {checksum} {erased}"))
+}
+
 fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
     let stopped_at_ms = last_written_ms(&Vec::from_iter(sources.iter().map(|it| it.path.clone())));
     let input = |source: Source| {
         let mut origin = as_history(&source.path, stopped_at_ms)?;
         let keys = source.reader.committed().keys();
         if let Some(restored) = &mut origin.restored {
-            restored.epoch = epoch_of(&source.dir.identity().cluster.to_string(), keys);
+            restored.epoch = epoch_of(&name_of(&source)?, keys);
         }
         let label = BackupLabel {
             taken_at_ms: origin.restored.map_or(stopped_at_ms, |it| it.taken_at_ms),

@@ -9,4 +9,5 @@ pub(crate) mod events;
 pub(crate) mod full_disk;
 pub(crate) mod partitions;
 pub(crate) mod repartition;
+pub(crate) mod taking_back;
 pub(crate) mod verify;

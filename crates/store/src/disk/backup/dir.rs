@@ -17,9 +17,10 @@ use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::verify::recount;
-use crate::{StoreError, StoreReader, origin};
+use crate::{StoreError, StoreReader, StoredPosition, origin};
 use headcount_model::Origin;
 
 /// Bytes that are written between two syncs.
@@ -89,6 +90,21 @@ impl BackupDir {
             origin,
             ..index.label()
         }))
+    }
+
+    /// Whether erasures explain that the backup in `newer` has fewer keys than that in `older`: its
+    /// store has taken something back, and has applied every batch of the other.
+    ///
+    /// # Errors
+    /// A file can't be read.
+    pub fn has_shrunk_from(newer: &Path, older: &Path) -> Result<bool, BackupError> {
+        let Some((mut position, true)) = history(newer)? else {
+            return Ok(false);
+        };
+        let Some((before, _)) = history(older)? else {
+            return Ok(false);
+        };
+        Ok(position.union_with(&before.whole()?)?.is_empty())
     }
 
     /// Identifies the runs that the directory has: they need not be sent again. Those of the former
@@ -176,6 +192,22 @@ impl BackupDir {
         })?;
         Ok(BackupEncoder::of_dir(&dir, &index)?)
     }
+}
+
+/// The position of the backup in `path`, and whether its store has taken something back.
+fn history(path: &Path) -> Result<Option<(StoredPosition, bool)>, StoreError> {
+    let dir = OpenDir::open(path, Access::ReadOnly);
+    let dir = dir.map_err(StoreError::io("open directory", path))?;
+    let manifest = Index::read(&dir)?.map(|index| index.manifest);
+    let Some(manifest) = manifest.filter(|it| !it.is_former && it.checkpoint != 0) else {
+        return Ok(None);
+    };
+    let (number, commit) = (manifest.checkpoint, manifest.commit);
+    let mut position = checkpoint::read(&dir, number, commit, manifest.partitioning)?.position;
+    if manifest.epochs != 0 {
+        position.open_cold(&dir, manifest.epochs)?;
+    }
+    Ok(Some((position, manifest.has_deletions)))
 }
 
 /// Reads and recounts a backup whose files are in `files`.
