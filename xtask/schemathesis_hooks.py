@@ -1,6 +1,7 @@
-"""Extends schemathesis by what it cannot derive from the API's description: NDJSON, and two rules of events."""
+"""Extends schemathesis by what it cannot derive from the API's description: NDJSON, rules of events, and erasure."""
 
 import json
+import urllib.request
 
 import schemathesis
 
@@ -24,3 +25,15 @@ def before_call(ctx: schemathesis.HookContext, case: schemathesis.Case, kwargs: 
             event["time"] = "2025-05-01T12:00:00Z" if isinstance(event["time"], str) else 1746100800
         if "specversion" in event:
             event["id"] = event["id"][: 511 - len(event["source"])]
+
+
+@schemathesis.hook
+def after_call(ctx: schemathesis.HookContext, case: schemathesis.Case, response: schemathesis.Response) -> None:
+    """Reopens a tenant that was just erased: a schema cannot say that its items would be invalid."""
+    sent = response.request
+    if sent.method != "DELETE" or response.status_code != 200 or not response.json().get("erased"):
+        return
+    url = sent.url.partition("?")[0] + "/reopen"
+    request = urllib.request.Request(url, method="POST", headers={"Authorization": sent.headers["Authorization"]})
+    with urllib.request.urlopen(request, timeout=60) as answer:
+        assert json.load(answer)["reopened"], url
