@@ -79,6 +79,7 @@ fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<PartitionCounts>>
             covered: Requirement::default(),
             commits: 0,
             loss: None,
+            taken_back: Default::default(),
         },
         value: vec![[1].into(); request.query.0.len()],
     })
