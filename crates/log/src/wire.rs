@@ -380,8 +380,8 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        COMPLETED_PER_RECORD_MAX, GroupedItems, Partitioning, Quarter, SEQUENCE_MAX, TenantName,
-        item_count,
+        COMPLETED_PER_RECORD_MAX, GroupName, GroupedItems, Partitioning, Quarter, SEQUENCE_MAX,
+        TenantName, item_count,
     };
 
     /// Valid sequences, including the extremes.
@@ -396,9 +396,12 @@ mod tests {
             });
         let hashes = prop::collection::vec(any::<[u8; ITEM_HASH_BYTES]>().prop_map(ItemHash), 0..5);
         let quarter = prop::option::weighted(0.3, 0..=Quarter::LAST.number());
-        let items = (name, quarter, hashes).prop_map(|(tenant, quarter, hashes)| TenantItems {
+        let items = (name, quarter, 0..12, hashes);
+        let items = items.prop_map(|(tenant, quarter, kind, hashes)| TenantItems {
             tenant: match quarter.and_then(Quarter::new) {
                 Some(quarter) => tenant.sightings(quarter),
+                None if kind == 0 => GroupName::of_mark(tenant.tenant()),
+                None if kind == 1 => tenant.voids(),
                 None => tenant.into(),
             },
             hashes: hashes.into(),
@@ -414,6 +417,16 @@ mod tests {
                 Batch::new(id, accepted_at_ms, items)
             },
         )
+    }
+
+    /// The first version that has all kinds of these groups.
+    fn first_version(groups: &[TenantItems]) -> u8 {
+        let versions = groups.iter().map(|group| match group.tenant.kind() {
+            GroupKind::Mark | GroupKind::Voids => 4,
+            GroupKind::Sightings => 3,
+            GroupKind::Ids => 1,
+        });
+        versions.max().unwrap_or(1)
     }
 
     /// The counters that become complete, in all three forms.
@@ -471,8 +484,7 @@ mod tests {
             let bytes = encode(&batch);
             let tenants: usize = batch.tenants().iter().map(tenant_bytes).sum();
             prop_assert_eq!(bytes.len(), OVERHEAD_BYTES + tenants);
-            let is_dated = batch.tenants().iter().any(|items| items.tenant.quarter().is_some());
-            prop_assert_eq!(bytes[MAGIC.len()], if is_dated { 3 } else { 1 });
+            prop_assert_eq!(bytes[MAGIC.len()], first_version(batch.tenants()));
             prop_assert_eq!(decode(&bytes), Ok(batch));
         }
 
@@ -598,6 +610,26 @@ mod tests {
         }
     }
 
+    /// A batch with the mark and a void of the tenant `asd`.
+    fn taking_back() -> Batch {
+        let tenant = TenantName::new("asd").expect("valid");
+        let void = TenantItems {
+            tenant: tenant.voids(),
+            hashes: [ItemHash(*b"vvvvvvvvvvvv")].into(),
+        };
+        let mark = TenantItems::mark(&tenant, Partitioning::SINGLE);
+        Batch::new(id(3), 5, vec![void, mark])
+    }
+
+    #[test]
+    fn the_bytes_of_marks_and_voids_never_change() {
+        let mark = b"\x04\0\x0easd\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+        let void = b"\x04\0\x0fasd\x01\0\0\0vvvvvvvvvvvv";
+        let bytes = summed([b"HCB\x04", HEAD, b"\x02\0\0\0", mark, void, b"\0"].concat());
+        assert_eq!(encode(&taking_back()), bytes);
+        assert_eq!(decode(&bytes), Ok(taking_back()));
+    }
+
     /// docs/testing/schedules.md, 16: the barriers of an upgraded counter reach counters that are
     /// not upgraded yet.
     #[test]
@@ -661,6 +693,9 @@ mod tests {
             (of_asd(true), VERSION),
             (of_asd(true), VERSION_NAMING),
             (of_asd(false), VERSION_EVENTS),
+            (of_asd(true), VERSION_DELETIONS),
+            (taking_back(), VERSION),
+            (taking_back(), VERSION_EVENTS),
         ] {
             let mut bytes = encode(&batch);
             bytes[MAGIC.len()] = version;
@@ -748,15 +783,14 @@ mod tests {
     }
 
     proptest! {
-        /// A part without events is one that every release reads.
+        /// A part of plain items is one that every release reads.
         #[test]
         fn parts_keep_the_time_of_each_event(batch in batches(), bytes_max in 0_usize..200) {
             let mut all = Vec::new();
             for part in parts(batch.tenants(), bytes_max) {
                 let bytes = encode(&Batch::new(id(1), 0, part.clone()));
                 prop_assert!(bytes.len() <= bytes_max || item_count(&part) == 1);
-                let is_dated = part.iter().any(|items| items.tenant.quarter().is_some());
-                prop_assert_eq!(bytes[MAGIC.len()] == VERSION_EVENTS, is_dated);
+                prop_assert_eq!(bytes[MAGIC.len()], first_version(&part));
                 all.extend_from_slice(decode(&bytes).expect("a batch").tenants());
             }
             prop_assert_eq!(Batch::new(batch.id(), batch.accepted_at_ms(), all), batch);

@@ -1,8 +1,8 @@
 //! Decodes arbitrary bytes as a snapshot from a peer, in pieces of any size: decoding never panics,
 //! and the sizes of the pieces make no difference.
 //!
-//! Each input is tried unchanged, and as the contents of frames with correct checksums, in the
-//! version without sightings and in that with them.
+//! Each input is tried unchanged, and as the contents of frames with correct checksums, in each
+//! version.
 
 #![no_main]
 
@@ -11,8 +11,9 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     check(bytes);
-    check(&framed(1, bytes));
-    check(&framed(2, bytes));
+    for version in 1..=3 {
+        check(&framed(version, bytes));
+    }
 });
 
 fn check(bytes: &[u8]) {

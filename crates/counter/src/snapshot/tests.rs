@@ -53,7 +53,8 @@ fn items() -> impl Strategy<Value = Items> {
         prop::collection::btree_map(names, prop::collection::vec(0_u32..50, 1..20), 0..12)
     };
     let with_sightings = groups("[a-zé]{1,9}|\x10[ab]\x01[0-9]{4}");
-    prop_oneof![groups("[a-zé]{1,9}"), with_sightings].prop_map(|tenants| {
+    let with_all = groups("\x0f?[a-zé]{1,9}|\x10[ab]\x01[0-9]{4}|\x0e[A-Z]");
+    prop_oneof![groups("[a-zé]{1,9}"), with_sightings, with_all].prop_map(|tenants| {
         let hashes = |ids: Vec<u32>| ids.iter().map(|id| hash(*id)).collect();
         let tenants = tenants.into_iter();
         tenants.map(|(name, ids)| (name, hashes(ids))).collect()
@@ -282,4 +283,22 @@ fn sightings_raise_the_version_and_arrive_as_no_items() {
         collector.take(part);
     }
     assert_eq!(collector.progress(), "1 events and 2 items");
+}
+
+#[test]
+fn voids_and_marks_need_version_3_and_take_items_back() {
+    for (group, told) in [("\x0fa", "1 items"), ("\x0ea", "0 items")] {
+        let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
+        items.insert(group.to_owned(), vec![hash(1)]);
+        let mut bytes = encode(&items, &[]).concat();
+        assert!(bytes.starts_with(b"HCSN\x03\0\0\0"));
+        let mut collector = SnapshotCollector::default();
+        for part in decode(&bytes, 7).expect("intact") {
+            collector.take(part);
+        }
+        assert_eq!(collector.progress(), told);
+        bytes[MAGIC.len()] = 2;
+        let refused = SnapshotError::Malformed("only version 3 has voids and marks");
+        assert_eq!(decode(&bytes, 7), Err(refused));
+    }
 }

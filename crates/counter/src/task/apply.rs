@@ -275,6 +275,43 @@ mod tests {
     }
 
     #[test]
+    fn what_is_taken_back_does_not_count_in_any_order_or_in_one_batch() {
+        let names = ["t0", "t1"].map(|name| TenantName::new(name).expect("valid"));
+        let items = batch(1, 1, &vec![(0, 1), (0, 2), (1, 1)]);
+        let voids = TenantItems {
+            tenant: names[0].voids(),
+            hashes: ["2", "3"].map(ItemHash::of_id).into_iter().collect(),
+        };
+        let back = vec![voids, TenantItems::mark(&names[1], Partitioning::SINGLE)];
+        let id = BatchId {
+            sequence: 2,
+            ..items.id()
+        };
+        let both = Batch::new(id, 0, [&back[..], items.tenants()].concat());
+        let back = Batch::new(id, 0, back);
+        for (batches, new) in [
+            ([&items, &back], 3),
+            ([&back, &items], 1),
+            ([&both, &both], 1),
+        ] {
+            let mut store = store();
+            let applied = batches.map(|it| apply(&mut store, it).expect("applies").1.count);
+            assert_eq!(applied.iter().sum::<u64>(), new);
+            store.commit().expect("commits");
+            let counts = names
+                .each_ref()
+                .map(|it| store.reader().count(it).expect("read"));
+            assert_eq!(counts, [1, 0]);
+            for batch in batches {
+                assert_eq!(
+                    apply(&mut store, batch).expect("applies").0,
+                    Applied::Skipped
+                );
+            }
+        }
+    }
+
+    #[test]
     fn a_barrier_leaves_no_trace() {
         let mut store = store();
         let (applied, _) = apply(&mut store, &batch(7, 1, &vec![])).expect("applies");

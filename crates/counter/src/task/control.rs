@@ -142,6 +142,8 @@ pub(crate) struct SnapshotCollector {
     waiting: usize,
     pub items: u64,
     sightings: u64,
+    /// Voids that are still to be taken off the ids, which come later.
+    voids: u64,
 }
 
 impl SnapshotCollector {
@@ -160,9 +162,14 @@ impl SnapshotCollector {
             Part::Keys { tenant, hashes } => {
                 self.waiting += hashes.len();
                 match tenant.kind() {
-                    GroupKind::Ids => self.items += hashes.len() as u64,
+                    GroupKind::Ids => {
+                        let voided = self.voids.min(hashes.len() as u64);
+                        self.voids -= voided;
+                        self.items += hashes.len() as u64 - voided;
+                    }
                     GroupKind::Sightings => self.sightings += hashes.len() as u64,
-                    GroupKind::Mark | GroupKind::Voids => {}
+                    GroupKind::Voids => self.voids += hashes.len() as u64,
+                    GroupKind::Mark => {}
                 }
                 self.keys.push((tenant, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {

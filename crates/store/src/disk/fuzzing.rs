@@ -17,7 +17,8 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Position, Quarter,
+    Generation, ItemHash, KeptGeneration, Measure, Partition, Partitioning, Period, Position,
+    Quarter, TenantItems,
 };
 
 /// Names and contents of a store's files.
@@ -210,6 +211,19 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     scan.finish()?.finish().map(drop)
 }
 
+/// Voids an id of one tenant, and erases and reopens another.
+fn take_back(store: &mut DiskStore) -> Result<(), StoreError> {
+    let Some((voided, erased)) = tenant(0).zip(tenant(1)) else {
+        return Ok(());
+    };
+    store.insert(Partition(0), &voided.voids(), &[ItemHash::of_id("0")])?;
+    let mark = TenantItems::mark(&erased, Partitioning::SINGLE);
+    store.insert_all(Partition(0), &[mark], None)?;
+    store.purge(Some(&erased))?;
+    store.settle()?;
+    recount(&store.reader()).map(drop)
+}
+
 /// Opens a store with these files, reads all of it, adds to it in every way, and opens it again.
 ///
 /// # Errors
@@ -248,11 +262,12 @@ pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
     store.settle()?;
     let keys = reader.committed().keys();
     drop((store, reader));
-    let reopened = open(&sim)?;
+    let mut reopened = open(&sim)?;
     assert_eq!(
         reopened.reader().committed().keys(),
         keys,
         "the store opens at its last state"
     );
+    take_back(&mut reopened)?;
     reopened.close()
 }
