@@ -109,8 +109,10 @@ pub enum ScopeArg {
     Read,
     /// Read /metrics and /counters.
     Metrics,
-    /// All of these, for all tenants.
+    /// All other scopes, for all tenants.
     Admin,
+    /// Void ids, erase and reopen tenants, and purge. Upgrade all coordinators first.
+    Delete,
 }
 
 impl From<ScopeArg> for Scope {
@@ -120,6 +122,7 @@ impl From<ScopeArg> for Scope {
             ScopeArg::Read => Self::Read,
             ScopeArg::Metrics => Self::Metrics,
             ScopeArg::Admin => Self::Admin,
+            ScopeArg::Delete => Self::Delete,
         }
     }
 }
@@ -232,6 +235,13 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
     file.add(key)?;
     for warning in warnings(args) {
         print_error(&warning);
+    }
+    if args.scopes.contains(&ScopeArg::Delete) {
+        print_error(
+            "warning: a coordinator of a release without the scope delete cannot read this file \
+             any more, so it would miss revocations and not start again; upgrade all of them, or \
+             revoke this key",
+        );
     }
     if args.file.keys.keys_file.is_none() && !node::is_used(&args.file.dir.data_dir) {
         print_error(
