@@ -11,6 +11,7 @@ pub(crate) mod load_files;
 pub(crate) mod load_times;
 pub(crate) mod manuals;
 pub(crate) mod refusals;
+pub(crate) mod taking_back;
 pub(crate) mod usage;
 
 use std::fmt::Write;

@@ -1,0 +1,323 @@
+//! `headcount void`, `erase` and `purge` against real nodes and against fake servers.
+//!
+//! Invariant: nothing is taken back that the user has not clearly named, and the exit status is 0
+//! only if all of that was.
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::export::{FIELDS, fill};
+use super::load::{accepted, answer, server};
+use crate::node::{Node, Ran, headcount};
+use crate::security::keys;
+use headcount_testkit::process;
+
+/// Runs commands against one service, in a directory of its own.
+struct User {
+    url: String,
+    key: String,
+    dir: TempDir,
+}
+
+impl User {
+    fn of(url: &str) -> Self {
+        Self {
+            url: url.to_owned(),
+            key: String::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        }
+    }
+
+    fn write(&self, name: &str, content: &str) {
+        std::fs::write(self.dir.path().join(name), content).expect("written");
+    }
+
+    fn run<'a>(&self, args: impl IntoIterator<Item = &'a str>, input: &str) -> Ran {
+        let mut command = headcount();
+        command.args(args).current_dir(&self.dir);
+        command.envs([("HEADCOUNT_URL", &self.url), ("HEADCOUNT_KEY", &self.key)]);
+        process::run(&mut command, input)
+    }
+
+    #[track_caller]
+    fn types(&self, line: &str, input: &str) -> Ran {
+        let ran = self.run(line.split(' '), input);
+        assert!(ran.status.success(), "{line}: {ran:?}");
+        ran
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> String {
+        self.types(line, "").stdout
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, why: &str) -> Ran {
+        let ran = self.run(line.split(' '), "");
+        assert!(!ran.status.success(), "{line}: {ran:?}");
+        assert!(ran.stderr.contains(why), "{line}: {ran:?}");
+        ran
+    }
+}
+
+fn ok(body: &Value) -> String {
+    answer("200 OK", "", &body.to_string())
+}
+
+#[test]
+fn void_takes_back_the_ids_that_it_names() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    user.ok("add a 1 2 -3 4 b.csv");
+    assert!(user.ok("void a 4 --dry-run").starts_with("Dry run"));
+    assert_eq!(user.ok("void a 1 -3 later --batch-items 2"), "3 voided\n");
+    assert_eq!(
+        user.ok("void --tenant a --id b.csv --json"),
+        "{\"accepted\":1}\n"
+    );
+    user.ok("add a 1 later");
+    assert_eq!(user.ok("count a"), "a\t2\n");
+    assert!(user.ok("void -h").contains("<TENANT> <ID>..."));
+}
+
+#[test]
+fn void_takes_back_what_load_posted_with_the_same_arguments() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    user.ok("add a stays");
+    user.write("one", "id,tenant\n1,a\n");
+    user.write("two", "id,tenant\n2,a\n");
+    user.write("t.csv", "user,at\n3,2025-05-01\n4,2025-05-02\n");
+    for (args, input) in [
+        (" one two", ""),
+        (
+            " t.csv --tenant a --id-column user --time-column at --tz UTC",
+            "",
+        ),
+        ("", "id,tenant\n5,a\n6,a\n"),
+        (" - --no-header --tenant a", "7\n8\n"),
+    ] {
+        user.types(&format!("load{args}"), input);
+        user.types(&format!("void{args} --dry-run"), input);
+        assert_eq!(user.ok("count a"), "a\t3\n", "{args}");
+        let voided = user.types(&format!("void{args}"), input);
+        assert!(voided.stdout.starts_with("Voided 2 items"), "{voided:?}");
+        assert_eq!(
+            voided.stderr.contains("every period"),
+            args.contains("--tz")
+        );
+        assert_eq!(user.ok("count a"), "a\t1\n", "{args}");
+    }
+}
+
+#[test]
+fn void_sends_nothing_if_its_arguments_are_unclear() {
+    let fake = server(|(_, body), _| accepted(body));
+    let user = User::of(&fake.url);
+    user.write("rows", "id,tenant\n1,a\n");
+    for args in [
+        "a",
+        "a rows",
+        "rows typo",
+        "a -",
+        "a ids.TXT",
+        "x.csv y.csv",
+        "in/x in/y",
+        "x* y*",
+        "x y --tenant a",
+        "x y --no-header",
+    ] {
+        user.fails(&format!("void {args}"), "there is no file");
+    }
+    user.fails("void a 1 ..", "nothing was voided");
+    user.fails("void a 1 -hX3", "error");
+    user.fails("void --id 1", "--tenant");
+    user.fails("void rows --tenant a --id user", "cannot be used");
+    user.fails("void --tenant a --id 1 --no-header", "--id-column");
+    assert_eq!(*fake.requests.lock(), []);
+}
+
+#[test]
+fn erase_shows_what_would_go_and_needs_a_yes() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    for line in ["add eu-1 1 2", "add eu-2 1", "void eu-3 1", "add us 1"] {
+        user.ok(line);
+    }
+    let shown = "TENANT  COUNT\neu-1        2\neu-2        1\n";
+    let asked = user.fails("erase --prefix eu-", "pass --yes").stderr;
+    assert!(
+        asked.starts_with(shown) && asked.contains("all voided"),
+        "{asked}"
+    );
+    assert!(
+        user.ok("erase --prefix eu- --dry-run --yes")
+            .starts_with(shown)
+    );
+    assert!(!user.run(["erase", "us"], "no\n").status.success());
+    user.fails("erase --prefix= --yes", "every tenant");
+    user.fails("erase --yes", "TENANT");
+    user.fails("erase us --prefix eu- --yes", "cannot be used");
+    user.fails("erase --prefix eu-3 --yes", "all voided");
+    assert_eq!(user.ok("tenants"), "eu-1\t2\neu-2\t1\nus\t1\n");
+    let erased = user.types("erase --prefix eu-", "yes\n");
+    assert_eq!(erased.stdout, "eu-1\terased\neu-2\terased\n");
+    assert_eq!(user.ok("tenants"), "us\t1\n");
+    user.fails("erase eu-1", "erased already");
+    let reopened = user.ok("erase eu-3 eu-1 eu-3 --reopen --yes");
+    assert_eq!(
+        reopened,
+        "eu-1\terased\neu-3\terased\neu-1\treopened\neu-3\treopened\n"
+    );
+    assert_eq!(user.ok("add eu-3 1"), "1 accepted, 1 new\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn erase_takes_any_name_literally() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    let mut names = vec!["a/reopen", "a?b", "a#", "%61", "growing"];
+    names.extend(FIELDS.map(|(name, _)| name));
+    fill(&node, names.iter().chain(&["a"])).await;
+    let erased = user.run(["erase", "--yes", "--"].into_iter().chain(names), "");
+    assert!(erased.status.success(), "{erased:?}");
+    assert_eq!(user.ok("tenants"), "a\t1\n");
+}
+
+#[test]
+fn other_commands_tell_of_an_erased_tenant() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    user.ok("erase a --yes");
+    for line in ["add a 1", "add a 1 --time now", "void a 1"] {
+        assert_eq!(user.fails(line, "is erased").stderr.lines().count(), 1);
+    }
+    user.write("rows", &format!("id,tenant\n1,b\n{}", "1,a\n".repeat(300)));
+    let stopped = user.fails("load rows", "line 3: tenant is erased").stderr;
+    assert!(
+        stopped.contains("--skip-invalid") && stopped.lines().count() < 15,
+        "{stopped}"
+    );
+    let skipped = user.fails("load rows --skip-invalid", "line 3: tenant is erased");
+    assert!(skipped.stdout.contains("300 rejected"), "{skipped:?}");
+    assert!(user.types("usage a", "").stderr.contains("is erased"));
+    assert!(user.ok("usage a --json").contains("\"erased\":true"));
+    assert!(!user.ok("usage b --json").contains("erased"));
+    assert_eq!(user.ok("count a b c"), "a\t0\terased\nb\t1\nc\t0\n");
+    assert!(user.ok("count a --json").contains("\"erased\":true"));
+    assert!(!user.ok("count c --json").contains("erased"));
+}
+
+#[test]
+fn a_key_that_may_only_delete_erases_its_tenants_by_name() {
+    let data = tempfile::tempdir().expect("a directory");
+    let admin = keys::add(data.path(), "admin", &["--scope", "admin"]);
+    let deleter = keys::add(data.path(), "eu", &["--scope", "delete", "--prefix", "eu-"]);
+    let node = Node::start_in(data.path(), &[]);
+    let [admin, deleter] = [admin, deleter].map(|key| User {
+        key,
+        ..User::of(node.url())
+    });
+    admin.ok("add eu-1 1");
+    deleter.fails("erase --prefix eu- --yes", "needs the scope read");
+    deleter.fails("erase eu-1 us --yes", "nothing was erased");
+    deleter.fails("purge", "403");
+    assert_eq!(admin.ok("tenants"), "eu-1\t1\n");
+    assert!(
+        deleter
+            .types("erase eu-1", "yes\n")
+            .stderr
+            .contains("not readable")
+    );
+    assert_eq!(admin.ok("tenants"), "");
+    for scope in ["delete", "admin"] {
+        let added = admin.types(
+            &format!("key add {scope} --scope {scope} --keys-file keys"),
+            "",
+        );
+        assert_eq!(added.stderr.contains("revocations"), scope == "delete");
+    }
+}
+
+#[test]
+fn a_cluster_says_first_that_a_name_cannot_come_back() {
+    let fake = server(|(line, _), _| match line.starts_with("GET") {
+        true => ok(&json!({"counts": [{"tenant": "a", "count": 7}], "exact": true})),
+        false => ok(&json!({"tenant": "a", "erased": false, "can_reopen": false})),
+    });
+    let user = User::of(&fake.url);
+    let asked = user.fails("erase a", "Type yes").stderr;
+    let (before, _) = asked.split_once("Type yes").expect("a question");
+    assert!(before.contains("cannot come back"), "{asked}");
+    user.fails("erase a --reopen --yes", "nothing was erased: a cluster");
+    for (line, _) in &*fake.requests.lock() {
+        assert!(
+            line.starts_with("GET") || line.contains("dry_run=true"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn erase_trusts_only_an_exact_list_of_its_prefix() {
+    for (tenant, exact, why) in [("a", false, "not exact"), ("b", true, "other tenants")] {
+        let page = json!({"tenants": [{"tenant": tenant, "count": 1}], "exact": exact});
+        let fake = server(move |_, _| ok(&page));
+        User::of(&fake.url).fails("erase --prefix a --yes", why);
+        assert_eq!(fake.requests.lock().len(), 1);
+    }
+}
+
+#[test]
+fn erase_reads_all_pages_and_tells_how_far_it_came() {
+    let page = |tenant, next: Option<&str>| {
+        let tenants = json!([{"tenant": tenant, "count": 1}]);
+        ok(&json!({"tenants": tenants, "exact": true, "next_cursor": next}))
+    };
+    let fake = server(move |(line, _), before| match before {
+        0 => page("a1", Some("a1")),
+        1 => page("a2", None),
+        _ if line.contains("dry_run") => ok(&json!({"erased": false, "can_reopen": true})),
+        _ if line.contains("a2") => ok(&json!({"erased": true})),
+        _ => answer("503 Service Unavailable", "", ""),
+    });
+    let line = "erase --prefix a --yes --retry-for-s 0";
+    let stopped = User::of(&fake.url).fails(line, "\"a1\", which may be erased or not");
+    assert_eq!(stopped.stdout, "a2\terased\n");
+}
+
+#[test]
+fn purge_succeeds_only_if_every_counter_began_and_ended() {
+    let state = |name, running: bool, problem: Option<&str>| {
+        json!({
+            "name": name, "running": running, "keys_left": 600, "problem": problem,
+        })
+    };
+    let (runs, done) = (state("c2", true, None), state("c2", false, None));
+    let down = state("c2", false, Some("it is down"));
+    for (first, last, problem) in [
+        (&runs, &done, None),
+        (&down, &done, Some("it is down")),
+        (&runs, &down, Some("it is down")),
+        (&runs, &state("c3", false, None), Some("the coordinator no")),
+    ] {
+        let answers = [(true, first), (true, first), (false, last)].map(|(running, c2)| {
+            json!({"running": running, "counters": [state("c1", running, None), c2]})
+        });
+        let fake = server(move |_, before| ok(&answers[before]));
+        let user = User::of(&fake.url);
+        match problem {
+            Some(why) => drop(user.fails("purge", &format!("c2 did not purge: {why}"))),
+            None => assert!(user.types("purge", "").stderr.contains("1,200 keys left")),
+        }
+        assert_eq!(fake.requests.lock().len(), 3);
+    }
+}
+
+#[test]
+fn an_older_service_is_named() {
+    let fake = server(|_, _| answer("404 Not Found", "", ""));
+    for line in ["void a 1", "purge"] {
+        User::of(&fake.url).fails(line, "upgrade it");
+    }
+}
