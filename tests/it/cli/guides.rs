@@ -1,4 +1,4 @@
-//! The guides to usage, and the README's example of it.
+//! The guides, and the README's example of usage.
 //!
 //! Invariant: each block of commands runs as it is written, apart from the address of the service,
 //! and prints the block of text that follows it.
@@ -36,6 +36,11 @@ fn the_guide_to_active_users_is_true() {
 #[test]
 fn the_guide_to_billing_is_true() {
     follow(include_str!("../../../docs/billing.md"));
+}
+
+#[test]
+fn the_guide_to_deleting_is_true() {
+    follow(include_str!("../../../docs/deleting.md"));
 }
 
 #[test]
