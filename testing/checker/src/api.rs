@@ -5,7 +5,9 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use crate::{Answer, Dated, Item, ORIGIN_S, Post, QUARTER_S, Read, Shown, Usage, What};
+use crate::{
+    Answer, Change, Dated, Flags, Item, ORIGIN_S, Post, QUARTER_S, Read, Shown, Usage, What,
+};
 
 /// The problems after which a client cannot know whether its items count.
 const UNKNOWN: [&str; 2] = [
@@ -35,6 +37,29 @@ pub fn request(post: &Post) -> (&'static str, Value) {
         Post::Items(items) => ("/items", body(items)),
         Post::Events(events) if events.len() == 1 => ("/events", event(&events[0])),
         Post::Events(events) => ("/events", events.iter().map(event).collect()),
+    }
+}
+
+/// The path of a change, and the body to post. Without one, the method is DELETE.
+pub fn change(change: &Change) -> (String, Option<Value>) {
+    match change {
+        Change::Add(post) => {
+            let (path, body) = request(post);
+            (path.to_owned(), Some(body))
+        }
+        Change::Void(items) => match items.as_slice() {
+            [Item { tenant, id }] => (format!("/items/{}/ids/{id}", encoded(tenant)), None),
+            several => ("/voids".to_owned(), Some(body(several))),
+        },
+        Change::Erase(tenant) => (format!("/tenants/{}", encoded(tenant)), None),
+    }
+}
+
+/// The flags of a look-up or of a single count.
+pub fn flags(json: &Value) -> Flags {
+    Flags {
+        voided: json["voided"] == true,
+        erased: json["erased"] == true,
     }
 }
 

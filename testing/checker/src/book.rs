@@ -25,6 +25,16 @@ impl Known {
         self.acknowledged_by |= 1 << face;
     }
 
+    pub(crate) fn show(&mut self, face: usize) {
+        self.shown_by |= 1 << face;
+    }
+
+    /// A new incarnation of the coordinator has shown nothing, and knows all that is acknowledged.
+    pub(crate) fn restart(&mut self, face: usize) {
+        self.shown_by &= !(1 << face);
+        self.acknowledged_by |= u32::from(self.acknowledged) << face;
+    }
+
     /// Whether every exact session answer of the coordinator must count it.
     pub(crate) fn is_certain(self, face: usize) -> bool {
         (self.acknowledged_by | self.shown_by) & (1 << face) != 0
@@ -229,7 +239,7 @@ impl Book {
     /// Records that an exact answer has shown this item as counted.
     pub(crate) fn note_item(&mut self, read: &Read, id: &str) {
         if read.life == self.sights[read.face].life {
-            self.learn(id, |known| known.shown_by |= 1 << read.face);
+            self.learn(id, |known| known.show(read.face));
         }
     }
 }

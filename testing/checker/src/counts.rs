@@ -21,6 +21,9 @@ pub(super) fn judge(
     tenant: &str,
     count: u64,
 ) -> Result<(), Violation> {
+    if ledger.deletions.is_declared(tenant) {
+        return ledger.deletions.judge_count(begun, exact, tenant, count);
+    }
     let attempted = ledger.possible(tenant);
     if count > attempted {
         return Err(Violation::TooMany {

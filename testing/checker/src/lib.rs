@@ -7,6 +7,7 @@
 //! counts more than was attempted. An exact answer includes everything that was acknowledged before
 //! the read began, and everything that earlier exact answers of the same coordinator showed, as a
 //! count, as an item or on a page. The same holds for the usage of a period.
+//! Tenants whose items are taken back have [bounds of their own](Deletions).
 
 #![allow(
     missing_docs,
@@ -18,6 +19,7 @@
 pub mod api;
 mod book;
 mod counts;
+mod deletions;
 mod dice;
 mod events;
 pub mod history;
@@ -34,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+pub use deletions::{Change, Deletions, Flags, Key};
 pub use dice::Dice;
 pub use events::{Dated, ORIGIN_S, Post, QUARTER_S};
 pub use plan::{CERTAIN_MS, Habits, follow};
@@ -109,6 +112,9 @@ pub struct Token {
     /// The same with their times, if they were events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     events: Vec<Dated>,
+    /// Instead of both, what it did to tenants with deletions.
+    #[serde(skip)]
+    change: Option<Change>,
 }
 
 /// A read of one coordinator, the one at `face`, in one of its incarnations (`life`). What a
@@ -157,10 +163,13 @@ pub struct Begun {
     /// Whether the requested item must be counted.
     certain: bool,
     usage: usage::Required,
+    /// The required keys of each requested tenant with deletions.
+    declared: BTreeMap<String, deletions::Keys>,
 }
 
 /// What is known, by tenant.
 pub struct Ledger {
+    pub deletions: Deletions,
     books: BTreeMap<String, Book>,
     faces: usize,
     tokens: VecDeque<Token>,
@@ -173,6 +182,7 @@ impl Ledger {
     /// A ledger for a system with `faces` coordinators.
     pub fn new(faces: usize) -> Self {
         Self {
+            deletions: Deletions::default(),
             books: BTreeMap::new(),
             faces,
             tokens: VecDeque::new(),
@@ -206,6 +216,7 @@ impl Ledger {
     /// strong read.
     pub fn start(&mut self, face: usize, life: u64) {
         self.tell(Event::Started { face, life });
+        self.deletions.start(face);
         for book in self.books.values_mut() {
             book.start(face, life);
         }
@@ -232,6 +243,7 @@ impl Ledger {
             text: text.to_owned(),
             items,
             events,
+            change: None,
         });
     }
 
@@ -308,6 +320,7 @@ impl Ledger {
             _ => usage::Required::default(),
         };
         Begun {
+            declared: self.deletions.required(&read),
             read,
             number,
             floors,
@@ -339,6 +352,13 @@ impl Ledger {
                 for (tenant, &count) in tenants.iter().zip(counts) {
                     counts::judge(self, begun, answer.exact, tenant, count)?;
                 }
+                Ok(false)
+            }
+            (What::Item(item), &Shown::Item { counted })
+                if self.deletions.is_declared(&item.tenant) =>
+            {
+                self.deletions
+                    .judge_item(begun, answer.exact, item, counted)?;
                 Ok(false)
             }
             (What::Item(item), &Shown::Item { counted }) => {

@@ -13,6 +13,14 @@ pub(super) struct Listed<'a> {
     pub next_cursor: Option<&'a str>,
 }
 
+impl Listed<'_> {
+    /// Whether it goes as far as a tenant, and does not have it.
+    fn omits(&self, tenant: &str) -> bool {
+        self.next_cursor.is_none_or(|cursor| tenant <= cursor)
+            && self.tenants.iter().all(|(name, _)| name != tenant)
+    }
+}
+
 /// The floors of a read that begins now: of all tenants after the cursor.
 pub(super) fn floors(ledger: &Ledger, read: &Read, page: &Page) -> BTreeMap<String, u64> {
     let reached = ledger.books.keys().filter(|name| page.reaches(name));
@@ -31,6 +39,9 @@ pub(super) fn judge(
     has_form(page, listed)?;
     if exact {
         leaves_nobody_out(begun, listed)?;
+        for tenant in begun.declared.keys().filter(|it| listed.omits(it)) {
+            ledger.deletions.judge_count(begun, exact, tenant, 0)?;
+        }
     }
     for (tenant, count) in listed.tenants {
         counts::judge(ledger, begun, exact, tenant, *count)?;
@@ -74,13 +85,11 @@ fn has_form(page: &Page, listed: &Listed<'_>) -> Result<(), Violation> {
 
 /// Tenants with items are listed, up to the end of the page.
 fn leaves_nobody_out(begun: &Begun, listed: &Listed<'_>) -> Result<(), Violation> {
-    let is_listed = |tenant: &str| listed.tenants.iter().any(|(name, _)| name == tenant);
     let last = listed.tenants.last().map(|(name, _)| name.as_str());
-    let goes_as_far_as = |tenant: &str| listed.next_cursor.is_none_or(|cursor| tenant <= cursor);
     let mut missing = begun
         .floors
         .iter()
-        .filter(|(tenant, _)| goes_as_far_as(tenant) && !is_listed(tenant));
+        .filter(|(tenant, _)| listed.omits(tenant));
     let Some((tenant, &floor)) = missing.next() else {
         return Ok(());
     };

@@ -6,6 +6,8 @@ use std::ops::{Range, RangeInclusive};
 
 use thiserror::Error;
 
+use super::Flags;
+
 /// A promise that an answer breaks.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Violation {
@@ -29,6 +31,16 @@ pub enum Violation {
     Uncounted { tenant: String, id: String },
     #[error("{tenant}: {id} is counted, and was never attempted, or refused each time")]
     NeverAttempted { tenant: String, id: String },
+    #[error("{tenant}: {count} items are left, not {right:?}")]
+    WrongCount {
+        tenant: String,
+        count: u64,
+        right: RangeInclusive<u64>,
+    },
+    #[error("{tenant}: {id} is counted exactly, but was taken back")]
+    BroughtBack { tenant: String, id: String },
+    #[error("{tenant}: {flags:?} contradict the answer, or what was taken back")]
+    WrongFlags { tenant: String, flags: Flags },
     #[error("{tenant} is not on the exact page, with {floor} acknowledged or shown")]
     NotListed { tenant: String, floor: u64 },
     #[error("the exact listing ends before {tenant}, with {floor} acknowledged or shown")]

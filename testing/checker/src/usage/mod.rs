@@ -189,8 +189,22 @@ pub(super) fn judge(
     check_total(usage, total, buckets)?;
     let nothing = Required::default();
     let required = if exact { &begun.usage } else { &nothing };
-    let book = ledger.book(&usage.tenant);
-    let possible = book.sightings.possible();
+    let is_declared = ledger.deletions.is_declared(&usage.tenant);
+    let (must, may, earlier) = match is_declared {
+        true => {
+            let (must, may) = ledger.deletions.bounds(begun, exact, &usage.tenant);
+            // An id whose void may hold is not new either if it has an earlier sighting.
+            (
+                &must.sightings(&may),
+                may.sightings(&must),
+                &must.sightings(&must),
+            )
+        }
+        false => {
+            let may = ledger.book(&usage.tenant).sightings.possible();
+            (&required.sightings, may, &required.sightings)
+        }
+    };
     let mut counts = Vec::new();
     for (at, (span, of)) in usage.spans().into_iter().enumerate() {
         let count = match span == usage.period {
@@ -198,8 +212,8 @@ pub(super) fn judge(
             false => buckets[of].iter().sum(),
         };
         let shown = required.shown.get(at).copied().unwrap_or(0);
-        let least = shown.max(usage.ids(&span, &required.sightings, &possible));
-        let most = usage.ids(&span, &possible, &required.sightings);
+        let least = shown.max(usage.ids(&span, must, &may));
+        let most = usage.ids(&span, &may, earlier);
         if !(least..=most).contains(&count) {
             return Err(Violation::WrongUsage {
                 tenant: usage.tenant.clone(),
@@ -211,7 +225,8 @@ pub(super) fn judge(
         }
         counts.push((span, count));
     }
-    if exact {
+    if exact && !is_declared {
+        let book = ledger.book(&usage.tenant);
         for (span, count) in counts {
             book.sightings.note(&begun.read, span, count);
         }
