@@ -16,10 +16,13 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{RunningCoordinator, SimCluster};
 use crate::plan::Plan;
 use crate::world::World;
-use headcount_checker::{self as checker, Answer, Dated, Dice, Habits, Item, Post, Read, api};
+use headcount_checker::{
+    self as checker, Answer, Begun, Dated, Dice, Flags, Habits, Item, Ledger, Post, Read,
+    Violation, api,
+};
 
 /// How many tenants there are. Few, so that several clients post to the same.
-const TENANTS: u64 = 4;
+pub(crate) const TENANTS: u64 = 4;
 /// How many ids a tenant has. So many that a lost item is not posted again by chance.
 const IDS: u64 = 5_000;
 /// How many of them are popular, and how many of a hundred items have one of those.
@@ -28,7 +31,7 @@ const POPULAR_PERCENT: u64 = 30;
 /// Items of a post at most.
 const ITEMS_MAX: u64 = 4;
 /// The longest that a client waits for the answer to a post.
-const POST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const POST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause between two requests of a client, in milliseconds.
 const PAUSE_MS: u64 = 400;
 /// One body in this number arrives in two parts.
@@ -63,7 +66,13 @@ fn id(dice: &mut Dice) -> u64 {
     dice.below(if is_popular { POPULAR_IDS } else { IDS })
 }
 
-/// The names of all tenants.
+/// The names of all tenants, also of those with deletions.
+pub(crate) fn all_tenants(ledger: &Ledger) -> Vec<String> {
+    let declared = ledger.deletions.tenants().map(str::to_owned);
+    tenants().into_iter().chain(declared).collect()
+}
+
+/// The names of the tenants of which nothing is taken back.
 pub(crate) fn tenants() -> Vec<String> {
     (0..TENANTS).map(tenant).collect()
 }
@@ -238,7 +247,7 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
 }
 
 /// Sends a read and checks the answer. Returns the read that follows it, if there is one.
-async fn ask(
+pub(crate) async fn ask(
     cluster: &SimCluster,
     client: usize,
     node: &RunningCoordinator,
@@ -254,7 +263,7 @@ async fn ask(
     }
     let (face, what) = (begun.read.face, &begun.read.what);
     let how = begun.read.consistency;
-    let Ok(mut answer) = answer.inspect_err(|error| {
+    let Ok((mut answer, flags)) = answer.inspect_err(|error| {
         world.tell(format_args!(
             "reader {client} at {face}: {how:?} {what:?}: {error}"
         ));
@@ -269,8 +278,7 @@ async fn ask(
     world.tell(format_args!(
         "reader {client} at {face}: {how:?} {what:?}: {shown}"
     ));
-    let judged = world.ledger.lock().judge(&begun, &answer);
-    match judged {
+    match judge(world, &begun, &answer, flags) {
         Ok(is_news) => checker::follow(dice, &begun.read, &answer, is_news),
         Err(violation) => {
             world.violated(violation);
@@ -279,12 +287,25 @@ async fn ask(
     }
 }
 
+/// Checks an answer. Returns whether it showed an item that nothing required.
+pub(crate) fn judge(
+    world: &World,
+    begun: &Begun,
+    answer: &Answer,
+    flags: Flags,
+) -> Result<bool, Violation> {
+    let mut ledger = world.ledger.lock();
+    let is_news = ledger.judge(begun, answer)?;
+    ledger.deletions.judge_flags(begun, answer, flags)?;
+    Ok(is_news)
+}
+
 /// Asks a coordinator. Returns the answer, or why there is none.
 pub(crate) async fn answer(
     world: &World,
     node: &RunningCoordinator,
     read: &Read,
-) -> Result<Answer, String> {
+) -> Result<(Answer, Flags), String> {
     let path = api::path(read);
     let (status, body) = node.run(node.routes.get(&path)).await;
     let json: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -292,5 +313,6 @@ pub(crate) async fn answer(
     if answer.is_none() && status != 503 {
         world.violated(format_args!("{path} is answered with {status} {json}"));
     }
-    answer.ok_or_else(|| json["detail"].to_string())
+    let answer = answer.ok_or_else(|| json["detail"].to_string())?;
+    Ok((answer, api::flags(&json)))
 }

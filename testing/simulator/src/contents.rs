@@ -1,15 +1,17 @@
 //! What the stores of counters hold, compared with what clients know.
 //!
-//! Invariant: at the end every store has each acknowledged item and sighting, and none that was
-//! never posted or always refused.
+//! Invariant: at the end every store has each acknowledged key or a mark that hides it, and none
+//! that was never sent or always refused.
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 
 use crate::cluster::SimCluster;
 use crate::usage::quarter;
-use headcount_checker::Ledger;
-use headcount_model::{GroupName, ItemHash, TenantItems, TenantName};
+use headcount_checker::{Key, Ledger};
+use headcount_model::{
+    CheckedTenant, GroupKind, GroupName, ItemHash, Partitioning, TenantItems, TenantName,
+};
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
 use headcount_store::verify::recount;
@@ -25,7 +27,27 @@ impl SimCluster {
         };
         let ledger = self.world.ledger.lock();
         let has = lookup(&running.store);
-        acknowledged(&ledger).all(|(group, id)| has(&group, id) == Some(true))
+        acknowledged(&ledger).all(|(group, id)| has(&group, &id) == Some(true))
+    }
+
+    /// Whether a store has no fewer keys than another one. A mark lowers their number, so those of
+    /// tenants with deletions are compared one by one.
+    pub(crate) fn has_keys_of(&self, store: &DiskReader, other: &DiskReader) -> bool {
+        let deletions = &self.world.ledger.lock().deletions;
+        let split = |store: &DiskReader| {
+            let mut declared = HashSet::new();
+            if deletions.tenants().next().is_some() {
+                declared = keys_up_to(store, GroupKind::Ids)?;
+                declared.retain(|(group, _)| deletions.is_declared(group.tenant().as_str()));
+            }
+            Some((store.committed().keys() - declared.len() as u64, declared))
+        };
+        split(store)
+            .zip(split(other))
+            .is_some_and(|(ours, theirs)| {
+                let mut lacking = theirs.1.difference(&ours.1);
+                ours.0 >= theirs.0 && lacking.all(|it| store.committed().erased().hides(&it.0))
+            })
     }
 
     /// Checks the items of all stores, and that counts are the sums of their keys.
@@ -44,50 +66,77 @@ impl SimCluster {
 
     fn expected(&self) -> Expected {
         let ledger = self.world.ledger.lock();
-        let keys = possible(&ledger);
-        keys.map(|(group, id, must)| ((group, ItemHash::of_id(id)), (id.to_owned(), must)))
-            .collect()
+        let mut expected = Expected::new();
+        for (group, id, must) in possible(&ledger) {
+            let hash = match group.erased() {
+                Some(tenant) => TenantItems::mark(&tenant, Partitioning::SINGLE).hashes[0],
+                None => ItemHash::of_id(&id),
+            };
+            let id_of_void = (group.kind() == GroupKind::Voids).then(|| group.tenant().into());
+            for group in id_of_void.into_iter().chain([group]) {
+                expected
+                    .entry((group, hash))
+                    .or_insert((id.clone(), must))
+                    .1 |= must;
+            }
+        }
+        expected
     }
 }
 
-/// Every item and sighting that may count, as group and id, and whether it must.
-fn possible(ledger: &Ledger) -> impl Iterator<Item = (GroupName, &str, bool)> {
-    let name = |tenant| TenantName::new(tenant).expect("clients choose valid names");
+/// Every key that may hold, as group and id, and whether it must.
+fn possible(ledger: &Ledger) -> impl Iterator<Item = (GroupName, String, bool)> {
+    let name = |tenant| CheckedTenant::new(tenant).expect("clients choose valid names");
+    let dated = move |tenant, at| GroupName::of_sightings(name(tenant), quarter(at));
     let items = ledger.possible_items();
-    let items = items.map(move |(tenant, id, must)| (name(tenant).into(), id, must));
-    let sightings = ledger.possible_sightings();
-    items.chain(
-        sightings
-            .map(move |(tenant, id, at, must)| (name(tenant).sightings(quarter(at)), id, must)),
-    )
+    let items = items.map(move |(tenant, id, must)| (name(tenant).into(), id.to_owned(), must));
+    let events = ledger.possible_sightings();
+    let events = events.map(move |(tenant, id, at, must)| (dated(tenant, at), id.to_owned(), must));
+    let declared = ledger.deletions.possible();
+    let declared = declared.map(move |(tenant, key, must)| match key {
+        Key::Mark => (GroupName::of_mark(name(tenant)), String::new(), must),
+        Key::Void(id) => (GroupName::of_voids(name(tenant)), id.to_string(), must),
+        Key::Sighting(id, at) => (dated(tenant, at), id.to_string(), must),
+        Key::Id(id) => (name(tenant).into(), id.to_string(), must),
+    });
+    items.chain(events).chain(declared)
 }
 
-/// Every item and sighting that was acknowledged, as group and id.
-pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, &str)> {
+/// Every key that was acknowledged, as group and id.
+pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, String)> {
     possible(ledger).filter_map(|(group, id, must)| must.then_some((group, id)))
 }
 
-/// Tells whether a store has an item or a sighting; `None` if it cannot be read. A store looks up
-/// no single sighting, so all are read for the first one.
+/// Tells whether a store has a key, or a mark that hides it; `None` if it cannot be read. A store
+/// looks up no single sighting, so all are read for the first one.
 pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<bool> {
     let sightings = OnceCell::new();
     move |group, id| {
-        let hash = ItemHash::of_id(id);
-        match group.clone().into_tenant() {
-            Some(tenant) => store.contains(&tenant, &hash).ok(),
-            None => {
-                let all = sightings.get_or_init(|| sightings_of(store)).as_ref()?;
-                Some(all.contains(&(group.clone(), hash)))
+        let (tenant, hash) = (TenantName::from(group.tenant()), ItemHash::of_id(id));
+        if store.committed().erased().contains(tenant.as_str()) {
+            return Some(true);
+        }
+        let is_voided = || {
+            let reading = store.look_up_void(&store.committed(), &tenant, &hash);
+            reading.finish().ok()
+        };
+        match group.kind() {
+            GroupKind::Mark => Some(false),
+            GroupKind::Voids => is_voided(),
+            GroupKind::Sightings => {
+                let all = sightings.get_or_init(|| keys_up_to(store, GroupKind::Sightings));
+                Some(all.as_ref()?.contains(&(group.clone(), hash)))
             }
+            GroupKind::Ids => Some(store.contains(&tenant, &hash).ok()? || is_voided()?),
         }
     }
 }
 
-fn sightings_of(store: &DiskReader) -> Option<HashSet<(GroupName, ItemHash)>> {
+fn keys_up_to(store: &DiskReader, last: GroupKind) -> Option<HashSet<(GroupName, ItemHash)>> {
     let mut all = HashSet::new();
     for group in store.snapshot().ok()?.items {
         let TenantItems { tenant, hashes } = group.ok()?;
-        if !tenant.is_sightings() {
+        if tenant.kind() > last {
             break;
         }
         all.extend(hashes.into_iter().map(|hash| (tenant.clone(), hash)));
@@ -116,7 +165,11 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
             }
         }
     }
-    if found == expected.values().filter(|(_, must)| *must).count() as u64 {
+    let erased = snapshot.committed.erased();
+    let shown = expected
+        .iter()
+        .filter(|((group, _), _)| !erased.hides(group));
+    if found == shown.filter(|(_, (_, must))| *must).count() as u64 {
         return Ok(());
     }
     let has = lookup(store);

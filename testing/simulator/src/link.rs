@@ -18,7 +18,8 @@ use crate::machine::RunningCounter;
 use headcount_counter::LocalCounter;
 use headcount_counter::snapshot::SnapshotEncoder;
 use headcount_rpc::{
-    Answering, Answers, Peer, Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    Answering, Answers, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer, Query, QueryError,
+    ReadRequirement, Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
@@ -139,6 +140,11 @@ impl Replica for Remote {
     fn status(&self) -> BoxFuture<'_, Result<Status, QueryError>> {
         let answer = async |target: &RunningCounter| target.counter.status().await;
         self.call(Duration::ZERO, answer).boxed()
+    }
+
+    fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        let answer = async move |target: &RunningCounter| target.counter.erasure(request).await;
+        self.call(ERASURE_TIMEOUT, answer).boxed()
     }
 }
 

@@ -37,12 +37,15 @@ pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
 
 /// The same if the batches of `lost` need not survive.
 fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
-    let items = |name: &str| Some(cluster.running(name)?.store.committed().keys());
     let names = cluster.names().into_iter();
     let mut others = names.filter(|other| other != name);
-    let Some(own) = items(name) else { return false };
+    let Some(own) = cluster.running(name) else {
+        return false;
+    };
     others.any(|other| {
-        items(&other) >= Some(own)
+        cluster
+            .running(&other)
+            .is_some_and(|it| cluster.has_keys_of(&it.store, &own.store))
             && has_batches_of(cluster, &other, name, lost)
             && cluster.is_whole(&other)
     })

@@ -16,6 +16,7 @@ mod clients;
 mod cluster;
 mod contents;
 mod coverage;
+mod deletions;
 mod hardship;
 mod link;
 mod losses;
@@ -70,6 +71,9 @@ struct Args {
     /// Let clients also post events and read usage. A seed is another run with it.
     #[arg(long)]
     events: bool,
+    /// The same as --events, and further clients void ids, erase tenants and purge.
+    #[arg(long)]
+    deletions: bool,
     /// Let nothing happen to the clusters, to measure how fast they are simulated.
     #[arg(long)]
     quiet: bool,
@@ -109,8 +113,11 @@ impl Args {
             None if self.quiet => Plan::quiet(seed),
             None => Plan::draw(seed),
         };
-        let has_events = self.events;
-        Plan { has_events, ..plan }
+        Plan {
+            has_events: self.events || self.deletions,
+            has_deletions: self.deletions,
+            ..plan
+        }
     }
 }
 
@@ -209,7 +216,8 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
     let plan = args.plan(seed);
     let scenario = plan.scenario.and_then(|it| it.to_possible_value());
     let scenario = scenario.map(|it| format!(" --scenarios {}", it.get_name()));
-    let options = scenario.unwrap_or_default() + if args.events { " --events" } else { "" };
+    let load = plan.load().map(|load| format!(" --{load}"));
+    let options = scenario.unwrap_or_default() + &load.unwrap_or_default();
     let run = |plan: &Plan| match catch_unwind(AssertUnwindSafe(|| run::run(plan))) {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(_) => Ok(Outcome::panicked(plan)),

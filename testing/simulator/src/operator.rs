@@ -108,8 +108,7 @@ pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
     let (world, Some(running)) = (&cluster.world, cluster.running(name)) else {
         return;
     };
-    let owned = |(group, id): (_, &str)| (group, id.to_owned());
-    let before: Vec<_> = acknowledged(&world.ledger.lock()).map(owned).collect();
+    let before: Vec<_> = acknowledged(&world.ledger.lock()).collect();
     world.tell(format_args!("operator: asks {name} for a backup"));
     let prepared = running.supervisor.pause().clone().hold_up(async {
         let prepared = running.backups.prepare().await;

@@ -47,6 +47,8 @@ pub(crate) struct Plan {
     /// Whether clients also post events and read usage. No seed draws it, so that a seed without
     /// events stays the run that was recorded.
     pub has_events: bool,
+    /// Whether further clients void, erase and purge. No seed draws that either.
+    pub has_deletions: bool,
     /// What happens instead of hardships.
     pub scenario: Option<Scenario>,
 }
@@ -70,11 +72,18 @@ impl fmt::Display for Plan {
             self.between_ms,
             self.hardships
         )?;
-        f.write_str(if self.has_events { ", with events" } else { "" })
+        self.load()
+            .map_or(Ok(()), |load| write!(f, ", with {load}"))
     }
 }
 
 impl Plan {
+    /// The name of the option that lets its clients do more than post items.
+    pub(crate) fn load(&self) -> Option<&'static str> {
+        let deletions = self.has_deletions.then_some("deletions");
+        deletions.or(self.has_events.then_some("events"))
+    }
+
     pub(crate) fn draw(seed: u64) -> Self {
         let mut dice = Dice::seeded(seed);
         let drawn = Hardship::ALL.into_iter().flat_map(|hardship| {
@@ -103,6 +112,7 @@ impl Plan {
             },
             waiting_posts_max: [2, 100][dice.below(2) as usize],
             has_events: false,
+            has_deletions: false,
             scenario: None,
         }
     }

@@ -13,13 +13,14 @@ use crate::broker;
 use crate::broker_faults::{self, Host};
 use crate::clients;
 use crate::cluster::{BROKER, RunningCoordinator, SimCluster};
+use crate::deletions;
 use crate::hardship::{befall, heal};
 use crate::moves::Tenure;
 use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
 use crate::world::{Outcome, World};
-use headcount_checker::{Consistency, Item, Page, Read, Shown, What};
+use headcount_checker::{Consistency, Flags, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
 pub(crate) const HEALING_MAX: Duration = Duration::from_secs(180);
@@ -144,30 +145,54 @@ async fn simulate(plan: Plan) -> Outcome {
         futures_util::future::join_all(writers),
         futures_util::future::join_all(readers),
         futures_util::future::join_all(hardships),
-        cluster.watch_losses(),
+        // As a branch of its own, it would change the order of polls in every recorded seed.
+        futures_util::future::join(cluster.watch_losses(), deletions::work(&cluster, &plan)),
     );
-    if !world.has_failed() && plan.scenario.is_some_and(Scenario::loses_items) {
-        // The counters must agree, but no longer with what clients know.
-        settle(&cluster, 0, &plan).await;
-        cluster.check_tasks();
-    } else if !world.has_failed() {
-        heal(&cluster, faces).await;
-        settle(&cluster, faces, &plan).await;
-        cluster.check_tasks();
-        cluster.verify();
-    }
+    check_end(&cluster, &plan).await;
     world.outcome()
 }
 
-/// Waits until all is well, and checks it.
-async fn settle(cluster: &SimCluster, faces: usize, plan: &Plan) {
+async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
+    let (world, faces) = (&cluster.world, plan.coordinators);
+    // After a loss the counters must agree, but no longer with what clients know.
+    let is_lossy = plan.scenario.is_some_and(Scenario::loses_items);
+    let asked = if is_lossy { 0 } else { faces };
+    let check = async |modelled| {
+        settle(cluster, async || {
+            is_settled(cluster, asked).await?;
+            match plan.has_events {
+                true => usage::is_settled(cluster, modelled).await,
+                false => Ok(()),
+            }
+        })
+        .await;
+        cluster.check_tasks();
+        if !is_lossy {
+            cluster.verify();
+        }
+    };
+    if world.has_failed() {
+        return;
+    }
+    if !is_lossy {
+        heal(cluster, faces).await;
+    }
+    check(asked).await;
+    // Only now, because a cluster must recover without further batches.
+    if plan.has_deletions && !world.has_failed() {
+        settle(cluster, async || {
+            deletions::rest::takes_back(cluster, faces).await
+        })
+        .await;
+        check(0).await;
+    }
+}
+
+/// Waits until all is well.
+async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Result<(), String>) {
     let deadline = Instant::now() + HEALING_MAX;
     loop {
-        let mut settled = is_settled(cluster, faces).await;
-        if settled.is_ok() && plan.has_events {
-            settled = usage::is_settled(cluster, faces).await;
-        }
-        match settled {
+        match is_well().await {
             Ok(()) => return cluster.world.tell("all is well"),
             Err(why) if Instant::now() >= deadline => {
                 let limit = HEALING_MAX.as_secs();
@@ -210,7 +235,7 @@ async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
                 after: None,
                 timeout_ms: 5_000,
             };
-            let total = total(&check_last(cluster, &node, read).await?);
+            let total = total(&check_last(cluster, &node, read).await?.0);
             if total.is_some_and(|total| Some(&total) != first) {
                 return Err(format!(
                     "{total:?} items are counted, and counters have {first:?}"
@@ -234,7 +259,10 @@ fn last_reads(cluster: &SimCluster) -> Vec<(What, Consistency)> {
         id: id.to_owned(),
     });
     let mut reads = vec![
-        (What::Counts(clients::tenants()), Consistency::Strong),
+        (
+            What::Counts(clients::all_tenants(&ledger)),
+            Consistency::Strong,
+        ),
         (What::Page(page), Consistency::Session),
     ];
     reads.extend(item.map(|item| (What::Item(item), Consistency::Session)));
@@ -246,18 +274,17 @@ pub(crate) async fn check_last(
     cluster: &SimCluster,
     node: &RunningCoordinator,
     read: Read,
-) -> Result<Shown, String> {
+) -> Result<(Shown, Flags), String> {
     let begun = cluster.world.ledger.lock().begin(read);
-    let answer = clients::answer(&cluster.world, node, &begun.read).await?;
+    let (answer, flags) = clients::answer(&cluster.world, node, &begun.read).await?;
     if !answer.exact {
         let face = begun.read.face;
         return Err(format!("coordinator {face} answers {answer:?}"));
     }
-    let judged = cluster.world.ledger.lock().judge(&begun, &answer);
-    if let Err(violation) = judged {
+    if let Err(violation) = clients::judge(&cluster.world, &begun, &answer, flags) {
         cluster.world.violated(violation);
     }
-    Ok(answer.shown)
+    Ok((answer.shown, flags))
 }
 
 /// The sum of the counts of an answer, if it has any.

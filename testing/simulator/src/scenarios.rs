@@ -15,6 +15,7 @@ use crate::machine::Death;
 use crate::moves::{self, Tenure};
 use crate::run::HEALING_MAX;
 use crate::{losses, operator, surroundings};
+use headcount_model::TenantName;
 use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
 
@@ -329,8 +330,15 @@ impl Scene<'_> {
         }
     }
 
+    /// Without the tenants with deletions, whose counts may fall.
     fn most_items(&self) -> Option<u64> {
-        let items = |name: &String| Some(self.cluster.running(name)?.store.committed().items());
+        let ledger = self.cluster.world.ledger.lock();
+        let items = |name: &String| {
+            let store = self.cluster.running(name)?.store;
+            let count = |tenant| store.count(&TenantName::new(tenant).ok()?).ok();
+            let declared: u64 = ledger.deletions.tenants().map(count).sum::<Option<_>>()?;
+            Some(store.committed().items() - declared)
+        };
         self.cluster.names().iter().filter_map(items).max()
     }
 }

@@ -63,7 +63,8 @@ impl CoveredItems {
     /// What an answer shows beyond these items, if it does.
     fn excess(&self, query: &dyn Any, value: &dyn Any) -> Option<String> {
         if let Some(ContainsQuery { tenant, hash }) = query.downcast_ref()
-            && value.downcast_ref() == Some(&Contains { counted: true })
+            && let Some(Contains { counted, voided }) = value.downcast_ref()
+            && (*counted || *voided)
             && !self
                 .items
                 .get(tenant.as_str())
@@ -146,7 +147,7 @@ impl Published {
             let batches = all.get(&(partition, epoch)).into_iter().flatten();
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
             for items in batches.flat_map(|batch| batch.tenants()) {
-                // An event is an item too.
+                // An event or a void brings its id.
                 for group in [items.tenant.clone(), items.tenant.tenant().into()] {
                     let hashes = known.items.entry(group).or_default();
                     hashes.extend(items.hashes.iter().copied());

@@ -1,15 +1,17 @@
-//! Usage at rest, compared with a naive model of the keys that the stores hold.
+//! Answers at rest, compared with a naive model of the keys that the stores hold.
 //!
 //! Invariant: every store and every coordinator gives the buckets of the model, and all `new` ids
 //! plus those without a sighting are the count. `contents` compares the keys with what was posted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clients;
 use crate::cluster::SimCluster;
 use crate::run::check_last;
-use headcount_checker::{self as checker, Consistency, ORIGIN_S, QUARTER_S, Read, Shown, What};
-use headcount_model::{ItemHash, Measure, Period, Quarter, TenantItems, TenantName};
+use headcount_checker::{
+    self as checker, Consistency, Flags, ORIGIN_S, QUARTER_S, Read, Shown, What,
+};
+use headcount_model::{GroupKind, ItemHash, Measure, Period, Quarter, TenantItems, TenantName};
 use headcount_store::disk::DiskReader;
 use headcount_store::usage::UsageOf;
 use headcount_store::{StoreError, StoreReader};
@@ -22,35 +24,67 @@ pub(crate) fn quarter(number: u32) -> Quarter {
 /// The keys of one tenant in a store.
 #[derive(Default, PartialEq, Eq)]
 struct Keys {
+    is_erased: bool,
+    voids: BTreeSet<ItemHash>,
     ids: BTreeSet<ItemHash>,
     sightings: BTreeSet<(ItemHash, u32)>,
 }
 
 impl Keys {
-    fn of(store: &DiskReader, asked: &str) -> Result<Self, StoreError> {
-        let mut keys = Self::default();
+    /// The keys of each of these tenants, and of all others that the store has.
+    fn of(store: &DiskReader, tenants: &[String]) -> Result<BTreeMap<String, Self>, StoreError> {
+        let mut all = BTreeMap::from_iter(tenants.iter().map(|it| (it.clone(), Self::default())));
         for group in store.snapshot()?.items {
             let TenantItems { tenant, hashes } = group?;
-            match tenant.quarter() {
-                _ if tenant.tenant().as_str() != asked => {}
-                Some(at) => {
+            let keys = all.entry(tenant.tenant().as_str().to_owned()).or_default();
+            match (tenant.kind(), tenant.quarter()) {
+                (GroupKind::Mark, _) => keys.is_erased = true,
+                (GroupKind::Voids, _) => keys.voids.extend(hashes),
+                (_, Some(at)) => {
                     let at = at.number() - quarter(0).number();
                     keys.sightings.extend(hashes.iter().map(|hash| (*hash, at)));
                 }
-                None => keys.ids.extend(hashes),
+                (_, None) => keys.ids.extend(hashes),
             }
         }
-        Ok(keys)
+        Ok(all)
+    }
+
+    fn counts(&self, id: &ItemHash) -> bool {
+        !self.is_erased && !self.voids.contains(id)
+    }
+
+    fn count(&self) -> u64 {
+        self.ids.iter().filter(|id| self.counts(id)).count() as u64
     }
 
     fn model(&self, usage: &checker::Usage) -> Shown {
-        usage.model(self.sightings.iter().copied())
+        usage.model(
+            self.sightings
+                .iter()
+                .copied()
+                .filter(|it| self.counts(&it.0)),
+        )
     }
 
     /// Checks the answers of the store that has these keys.
     fn check(&self, store: &DiskReader, tenant: &str) -> Result<(), String> {
+        let name = TenantName::new(tenant).expect("clients choose valid names");
+        let count = store.count(&name).map_err(|error| error.to_string())?;
+        if count != self.count() {
+            return Err(format!("{tenant} has {count} items, not {}", self.count()));
+        }
+        for id in &self.voids {
+            if store
+                .contains(&name, id)
+                .map_err(|error| error.to_string())?
+            {
+                return Err(format!("{tenant}: {id:?} is voided and counts"));
+            }
+        }
         let dated: BTreeSet<_> = self.sightings.iter().map(|(hash, _)| *hash).collect();
-        let undated = self.ids.difference(&dated).count() as u64;
+        let undated = self.ids.difference(&dated);
+        let undated = undated.filter(|id| self.counts(id)).count() as u64;
         for usage in checker::Usage::all_of(tenant) {
             let shown = scan(store, &usage).map_err(|error| error.to_string())?;
             let model = self.model(&usage);
@@ -59,9 +93,8 @@ impl Keys {
             }
             if let Shown::Usage { total, .. } = shown
                 && usage.is_all_new()
-                && total + undated != self.ids.len() as u64
+                && total + undated != count
             {
-                let count = self.ids.len();
                 return Err(format!(
                     "{tenant}: {total} new and {undated} undated ids of {count}"
                 ));
@@ -96,20 +129,22 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
 /// # Errors
 /// What may still change, because a post with an unknown outcome is on its way.
 pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
-    for tenant in clients::tenants() {
-        let mut common: Option<Keys> = None;
-        for name in cluster.names() {
-            let running = cluster.running(&name).ok_or(format!("{name} has ended"))?;
-            let keys = Keys::of(&running.store, &tenant).map_err(|error| error.to_string())?;
-            if let Err(why) = keys.check(&running.store, &tenant) {
+    let tenants = clients::all_tenants(&cluster.world.ledger.lock());
+    let mut common = None;
+    for name in cluster.names() {
+        let running = cluster.running(&name).ok_or(format!("{name} has ended"))?;
+        let all = Keys::of(&running.store, &tenants).map_err(|error| error.to_string())?;
+        for (tenant, keys) in &all {
+            if let Err(why) = keys.check(&running.store, tenant) {
                 cluster.world.violated(format_args!("{name}: {why}"));
                 return Err(why);
             }
-            if common.replace(keys).is_some_and(|it| Some(it) != common) {
-                return Err(format!("{name} has other keys of {tenant}"));
-            }
         }
-        let keys = common.unwrap_or_default();
+        if common.replace(all).is_some_and(|it| Some(it) != common) {
+            return Err(format!("{name} has other keys"));
+        }
+    }
+    for (tenant, keys) in common.unwrap_or_default() {
         for face in 0..faces {
             check_coordinator(cluster, face, &tenant, &keys).await?;
         }
@@ -125,17 +160,26 @@ async fn check_coordinator(
 ) -> Result<(), String> {
     let node = cluster.coordinator(face);
     let node = node.ok_or(format!("coordinator {face} does not run"))?;
-    for usage in checker::Usage::all_of(tenant) {
-        let model = keys.model(&usage);
+    let usage = checker::Usage::all_of(tenant).map(|it| (keys.model(&it), What::Usage(it)));
+    let count = (
+        Shown::Counts(vec![keys.count()]),
+        What::Counts(vec![tenant.to_owned()]),
+    );
+    for (model, what) in usage.into_iter().chain([count]) {
         let read = Read {
             face,
             life: node.number,
-            what: What::Usage(usage),
+            what,
             consistency: Consistency::Session,
             after: None,
             timeout_ms: checker::CERTAIN_MS,
         };
-        let shown = check_last(cluster, &node, read).await?;
+        let (shown, Flags { erased, .. }) = check_last(cluster, &node, read).await?;
+        if matches!(shown, Shown::Counts(_)) && erased != keys.is_erased {
+            return Err(format!(
+                "coordinator {face} shows erased={erased} of {tenant}"
+            ));
+        }
         if shown != model {
             return Err(format!(
                 "coordinator {face} shows {shown:?} of {tenant}, not {model:?}"
