@@ -29,6 +29,7 @@ mod rabbitmq;
 mod recovery;
 mod risks;
 mod security;
+mod taking_back;
 mod testkit;
 mod waiting;
 

@@ -251,6 +251,24 @@ mod tests {
     }
 
     #[test]
+    fn without_a_covering_answer_what_is_taken_back_stays_so() {
+        let after = |erased, voids, count| {
+            let mut answer = answer(&[(0, false)], &[&[count]]);
+            answer.coverage.taken_back.erased = erased;
+            answer.coverage.taken_back.voids = voids;
+            answer
+        };
+        let all = [
+            after(0, 0, 9),
+            after(0, 2, 6),
+            after(0, 2, 7),
+            after(1, 0, 0),
+        ];
+        assert_eq!(count(Partitioning::SINGLE, &all[..3]), (7, false));
+        assert_eq!(count(Partitioning::SINGLE, &all), (0, false));
+    }
+
+    #[test]
     fn partitions_add_up_from_different_counters() {
         let two = Partitioning::new(2).expect("valid");
         let left = answer(&[(0, true), (1, false)], &[&[3, 100]]);

@@ -61,7 +61,7 @@ async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact(
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_are_rejected_until_all_nodes_have_agreed() {
+async fn events_and_deletions_are_rejected_until_all_nodes_have_agreed() {
     let world = World::new(1);
     let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
     let mut events = items(1);
@@ -71,6 +71,7 @@ async fn events_are_rejected_until_all_nodes_have_agreed() {
         (0, Vec::new(), Err(WriteError::FormatUnknown)),
         (0, names, Err(WriteError::OlderCounter("c0, k1".into()))),
         (3, Vec::new(), Ok(())),
+        (4, Vec::new(), Ok(())),
     ] {
         let agreement = headcount_log::Agreement { version, awaited };
         world.coordinator.set_agreement(agreement);
@@ -78,6 +79,10 @@ async fn events_are_rejected_until_all_nodes_have_agreed() {
             coordinator.write(events.clone().into()).await.map(drop),
             outcome
         );
+        let voids = headcount_model::GroupedItems::from(items(1)).into_voids();
+        assert_eq!(coordinator.write(voids).await.is_ok(), version == 4);
+        assert_eq!(coordinator.erase(&tenant()).await.is_ok(), version == 4);
+        assert_eq!(coordinator.erased().is_some(), version == 4);
         assert!(coordinator.write(items(2).into()).await.is_ok());
     }
 }
