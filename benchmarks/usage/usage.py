@@ -57,6 +57,9 @@ class Events:
             times=START + places * (DAYS * DAY) // count,
         )
 
+    def where(self, is_wanted: NDArray[np.bool_]) -> "Events":
+        return Events(self.ids[is_wanted], self.tenants[is_wanted], self.times[is_wanted])
+
     def answers(self) -> dict[str, Answer]:
         """The right answers for one tenant."""
         seen = np.zeros(self.ids.max() + 1, dtype=bool)
@@ -182,6 +185,25 @@ class Headcount:
         figures["again_us"] = 1e6 * seconds(partial(questions["distinct"], 0))
         return figures
 
+    def count_rate(self, program: str) -> float:
+        """Counts a second. With any void in a store, each reads a tenant's voids too."""
+        flags = ["--url", f"127.0.0.1:{self.port}", "--work", "counts", "--duration-s", "2", "--json"]
+        return float(json.loads(subprocess.check_output([program, "bench", *flags]))["requests_per_s"])
+
+    def erase(self) -> Figures:
+        def purge() -> None:
+            progress = self.request("POST", "/purge", [b""])
+            while progress["running"]:
+                time.sleep(0.01)
+                progress = self.request("GET", "/purge", [b""])
+            expect("the problem of the purge", progress["counters"][0].get("problem"), None)
+
+        posts = [partial(self.request, "POST", "/items", [b'{"tenant":"u","id":%d}' % it]) for it in range(9)]
+        figures = {"post_us": 1e6 * statistics.median(map(seconds, posts))}
+        figures["erase_us"] = 1e6 * seconds(partial(self.request, "DELETE", "/tenants/t000000", [b""]))
+        expect("the count of the erased tenant", self.read("/items/t000000/count")["count"], 0)
+        return figures | {"purge_seconds": seconds(purge)}
+
     def invoice(self, events: Events) -> Figures:
         totals: list[int] = []
 
@@ -199,10 +221,10 @@ class Headcount:
 
 
 @contextlib.contextmanager
-def serve(program: str) -> Iterator[Headcount]:
+def serve(program: str, directory: str = "data") -> Iterator[Headcount]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    flags = ["--listen", f"127.0.0.1:{port}", "--data-dir", "data", "--log", "warn"]
+    flags = ["--listen", f"127.0.0.1:{port}", "--data-dir", directory, "--log", "warn"]
     with subprocess.Popen([program, "serve", *flags], stdout=subprocess.DEVNULL) as server:
         try:
             health = [program, "health", "--ready", "--url", f"http://127.0.0.1:{port}"]
@@ -223,6 +245,25 @@ def headcount(events: Events, options: argparse.Namespace) -> Figures:
             figures |= service.ask(events) if options.tenants == 1 else service.invoice(events)
     runs = sum(run.stat().st_size for run in Path("data").glob("run-*"))
     return figures | {"disk_bytes_per_id": runs / len(events.ids)}
+
+
+def deletions(events: Events, options: argparse.Namespace) -> Figures:
+    """Compares a service in which one id of a hundred is voided with one without voids, in turns."""
+    is_voided = events.ids % 100 == 0
+    with serve(options.program) as plain, serve(options.program, "voided") as voided:
+        for service in plain, voided:
+            service.post("/events", events.bodies(True))
+        voided.post("/voids", events.where(is_voided).bodies(False))
+        figures: dict[str, list[float]] = {}
+        for repetition in range(REPEATS):
+            for name, service, left in ("plain", plain, events), ("voided", voided, events.where(~is_voided)):
+                expected = left.answers()["distinct"]
+                service.settle()
+                began = time.perf_counter()
+                expect(name, service.usage("&step=day", repetition), expected)
+                figures.setdefault(f"{name}_usage_seconds", []).append(time.perf_counter() - began)
+                figures.setdefault(f"{name}_counts_per_s", []).append(service.count_rate(options.program))
+        return {name: statistics.median(each) for name, each in figures.items()} | voided.erase()
 
 
 def in_sql(run: Callable[[str], list[list[int]]], distinct: str, events: Events) -> Figures:
@@ -280,7 +321,7 @@ def duck(events: Events) -> Figures:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Runs in an empty directory.")
-    parser.add_argument("contender", choices=["headcount", "items", "clickhouse", "duckdb"])
+    parser.add_argument("contender", choices=["headcount", "items", "deletions", "clickhouse", "duckdb"])
     parser.add_argument("--program", default="headcount")
     parser.add_argument("--events", type=int, default=30_000_000)
     parser.add_argument("--ids", type=int, default=0, help="by default, each id is new")
@@ -288,7 +329,8 @@ def main() -> None:
     options = parser.parse_args()
     events = Events.draw(options.events, options.ids, options.tenants)
     peer = {"clickhouse": clickhouse, "duckdb": duck}.get(options.contender)
-    print(json.dumps(peer(events) if peer else headcount(events, options)))
+    ours = deletions if options.contender == "deletions" else headcount
+    print(json.dumps(peer(events) if peer else ours(events, options)))
 
 
 if __name__ == "__main__":

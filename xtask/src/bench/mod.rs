@@ -56,7 +56,7 @@ pub struct Options {
     billion: bool,
     /// Measure only these rows of the table
     #[arg(long, value_name = "ROW,…", value_delimiter = ',',
-          value_parser = clap::value_parser!(u8).range(1..=21))]
+          value_parser = clap::value_parser!(u8).range(1..=22))]
     rows: Vec<u8>,
     /// Number of rounds, for works that do not have their own
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]

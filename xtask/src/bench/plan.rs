@@ -222,7 +222,7 @@ mod tests {
             .works
             .iter()
             .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=21).collect());
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=22).collect());
         let keys: Vec<String> = plan
             .runs(&[], Scale::Billion, true)
             .iter()

@@ -166,7 +166,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 31] = [
+const COLUMNS: [(&str, &[&str]); 32] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -190,6 +190,7 @@ const COLUMNS: [(&str, &[&str]); 31] = [
     ("new by day, s", &["new_seconds"]),
     ("the month, s", &["month_seconds"]),
     ("again, µs", &["again_us"]),
+    ("erase, µs", &["erase_us"]),
     ("all tenants, s", &["invoice_seconds"]),
     ("MB of scans", &["scan_bytes"]),
     ("resident MB", &["rss_max_bytes", "rss_bytes"]),
