@@ -137,10 +137,20 @@ impl Transport {
                 Err(error) if error.is_retryable() => {
                     self.route.lock().pause(index, backoff, error)
                 }
-                outcome => return outcome,
+                outcome => return outcome.map_err(without_remedy),
             }
             attempts += 1;
             backoff = BACKOFF_MAX.min(backoff * 2);
         }
     }
+}
+
+/// Removes the advice for commands: this client does not read `HEADCOUNT_KEY`.
+fn without_remedy(mut error: ClientError) -> ClientError {
+    if let ClientError::Refused { status, detail, .. } = &mut error
+        && let Some(rest) = detail.strip_suffix(&ClientError::with_remedy(*status, String::new()))
+    {
+        detail.truncate(rest.len());
+    }
+    error
 }
