@@ -99,6 +99,19 @@ def test_python_flushes_at_exit_and_logs_what_fails(python, service):
     assert "1 item(s) not delivered" in done.stderr
 
 
+def test_python_exits_while_a_daemon_thread_adds(python, service):
+    python("""
+        import itertools, threading, time
+        def work():
+            for id in itertools.count():
+                client.add("daemon", id)
+                time.sleep(0.0001)
+        threading.Thread(target=work, daemon=True).start()
+        client.add("a", 1)
+    """)
+    assert service.count("a") == 1
+
+
 def test_python_threads_share_a_client(python):
     python("""
         from concurrent.futures import ThreadPoolExecutor

@@ -20,6 +20,7 @@ from ._types import DeliveryError, Failure, RequestError
 
 # How soon a batch that waits to fill notices that the program is ending.
 EXIT_POLL_S = 0.1
+THREAD_NAME = "headcount"
 
 log = logging.getLogger("headcount")
 
@@ -42,6 +43,7 @@ class Queue:
         self._rows: list[Row] = []
         self._due = 0.0
         self._has_sender = False
+        self._is_exiting = False
         # How many items the thread has taken and has settled, and up to which one a flush waits.
         self._taken = self._settled = self._flushed = 0
         self._progress = _promise()
@@ -57,6 +59,9 @@ class Queue:
                 self._failures += fail([row], RequestError("not sent, after too many failures"))
                 self._report(None)
             if self._taken + len(self._rows) - self._settled >= self._max_pending:
+                return self._settled + 1
+            # A daemon thread that keeps adding must not keep the sender, and so the process, alive.
+            if self._is_exiting and self._has_sender:
                 return self._settled + 1
             if not self._rows:
                 self._due = time.monotonic() + self._max_age
@@ -118,9 +123,9 @@ class Queue:
 
     def _start(self) -> None:
         # In a handler of `atexit` nobody would wait for a thread, and newer versions of Python refuse to start one.
-        if threading.current_thread().is_alive():
+        if threading.current_thread().is_alive() and not _program_has_ended():
             try:
-                threading.Thread(target=self._send, name="headcount", daemon=False).start()
+                threading.Thread(target=self._send, name=THREAD_NAME, daemon=False).start()
             except RuntimeError:
                 pass
             else:
@@ -166,9 +171,18 @@ class Queue:
                 and threading.main_thread().is_alive()
             ):
                 self._changed.wait(min(wait, EXIT_POLL_S))
+            self._is_exiting = _program_has_ended()
             rows, self._rows = self._rows, []
             self._taken += len(rows)
             return rows
+
+
+def _program_has_ended() -> bool:
+    """Return whether only senders keep the interpreter from exiting. Then each `add` posts its own item."""
+    main = threading.main_thread()
+    if main.is_alive():
+        return False
+    return all(it is main or it.daemon or it.name == THREAD_NAME for it in threading.enumerate())
 
 
 def _promise() -> Future[None]:
