@@ -112,6 +112,20 @@ def test_python_exits_while_a_daemon_thread_adds(python, service):
     assert service.count("a") == 1
 
 
+@pytest.mark.parametrize("emit", ["1 / 0", "client.flush()"])
+def test_python_survives_its_log_handler(python, emit):
+    python(f"""
+        import logging, unittest
+        handler = logging.Handler()
+        handler.emit = lambda record: {emit}
+        logging.getLogger("headcount").addHandler(handler)
+        client.add("a", "")
+        unittest.TestCase().assertRaises(DeliveryError, client.flush)
+        client.add("a", 1)
+        assert client.count("a") == 1
+    """)
+
+
 def test_python_threads_share_a_client(python):
     python("""
         from concurrent.futures import ThreadPoolExecutor

@@ -7,10 +7,12 @@ child of `multiprocessing`, which skips `atexit`.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import threading
 import time
+import traceback
 import weakref
 from concurrent.futures import Future
 
@@ -44,6 +46,7 @@ class Queue:
         self._due = 0.0
         self._has_sender = False
         self._is_exiting = False
+        self._logging_thread: int | None = None
         # How many items the thread has taken and has settled, and up to which one a flush waits.
         self._taken = self._settled = self._flushed = 0
         self._progress = _promise()
@@ -73,6 +76,8 @@ class Queue:
         return 0
 
     def wait(self, settled: int) -> None:
+        if self._logging_thread == threading.get_ident():
+            raise RuntimeError("a log handler cannot wait for the client whose failure it handles")
         with self._lock:
             self._changed.wait_for(lambda: self._settled >= settled)
 
@@ -148,8 +153,7 @@ class Queue:
             except Exception as error:  # Callers wait for these items, whatever went wrong.
                 failures = fail(rows, RequestError(repr(error)))
             if failures:
-                # There may never be another flush to raise them.
-                log.error("headcount: %s", DeliveryError(failures), extra={"failures": failures})
+                self._log(failures)
             with self._lock:
                 self._failures += failures
                 self._settled += len(rows)
@@ -161,6 +165,17 @@ class Queue:
                     if self._closed:
                         self._transport.close()
                     return
+
+    def _log(self, failures: list[Failure]) -> None:
+        """There may never be another flush to raise them."""
+        self._logging_thread = threading.get_ident()
+        try:
+            log.error("headcount: %s", DeliveryError(failures), extra={"failures": failures})
+        except Exception:  # A faulty handler must not end the sender.
+            with contextlib.suppress(OSError, ValueError):
+                traceback.print_exc()
+        finally:
+            self._logging_thread = None
 
     def _take(self) -> list[Row]:
         with self._lock:
