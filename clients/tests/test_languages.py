@@ -126,6 +126,19 @@ def test_python_survives_its_log_handler(python, emit):
     """)
 
 
+def test_python_reads_the_name_that_it_adds(python):
+    python("""
+        import enum, unittest
+        raises = unittest.TestCase().assertRaises
+        tenant = enum.Enum("Tenant", {"ACME": "acme"}, type=str).ACME
+        client.add(tenant, 1)
+        assert client.counts([tenant]) == list(client.tenants(tenant)) == [TenantCount("acme", 1)]
+        raises(TypeError, client.counts, [True])
+        raises(RequestError, client.count, "\\ud800")
+        raises(RequestError, client.counts, ["a" * 256] * 1000)
+    """)
+
+
 def test_python_threads_share_a_client(python):
     python("""
         from concurrent.futures import ThreadPoolExecutor
@@ -184,4 +197,12 @@ def test_typescript_bounds_calls_that_are_not_awaited(node):
         for (let id = 0; id < 100_005; id++) client.add("a", id);
         await assert.rejects(client.add("a", "more"), /queue is full/);
         process.exit();
+    """)
+
+
+def test_typescript_reads_no_other_name(node):
+    node("""
+        await assert.rejects(client.counts([undefined]), TypeError);
+        await assert.rejects(client.counts(["\\ud800"]), { status: 400 });
+        await assert.rejects(client.count("\\ud800"), { status: 400 });
     """)

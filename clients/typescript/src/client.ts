@@ -73,7 +73,7 @@ export class Client {
   /** Returns the counts of up to 1,000 tenants at one moment. */
   async counts(tenants: readonly string[]): Promise<TenantCount[]> {
     if (tenants.length === 0) return [];
-    const query = new URLSearchParams(tenants.map((tenant) => ["tenant", tenant]));
+    const query = new URLSearchParams(tenants.map((tenant) => ["tenant", encodable(tenant)]));
     const answer = await this.#read<{ counts: TenantCount[] }>("/counts", query);
     return exact(answer, answer.counts);
   }
@@ -154,8 +154,15 @@ function instant(time: Date | string): string {
   return typeof time === "string" ? time : time.toISOString();
 }
 
+/** A query would replace a lone surrogate, and so ask for another name. */
+function encodable(name: Id): string {
+  const result = text(name);
+  if (/\p{Surrogate}/u.test(result)) throw new RequestError("no tenant or id has a lone surrogate", { status: 400 });
+  return result;
+}
+
 function segment(name: Id): string {
-  const encoded = encodeURIComponent(text(name));
+  const encoded = encodeURIComponent(encodable(name));
   // With these, a URL would lead to another path.
   if (/^\.{0,2}$/.test(encoded)) throw new RequestError(`"${encoded}" cannot be a tenant or an id`, { status: 400 });
   return encoded;
@@ -164,7 +171,7 @@ function segment(name: Id): string {
 function toQuery(params: Record<string, string | number | Date | undefined>): URLSearchParams {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
-    if (value !== undefined) query.set(name, typeof value === "number" ? String(value) : instant(value));
+    if (value !== undefined) query.set(name, typeof value === "number" ? String(value) : encodable(instant(value)));
   }
   return query;
 }

@@ -48,7 +48,7 @@ def count(tenant: str) -> Read[int]:
 def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
     if isinstance(tenants, str):
         raise TypeError("give a list of tenants, or call count()")
-    names = list(tenants)
+    names = [_encodable(tenant) for tenant in tenants]
     return Read("/counts", lambda answer: _counts(answer["counts"]), {"tenant": names}, has_more=bool(names))
 
 
@@ -61,11 +61,11 @@ def usage(tenant: str, period: Json) -> Read[Usage]:
 
 
 def tenants(prefix: str, limit: int | None) -> Read[list[TenantCount]]:
-    return Read("/tenants", lambda page: _counts(page["tenants"]), {"prefix": prefix, "limit": limit})
+    return Read("/tenants", lambda page: _counts(page["tenants"]), {"prefix": _encodable(prefix), "limit": limit})
 
 
 def usage_by_tenant(prefix: str, limit: int | None, period: Json) -> Read[list[Usage]]:
-    params = {**period, "prefix": prefix, "limit": limit}
+    params = {**period, "prefix": _encodable(prefix), "limit": limit}
     return Read("/usage", lambda page: [_usage(row) for row in page["tenants"]], params)
 
 
@@ -77,17 +77,25 @@ def period(start: date | str, end: date | str | None, step: Step | None, tz: str
 def text(name: str | int) -> str:
     """Refuse other types: `str` would count `None`, or `5.0` apart from `5`."""
     if isinstance(name, str):
-        return name
+        # `str` of a member of an enum is its name, not its value.
+        return str.__str__(name)
     if isinstance(name, int) and not isinstance(name, bool):
         return f"{name:d}"
     raise TypeError(f"a tenant or id must be str or int, not {type(name).__name__}")
+
+
+def _encodable(name: str | int) -> str:
+    try:
+        return text(name).encode().decode()
+    except UnicodeEncodeError:
+        raise RequestError(f"{name!r} has a lone surrogate, which no tenant or id has", 400) from None
 
 
 def _segment(name: str | int) -> str:
     # With these, a URL would lead to another path.
     if name in ("", ".", ".."):
         raise RequestError(f"{name!r} cannot be a tenant or an id", 400)
-    return quote(text(name), safe="")
+    return quote(_encodable(name), safe="")
 
 
 def _counts(rows: list[Json]) -> list[TenantCount]:

@@ -61,7 +61,7 @@ class Transport:
             outcome: httpx.Response | Exception
             try:
                 outcome = http.request(method, self.urls[node] + path, **request)
-            except httpx.RequestError as error:
+            except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if answer := self._judge(node, backoff, outcome):
                 return answer
@@ -78,7 +78,7 @@ class Transport:
             outcome: httpx.Response | Exception
             try:
                 outcome = await http.request(method, self.urls[node] + path, **request)
-            except httpx.RequestError as error:
+            except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if answer := self._judge(node, backoff, outcome):
                 return answer
@@ -112,6 +112,8 @@ class Transport:
 
     def _judge(self, node: int, backoff: float, outcome: httpx.Response | Exception) -> Json | None:
         """Return the answer, or None for a retry. Raise a refusal."""
+        if isinstance(outcome, httpx.InvalidURL):
+            raise RequestError(f"{outcome}; ask for fewer or shorter names", 414)
         if isinstance(outcome, Exception):
             error = RequestError(f"no response: {outcome!r}")
             error.__cause__ = outcome
