@@ -13,19 +13,24 @@ export class Session {
   needsStrong = false;
   #epoch: string | undefined;
   #hasOtherEpochs = false;
-  readonly #partitions = new Set<string>();
+  /** The highest sequence of each partition. Its most significant byte is first, so strings compare as numbers. */
+  readonly #sequences = new Map<string, string>();
 
-  /** Takes the token of a post that began after all earlier ones had ended. */
+  /** Takes the token of a write. Those of concurrent writes may come in any order. */
   record(token: string): void {
     const bytes = decode(token);
     const epoch = bytes.startsWith(VERSION) ? bytes.slice(0, HEADER_BYTES) : undefined;
     if (this.token && (!epoch || epoch !== this.#epoch)) this.#hasOtherEpochs = true;
-    let entries = 0;
+    let covered = 0;
     // The checksum at the end is shorter than an entry.
-    for (let at = HEADER_BYTES; at + ENTRY_BYTES <= bytes.length; at += ENTRY_BYTES, entries++) {
-      this.#partitions.add(bytes.slice(at, at + 2));
+    for (let at = HEADER_BYTES; at + ENTRY_BYTES <= bytes.length; at += ENTRY_BYTES) {
+      const partition = bytes.slice(at, at + 2);
+      const sequence = Array.from(bytes.slice(at + 2, at + ENTRY_BYTES)).reverse().join("");
+      if (sequence < (this.#sequences.get(partition) ?? "")) continue;
+      this.#sequences.set(partition, sequence);
+      covered++;
     }
-    this.needsStrong = this.#hasOtherEpochs || entries < this.#partitions.size;
+    this.needsStrong = this.#hasOtherEpochs || covered < this.#sequences.size;
     this.#epoch = epoch;
     this.token = token;
   }

@@ -3,7 +3,7 @@
 //! Invariant: the latest token stands alone only if it covers all earlier ones. A token names one
 //! run (epoch) of one coordinator and the partitions of its post, and a read takes one token.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use data_encoding::BASE64URL_NOPAD;
 
@@ -18,11 +18,12 @@ pub(super) struct Session {
     pub needs_strong: bool,
     epoch: Option<[u8; EPOCH_BYTES]>,
     has_other_epochs: bool,
-    partitions: BTreeSet<[u8; 2]>,
+    /// The highest sequence of each partition.
+    sequences: BTreeMap<[u8; 2], u64>,
 }
 
 impl Session {
-    /// Takes the token of a post that began after all earlier ones had ended.
+    /// Takes the token of a write. Those of concurrent writes may come in any order.
     pub(super) fn record(&mut self, token: String) {
         let bytes = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap_or_default();
         let known = bytes.strip_prefix(&[VERSION]).unwrap_or_default();
@@ -31,9 +32,14 @@ impl Session {
             self.token.is_some() && (epoch.is_none() || epoch != self.epoch.as_ref());
         // The checksum at the end is shorter than an entry.
         let (entries, _) = entries.unwrap_or_default().as_chunks::<ENTRY_BYTES>();
-        self.partitions
-            .extend(entries.iter().map(|entry| [entry[0], entry[1]]));
-        self.needs_strong = self.has_other_epochs || entries.len() < self.partitions.len();
+        let mut covered = 0;
+        for &[low, high, ref sequence @ ..] in entries {
+            let sequence = u64::from_le_bytes(*sequence);
+            let highest = self.sequences.entry([low, high]).or_default();
+            covered += usize::from(sequence >= *highest);
+            *highest = sequence.max(*highest);
+        }
+        self.needs_strong = self.has_other_epochs || covered < self.sequences.len();
         self.epoch = epoch.copied();
         self.token = Some(token);
     }
