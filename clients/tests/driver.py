@@ -18,11 +18,12 @@ async def run(client, method, args):
         return None
     adapters = {
         "add": lambda tenant, id, at=None: client.add(tenant, id, at and datetime.fromtimestamp(at, timezone.utc)),
+        "state": client.lookup,
         "usage": lambda tenant, start, end, step, tz: client.usage(tenant, start, end, step=step, tz=tz),
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
     }
-    result = adapters.get(method, getattr(client, method))(*args)
+    result = (adapters.get(method) or getattr(client, method))(*args)
     if isinstance(result, AsyncIterator):
         return [row async for row in result]
     if isinstance(result, Iterator):

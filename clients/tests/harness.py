@@ -119,7 +119,7 @@ class Handler(BaseHTTPRequestHandler):
             self.wfile.write(response.content)
             self.close_connection |= len(response.content) < length
 
-    do_POST = do_GET
+    do_POST = do_DELETE = do_GET
 
 
 class Driver(subprocess.Popen):

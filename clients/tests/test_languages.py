@@ -172,6 +172,8 @@ def test_python_refuses_misuse(python):
         raises = unittest.TestCase().assertRaises
         for id in (None, 5.0, True):
             raises(TypeError, client.add, "a", id)
+        for ids in (b"5", True, [1, None]):
+            raises(TypeError, client.void, "a", ids)
         raises(ValueError, client.add, "a", 1, datetime.datetime.now())
         raises(ValueError, Client, url, batch_size=0)
         with raises(DeliveryError) as caught, client:

@@ -221,3 +221,78 @@ def test_an_inexact_answer_is_an_error(client, proxy, second):
     assert "inexact" in client("tenants", "")
     client.open(proxy, second)
     assert client("count", "a") == 1
+
+
+def test_voids_are_durable_and_seen(client, proxy, service):
+    client.open(proxy, batch_size=3)
+    client("fill", "a", 10)
+    client("flush")
+    proxy.faults = [cut_after_commit]
+    assert client("void", "a", "user-0") is None
+    assert client("count", "a") == 9
+    assert proxy.seen[-1].query == {"after": proxy.seen[-2].response.json()["token"]}
+    assert client("void", "a", []) is None
+    client("add", "a", "")
+    client("add", "a", "late", TIME)
+    assert client("void", "a", ["user-1", "..", "user-2", "late"]) == {"undelivered": [["..", False]]}
+    service.start()
+    assert client("flush") == {"undelivered": [["", False]]}
+    assert client("count", "a") == 7
+    states = [client("state", "a", id) for id in ("late", "user-3")]
+    assert [(it["counted"], it["voided"]) for it in states] == [(False, True), (True, False)]
+
+
+def test_a_token_that_a_void_overtakes_is_not_enough(client, proxy):
+    committed, release = threading.Event(), threading.Event()
+
+    def late(forward):
+        response = forward()
+        committed.set()
+        release.wait(WAIT_MAX_S)
+        return response
+
+    proxy.faults = [late]
+    client.open(proxy, batch_size=1)
+    client("add", "a", "1")
+    until(committed.is_set)
+    assert client("void", "a", "1") is None
+    release.set()
+    assert client("count", "a") == 0 and proxy.seen[-1].query["consistency"] == "strong"
+
+
+def test_erase_and_reopen_come_after_what_is_queued(client, proxy):
+    gone = "a/b?é"
+    client("add", gone, "before", TIME)
+    client("add", "b", "")
+    assert client("erase", gone) is None
+    assert client("flush") == {"undelivered": [["", False]]}
+    assert [(it["count"], it.get("erased", False)) for it in client("counts", [gone, "b"])] == [(0, True), (0, False)]
+    assert proxy.seen[-1].query["after"] == proxy.seen[-2].response.json()["token"]
+    assert client("usage", gone, "2025-05-01", "2025-05-03", "day", "UTC")["erased"]
+    assert client("state", gone, "before")["erased"]
+    assert client("void", gone, "1") == {"undelivered": [["1", False]]}
+    client("add", gone, "between")
+    client("add", "b", "1")
+    assert client("reopen", gone) is True
+    assert client("flush") == {"undelivered": [["between", False]]}
+    client("add", gone, "after")
+    assert client("reopen", gone) is False
+    assert (client("count", gone), client("count", "b")) == (1, 1)
+
+
+def test_taking_back_is_retried_or_refused(client, proxy, service):
+    def conflict(kind):
+        return answer(409, json={"type": f"urn:headcount:problem:{kind}", "detail": kind})
+
+    proxy.faults = [cut_after_commit]
+    assert client("erase", "a") is None
+    proxy.faults = [conflict("in-cluster"), conflict("reopening")]
+    assert client("reopen", "a") == {"status": 409}
+    assert client("reopen", "a") is True
+    client.open(proxy, key=service.require_key())
+    assert client("void", "a", "1") == {"undelivered": [["1", False]]}
+    for method in ("erase", "reopen"):
+        assert client(method, "a") == {"status": 403}
+        assert client(method, "..") == {"status": 400}
+        proxy.faults = [answer(200, json={"ok": True})]
+        assert "status" in client(method, "a")

@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { deliver } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { Queue } from "./queue.js";
 import { Transport } from "./transport.js";
@@ -9,8 +10,16 @@ import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } fr
 const ITEM_CHARS_MAX = 3072;
 /** How long the service may scan for a read of usage. */
 const SCAN_TIMEOUT_MS = 60_000;
+/** How long it may purge for a reopening. */
+const PURGE_TIMEOUT_MS = 3_600_000;
 
 type Answer<T> = T & { exact: boolean };
+
+interface Change {
+  erased?: boolean;
+  reopened?: boolean;
+  token?: string;
+}
 
 /**
  * A client that batches, retries and fails over.
@@ -62,6 +71,36 @@ export class Client {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /**
+   * Takes one id or many out of the count and every period, durably, even if they are added later.
+   *
+   * @throws {DeliveryError} with the ids of this call whose voids were not acknowledged.
+   */
+  async void(tenant: string, ids: Id | readonly Id[]): Promise<void> {
+    this.#checkOpen();
+    const items = [ids].flat().map((id) => ({ tenant: text(tenant), id: text(id) }));
+    const failures = await deliver(this.#transport, items, this.#queue.batchSize, true);
+    if (failures.length > 0) throw new DeliveryError(failures);
+  }
+
+  /** Sends what is queued, then erases a tenant durably. Its items are invalid from then on. */
+  async erase(tenant: string): Promise<void> {
+    const { erased, token } = await this.#change("DELETE", `/tenants/${segment(tenant)}`);
+    if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200 });
+    this.#transport.session.record(token);
+  }
+
+  /**
+   * Sends what is queued, then gives an erased name back, empty. That may take minutes; a cluster refuses it.
+   *
+   * @returns false if the last attempt found it not erased.
+   */
+  async reopen(tenant: string): Promise<boolean> {
+    const { reopened } = await this.#change("POST", `/tenants/${segment(tenant)}/reopen`, PURGE_TIMEOUT_MS);
+    if (reopened === undefined) throw new RequestError("the response is not from Headcount", { status: 200 });
+    return reopened;
   }
 
   /** Returns the number of distinct ids of a tenant. */
@@ -131,6 +170,12 @@ export class Client {
       if (answer.exact || asked === coordinators.length) return answer as Answer<T>;
       this.#transport.demote(0);
     }
+  }
+
+  async #change(method: string, path: string, extraTimeMs = 0): Promise<Change> {
+    this.#checkOpen();
+    await this.#queue.drain();
+    return this.#transport.request(method, path, undefined, extraTimeMs);
   }
 
   #checkOpen(): void {

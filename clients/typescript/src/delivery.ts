@@ -12,14 +12,14 @@ interface Receipt {
 }
 
 /** Posts items in batches, splitting one that is refused for its size or for one tenant. It never rejects. */
-export async function deliver(transport: Transport, items: Item[], size: number): Promise<Failure[]> {
+export async function deliver(transport: Transport, items: Item[], size: number, asVoids = false): Promise<Failure[]> {
   const groups = partition(items, (item) => item.time !== undefined);
   const failures: Failure[][] = [];
   for (let group; (group = groups.pop()); ) {
     for (let done = 0; done < group.length; ) {
       const batch = group.slice(done, done + size);
       try {
-        failures.push(await post(transport, batch));
+        failures.push(await post(transport, batch, asVoids));
       } catch (cause) {
         const error = cause instanceof RequestError ? cause : new RequestError(String(cause), { cause });
         const fail = (item: Item) => ({ item, error });
@@ -53,10 +53,10 @@ function quote(text: string): string {
 }
 
 /** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[]): Promise<Failure[]> {
+async function post(transport: Transport, batch: Item[], asVoids: boolean): Promise<Failure[]> {
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
-  const path = batch[0]?.time === undefined ? "/items" : "/events";
+  const path = asVoids ? "/voids" : batch[0]?.time === undefined ? "/items" : "/events";
   const { accepted, token, errors = [] }: Receipt = await transport.request("POST", `${path}?partial=true`, body);
   if (token) transport.session.record(token);
   const invalid = [...new Map(errors.map((it) => [it.index, it.detail]))].flatMap(([index, detail]) => {

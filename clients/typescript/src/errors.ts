@@ -21,6 +21,7 @@ export class RequestError extends HeadcountError {
 
   /** Whether the same request may succeed later. */
   get retryable(): boolean {
+    if (this.type === "urn:headcount:problem:reopening") return true;
     return this.status === undefined || this.status === 408 || this.status === 429 || this.status >= 500;
   }
 }

@@ -11,7 +11,7 @@ const ADDS_PER_TURN_MAX = 2500;
 /** The items that wait. While there are any, a timer or a request keeps the process alive. */
 export class Queue {
   readonly #transport: Transport;
-  readonly #batchSize: number;
+  readonly batchSize: number;
   readonly #maxAgeMs: number;
   readonly #maxPending: number;
   #items: Item[] = [];
@@ -29,7 +29,7 @@ export class Queue {
       throw new RangeError("batchSize and maxPending must be positive integers, maxAgeMs at least 0");
     }
     this.#transport = transport;
-    this.#batchSize = batchSize;
+    this.batchSize = batchSize;
     this.#maxAgeMs = Math.min(maxAgeMs, TIMER_MAX_MS);
     this.#maxPending = maxPending;
   }
@@ -45,9 +45,14 @@ export class Queue {
     }
     this.#items.push(item);
     if (++this.#pending > this.#maxPending) return this.#send();
-    if (this.#items.length >= Math.min(this.#batchSize, this.#maxPending)) void this.#send();
+    if (this.#items.length >= Math.min(this.batchSize, this.#maxPending)) void this.#send();
     else if (this.#items.length === 1) this.#timer = setTimeout(() => void this.#send(), this.#maxAgeMs);
     return this.#pending % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
+  }
+
+  /** Waits until everything added so far has settled, and leaves the failures to a flush. */
+  drain(): Promise<void> {
+    return this.#send();
   }
 
   async flush(): Promise<void> {
@@ -77,7 +82,7 @@ export class Queue {
     const items = this.#items;
     this.#items = [];
     this.#isScheduled = false;
-    const failures = await deliver(this.#transport, items, this.#batchSize);
+    const failures = await deliver(this.#transport, items, this.batchSize);
     this.#pending -= items.length;
     for (const failure of failures) this.#failures.push(failure);
     // There may never be another flush to throw them.

@@ -30,11 +30,17 @@ export interface Item {
 export interface TenantCount {
   tenant: string;
   count: number;
+  /** Present if the tenant is erased. */
+  erased?: true;
 }
 
 export interface Lookup {
   /** Whether the id is in its tenant's count. */
   counted: boolean;
+  /** Whether it is voided, and so never counts. */
+  voided: boolean;
+  /** Present if the tenant is erased. */
+  erased?: true;
 }
 
 export interface Period {
@@ -69,4 +75,6 @@ export interface Usage {
   /** Each id of the period once, so it may be less than the sum of the buckets. */
   total: number;
   buckets: Bucket[];
+  /** Present if the tenant is erased. */
+  erased?: true;
 }

@@ -80,13 +80,17 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         "flush" => client.flush().await.map_err(undelivered)?.into(),
         "count" => json!(client.count(tenant).await.map_err(failed)?),
         "counts" => json!(client.counts(texts(&call[1])).await.map_err(failed)?),
-        "lookup" => json!(
-            client
-                .lookup(tenant, text)
-                .await
-                .map_err(|it| it.to_string())?
-                .counted
-        ),
+        "lookup" => json!(client.lookup(tenant, text).await.map_err(failed)?.counted),
+        "state" => json!(client.lookup(tenant, text).await.map_err(failed)?),
+        "void" => {
+            let voided = match call[2].is_array() {
+                true => client.void_many(tenant, texts(&call[2])).await,
+                false => client.void(tenant, text).await,
+            };
+            voided.map_err(undelivered)?.into()
+        }
+        "erase" => client.erase(tenant).await.map_err(refused)?.into(),
+        "reopen" => client.reopen(tenant).await.map_err(refused)?.into(),
         "usage" => json!(client.usage(tenant, &period).await.map_err(failed)?),
         "tenants" => all(client.tenants(tenant).page_size(2)).await?,
         "usage_by_tenant" => all(client.usage_by_tenant(tenant, &period).page_size(2)).await?,
@@ -106,6 +110,10 @@ fn undelivered(error: DeliveryError) -> Value {
     let failures = error.failures().iter();
     let failures = failures.map(|it| json!([it.item.id, it.error.is_retryable()]));
     json!({"undelivered": failures.collect::<Value>()})
+}
+
+fn refused(error: ClientError) -> Value {
+    failed::<()>(error.into())
 }
 
 fn failed<T: Serialize>(error: ReadError<T>) -> Value {

@@ -14,6 +14,9 @@ use super::cause;
 /// The retryable statuses below 500: request timeout and too many requests.
 const TRY_AGAIN: [u16; 2] = [408, 429];
 
+/// The type of the one conflict that passes by itself.
+const REOPENING_TYPE: &str = "urn:headcount:problem:reopening";
+
 /// The type of the problem that refuses a scan.
 const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
 /// What this client puts before the detail of that problem. A field for the type would break the
@@ -36,7 +39,8 @@ pub enum ClientError {
     /// count or not.
     #[error("no response: {0}")]
     NoAnswer(String),
-    /// 5xx, 429 or 408, from the coordinator or a proxy. The same request may succeed later.
+    /// 5xx, 429 or 408, from the coordinator or a proxy, or 409 while a tenant is being reopened.
+    /// The same request may succeed later.
     #[error("answered with {status}: {detail}")]
     Unavailable {
         /// The HTTP status.
@@ -164,7 +168,8 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
     if problem.kind.as_deref() == Some(SCAN_TOO_LARGE_TYPE) {
         detail.insert_str(0, SCAN_TOO_LARGE);
     }
-    if status >= 500 || TRY_AGAIN.contains(&status) {
+    let is_reopening = problem.kind.as_deref() == Some(REOPENING_TYPE);
+    if status >= 500 || TRY_AGAIN.contains(&status) || is_reopening {
         return ClientError::Unavailable {
             status,
             detail,

@@ -12,7 +12,9 @@ mod taking_back;
 mod tenants;
 mod usage;
 
-pub use batching::{Client, DeliveryError, Failure, Item, Lookup, Options, Pages, ReadError};
+pub use batching::{
+    Client, Count, DeliveryError, Failure, Item, Lookup, Options, Pages, ReadError,
+};
 pub use error::ClientError;
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, PostOutcome};

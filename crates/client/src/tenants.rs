@@ -45,7 +45,6 @@ pub(super) struct Row {
 
 #[derive(Deserialize)]
 pub(super) struct Listed {
-    #[serde(alias = "counts")]
     tenants: Vec<Row>,
     next_cursor: Option<String>,
     exact: bool,

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from datetime import date, datetime
 from typing import TypeVar
 
+import httpx
+
 from . import _reads
-from ._delivery import Row, fail
+from ._delivery import Row, deliver, fail
 from ._queue import Queue
 from ._transport import Json, Transport
 from ._types import DeliveryError, Lookup, Measure, RequestError, Step, TenantCount, Usage
@@ -17,6 +20,8 @@ from ._types import DeliveryError, Lookup, Measure, RequestError, Step, TenantCo
 ITEM_CHARS_MAX = 3072
 # How long the service may scan for a read of usage.
 SCAN_TIMEOUT_S = 60
+# How long it may purge for a reopening.
+PURGE_TIMEOUT_S = 3600
 
 T = TypeVar("T")
 
@@ -52,6 +57,7 @@ class _Base:
             raise ValueError("batch_size, max_pending and timeout must be positive, max_age and retry_for at least 0")
         self._transport = Transport([url] if isinstance(url, str) else url, key, timeout, retry_for, ssl_context)
         self._queue = Queue(self._transport, batch_size, max_age, max_pending)
+        self._batch_size = batch_size
         self._consistency = "strong" if strong else None
 
     def _request(self, read: _reads.Read[T]) -> Json:
@@ -61,6 +67,35 @@ class _Base:
             "params": {name: value for name, value in params.items() if value is not None},
             "timeout": self._transport.timeout + (SCAN_TIMEOUT_S if "from" in params else 0),
         }
+
+    def _void(self, rows: list[Row]) -> None:
+        self._queue.check_open()
+        if failures := deliver(self._transport, rows, self._batch_size, void=True):
+            raise DeliveryError(failures)
+
+    def _tenant_path(self, tenant: str) -> str:
+        self._queue.check_open()
+        return f"/tenants/{_reads.segment(tenant)}"
+
+    def _accept_erasure(self, answer: Json) -> None:
+        if answer.get("erased") is not True or not answer.get("token"):
+            raise RequestError("the response is not from Headcount", 200)
+        self._transport.session.record(answer["token"])
+
+
+def _reopened(answer: Json) -> bool:
+    reopened = answer.get("reopened")
+    if not isinstance(reopened, bool):
+        raise RequestError("the response is not from Headcount", 200)
+    return reopened
+
+
+def _voids(tenant: str, ids: str | int | Iterable[str | int]) -> list[Row]:
+    # Each byte would be voided as a number.
+    if isinstance(ids, (bytes, bytearray, memoryview)):
+        raise TypeError("an id must be str or int, not bytes")
+    tenant = _reads.text(tenant)
+    return [(tenant, _reads.text(id), None) for id in ([ids] if isinstance(ids, (str, int)) else ids)]
 
 
 def _row(tenant: str, id: str | int, time: datetime | None) -> Row:
@@ -106,6 +141,29 @@ class Client(_Base):
         """Flush, and close the connections."""
         self._queue.close()
         self.flush()
+
+    def void(self, tenant: str, ids: str | int | Iterable[str | int]) -> None:
+        """Take one id or many out of the count and every period, durably, even if they are added later.
+
+        Raises `DeliveryError` with the ids of this call whose voids were not acknowledged.
+        """
+        self._void(_voids(tenant, ids))
+
+    def erase(self, tenant: str) -> None:
+        """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
+        path = self._tenant_path(tenant)
+        self._queue.drain()
+        self._accept_erasure(self._transport.request("DELETE", path))
+
+    def reopen(self, tenant: str) -> bool:
+        """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
+
+        Returns False if the last attempt found it not erased.
+        """
+        path = self._tenant_path(tenant) + "/reopen"
+        self._queue.drain()
+        timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
+        return _reopened(self._transport.request("POST", path, timeout=timeout))
 
     def count(self, tenant: str) -> int:
         """Return the number of distinct ids of a tenant."""
@@ -194,6 +252,29 @@ class AsyncClient(_Base):
             await self.flush()
         finally:
             await self._transport.aclose()
+
+    async def void(self, tenant: str, ids: str | int | Iterable[str | int]) -> None:
+        """Take one id or many out of the count and every period, durably, even if they are added later.
+
+        Raises `DeliveryError` with the ids of this call whose voids were not acknowledged.
+        """
+        await asyncio.to_thread(self._void, _voids(tenant, ids))
+
+    async def erase(self, tenant: str) -> None:
+        """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
+        path = self._tenant_path(tenant)
+        await self._queue.adrain()
+        self._accept_erasure(await self._transport.arequest("DELETE", path))
+
+    async def reopen(self, tenant: str) -> bool:
+        """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
+
+        Returns False if the last attempt found it not erased.
+        """
+        path = self._tenant_path(tenant) + "/reopen"
+        await self._queue.adrain()
+        timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
+        return _reopened(await self._transport.arequest("POST", path, timeout=timeout))
 
     async def count(self, tenant: str) -> int:
         """Return the number of distinct ids of a tenant."""

@@ -16,7 +16,7 @@ BODY_BYTES_MAX = 1024 * 1024
 Row = tuple[str, str, Optional[datetime]]
 
 
-def deliver(transport: Transport, rows: list[Row], size: int) -> list[Failure]:
+def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = False) -> list[Failure]:
     """Return the items that were not acknowledged."""
     groups = [[row for row in rows if row[2]], [row for row in rows if not row[2]]]
     failures: list[Failure] = []
@@ -24,7 +24,7 @@ def deliver(transport: Transport, rows: list[Row], size: int) -> list[Failure]:
         group, done = groups.pop(), 0
         while batch := group[done : done + size]:
             try:
-                failures += _post(transport, batch)
+                failures += _post(transport, batch, void)
             except RequestError as error:
                 if error.retryable:
                     # The other items have waited as long as those that were retried.
@@ -45,7 +45,7 @@ def fail(rows: list[Row], error: RequestError) -> list[Failure]:
     return [Failure(Item(*row), error) for row in rows]
 
 
-def _post(transport: Transport, batch: list[Row]) -> list[Failure]:
+def _post(transport: Transport, batch: list[Row], void: bool) -> list[Failure]:
     body = "".join(
         f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":"{time.isoformat()}"}}\n'
         if time
@@ -54,7 +54,7 @@ def _post(transport: Transport, batch: list[Row]) -> list[Failure]:
     )
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
-    path = "/events?partial=true" if batch[0][2] else "/items?partial=true"
+    path = ("/voids" if void else "/events" if batch[0][2] else "/items") + "?partial=true"
     receipt = transport.request("POST", path, content=body, headers={"Content-Type": "application/x-ndjson"})
     if token := receipt.get("token"):
         transport.session.record(token)

@@ -39,6 +39,7 @@ class Queue:
 
     def reset(self) -> None:
         """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
+        self._transport.session.reset_lock()
         # Reentrant, so that a signal handler can flush.
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
@@ -89,14 +90,21 @@ class Queue:
                 progress = self._progress
             await asyncio.wrap_future(progress)
 
+    def drain(self) -> None:
+        """Wait until everything added so far has settled, and leave the failures to a flush."""
+        self.wait(self._hurry())
+
+    async def adrain(self) -> None:
+        await self.async_wait(self._hurry())
+
     def flush(self) -> None:
         known = self._last_report
-        self.wait(self._hurry())
+        self.drain()
         self._report(known)
 
     async def aflush(self) -> None:
         known = self._last_report
-        await self.async_wait(self._hurry())
+        await self.adrain()
         self._report(known)
 
     def check_open(self) -> None:

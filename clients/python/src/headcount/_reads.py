@@ -42,7 +42,7 @@ class Read(Generic[T]):
 
 
 def count(tenant: str) -> Read[int]:
-    return Read(f"/items/{_segment(tenant)}/count", lambda answer: answer["count"])
+    return Read(f"/items/{segment(tenant)}/count", lambda answer: answer["count"])
 
 
 def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
@@ -53,11 +53,11 @@ def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
 
 
 def lookup(tenant: str, id: str | int) -> Read[Lookup]:
-    return Read(f"/items/{_segment(tenant)}/ids/{_segment(id)}", lambda answer: Lookup(answer["counted"]))
+    return Read(f"/items/{segment(tenant)}/ids/{segment(id)}", _lookup)
 
 
 def usage(tenant: str, period: Json) -> Read[Usage]:
-    return Read(f"/items/{_segment(tenant)}/usage", _usage, period)
+    return Read(f"/items/{segment(tenant)}/usage", _usage, period)
 
 
 def tenants(prefix: str, limit: int | None) -> Read[list[TenantCount]]:
@@ -91,20 +91,24 @@ def _encodable(name: str | int) -> str:
         raise RequestError(f"{name!r} has a lone surrogate, which no tenant or id has", 400) from None
 
 
-def _segment(name: str | int) -> str:
+def segment(name: str | int) -> str:
     # With these, a URL would lead to another path.
     if name in ("", ".", ".."):
         raise RequestError(f"{name!r} cannot be a tenant or an id", 400)
     return quote(_encodable(name), safe="")
 
 
+def _lookup(answer: Json) -> Lookup:
+    return Lookup(answer["counted"], answer.get("voided", False), answer.get("erased", False))
+
+
 def _counts(rows: list[Json]) -> list[TenantCount]:
-    return [TenantCount(row["tenant"], row["count"]) for row in rows]
+    return [TenantCount(row["tenant"], row["count"], row.get("erased", False)) for row in rows]
 
 
 def _usage(row: Json) -> Usage:
     buckets = [Bucket(_instant(it["from"]), _instant(it["to"]), it["count"]) for it in row["buckets"]]
-    return Usage(row["tenant"], row["total"], buckets)
+    return Usage(row["tenant"], row["total"], buckets, row.get("erased", False))
 
 
 def _instant(rfc3339: str) -> datetime:

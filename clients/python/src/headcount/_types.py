@@ -32,6 +32,7 @@ class TenantCount:
 
     tenant: str
     count: int
+    erased: bool = False
 
 
 @dataclass(frozen=True)
@@ -39,6 +40,8 @@ class Lookup:
     """What the service knows of an id. It is true if the id is counted."""
 
     counted: bool
+    voided: bool = False
+    erased: bool = False
 
     def __bool__(self) -> bool:
         return self.counted
@@ -60,6 +63,7 @@ class Usage:
     tenant: str
     total: int
     buckets: list[Bucket]
+    erased: bool = False
 
 
 class HeadcountError(Exception):
@@ -78,6 +82,8 @@ class RequestError(HeadcountError):
     @property
     def retryable(self) -> bool:
         """Whether the same request may succeed later."""
+        if self.type == "urn:headcount:problem:reopening":
+            return True
         return self.status is None or self.status in (408, 429) or self.status >= 500
 
     def __str__(self) -> str:

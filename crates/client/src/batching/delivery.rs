@@ -23,7 +23,14 @@ struct Receipt {
     errors: Vec<ItemError>,
 }
 
-pub(super) async fn deliver(transport: &Transport, items: &[Item]) -> Vec<Failure> {
+/// What a post does to its items.
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Add,
+    Void,
+}
+
+pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item]) -> Vec<Failure> {
     let (events, plain): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.time.is_some());
     let (mut groups, mut failures) = (vec![events, plain], Vec::new());
     let mut size = transport.options.batch_size;
@@ -35,7 +42,7 @@ pub(super) async fn deliver(transport: &Transport, items: &[Item]) -> Vec<Failur
             let outcome = match &outage {
                 // These items have waited as long as those that were retried.
                 Some(error) => Err(error.clone()),
-                None => post(transport, body, batch).await,
+                None => post(transport, action, body, batch).await,
             };
             match outcome {
                 Ok(invalid) => failures.extend(invalid),
@@ -90,12 +97,14 @@ fn encode<'a, 'b>(items: &'a [&'b Item]) -> (Bytes, &'a [&'b Item]) {
 /// Returns the invalid items. The others are durable.
 async fn post(
     transport: &Transport,
+    action: Action,
     body: Bytes,
     batch: &[&Item],
 ) -> Result<Vec<Failure>, ClientError> {
-    let path = match batch[0].time {
-        Some(_) => "events?partial=true",
-        None => "items?partial=true",
+    let path = match (action, batch[0].time) {
+        (Action::Void, _) => "voids?partial=true",
+        (Action::Add, Some(_)) => "events?partial=true",
+        (Action::Add, None) => "items?partial=true",
     };
     let posted = transport.request(path, |http, url| {
         let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");

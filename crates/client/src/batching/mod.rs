@@ -6,6 +6,7 @@ mod delivery;
 mod queue;
 mod reads;
 mod session;
+mod taking_back;
 mod transport;
 mod types;
 
@@ -13,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use reads::{Lookup, Pages};
+pub use reads::{Count, Lookup, Pages};
 pub use types::{DeliveryError, Failure, Item, Options, ReadError};
 
 use crate::error::ClientError;

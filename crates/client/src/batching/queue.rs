@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use super::delivery::deliver;
+use super::delivery::{Action, deliver};
 use super::transport::Transport;
 use super::types::{DeliveryError, Failure, Item};
 use crate::error::ClientError;
@@ -110,13 +110,19 @@ impl Queue {
         Ok(None)
     }
 
-    pub(super) async fn flush(&self) -> Result<(), DeliveryError> {
-        let (added, reports) = {
+    /// Waits until everything added so far has settled, and leaves the failures to a flush.
+    pub(super) async fn drain(&self) {
+        let added = {
             let mut state = self.state.lock();
             self.hurry(&mut state);
-            (state.added, state.reports)
+            state.added
         };
         self.until(|state| state.settled >= added).await;
+    }
+
+    pub(super) async fn flush(&self) -> Result<(), DeliveryError> {
+        let reports = self.state.lock().reports;
+        self.drain().await;
         let mut state = self.state.lock();
         if !state.failures.is_empty() {
             return Err(state.report());
@@ -166,7 +172,7 @@ impl Sender {
                 .saturating_sub(age.unwrap_or_default());
             let _ = timeout(wait, queue.until(|state| state.is_due)).await;
             self.take(&mut queue.state.lock());
-            let failures = deliver(&queue.transport, &self.items).await;
+            let failures = deliver(&queue.transport, Action::Add, &self.items).await;
             let count = mem::take(&mut self.items).len();
             self.settle(&mut queue.state.lock(), count, failures);
         }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Client;
@@ -22,11 +22,30 @@ type Query = Vec<(&'static str, String)>;
 type Decode<T> = fn(&Value) -> Result<T, ClientError>;
 
 /// What the service knows of an id.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Lookup {
     /// Whether it is in its tenant's count.
     pub counted: bool,
+    /// Whether it is voided, and so never counts.
+    #[serde(default)]
+    pub voided: bool,
+    /// Whether its tenant is erased.
+    #[serde(default)]
+    pub erased: bool,
+}
+
+/// The count of a tenant that was asked for by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Count {
+    /// The tenant.
+    pub tenant: String,
+    /// The number of its distinct ids.
+    pub count: u64,
+    /// Whether it is erased.
+    #[serde(default)]
+    pub erased: bool,
 }
 
 impl Client {
@@ -48,7 +67,7 @@ impl Client {
     pub async fn counts(
         &self,
         tenants: impl IntoIterator<Item = impl Into<String>>,
-    ) -> Result<Vec<TenantCount>, ReadError<Vec<TenantCount>>> {
+    ) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
         let query: Query = tenants
             .into_iter()
             .map(|it| ("tenant", it.into()))
@@ -56,7 +75,9 @@ impl Client {
         if query.is_empty() {
             return Ok(Vec::new());
         }
-        exact(&self.read("counts", query).await?, counts)
+        exact(&self.read("counts", query).await?, |it| {
+            decode(&it["counts"])
+        })
     }
 
     /// Looks up an id.
@@ -222,7 +243,7 @@ fn query(period: &UsageRequest) -> Query {
 }
 
 /// Refuses the names with which a URL would lead to another path.
-fn name(text: &str) -> Result<String, ClientError> {
+pub(super) fn name(text: &str) -> Result<String, ClientError> {
     match text {
         "" | "." | ".." => Err(ClientError::Refused {
             status: 400,

@@ -1,0 +1,88 @@
+//! Voids ids, and erases and reopens tenants, for the batching client.
+//!
+//! Invariant: `Ok` is durable and seen by later reads. No queued item crosses an erasure or a
+//! reopening, and no error mixes voids with added items.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::Client;
+use super::delivery::{Action, deliver};
+use super::reads::name;
+use super::types::{DeliveryError, Item};
+use crate::error::ClientError;
+
+/// How long the service may purge for a reopening.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+#[derive(Deserialize)]
+struct Erased {
+    erased: bool,
+    token: String,
+}
+
+#[derive(Deserialize)]
+struct Reopened {
+    reopened: bool,
+}
+
+impl Client {
+    /// Takes an id out of the count and every period, durably, even if it is added later.
+    ///
+    /// # Errors
+    /// As [`void_many`](Self::void_many).
+    pub async fn void(&self, tenant: &str, id: impl Into<String>) -> Result<(), DeliveryError> {
+        self.void_many(tenant, [id]).await
+    }
+
+    /// Voids ids in batches. A cancelled call may have voided some; repeating it is safe.
+    ///
+    /// # Errors
+    /// The ids of this call whose voids were not acknowledged. The others are voided.
+    pub async fn void_many(
+        &self,
+        tenant: &str,
+        ids: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<(), DeliveryError> {
+        let items = Vec::from_iter(ids.into_iter().map(|id| Item::new(tenant, id, None)));
+        let failures = deliver(&self.queue.transport, Action::Void, &items).await;
+        match failures.is_empty() {
+            true => Ok(()),
+            false => Err(DeliveryError(failures.into())),
+        }
+    }
+
+    /// Sends what is queued, then erases a tenant durably. Its items are invalid from then on.
+    ///
+    /// # Errors
+    /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
+    pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
+        let path = format!("tenants/{}", name(tenant)?);
+        self.queue.drain().await;
+        let transport = &self.queue.transport;
+        let timeout = transport.options.timeout;
+        let asked = transport.request(&path, |http, url| http.delete(url).timeout(timeout));
+        let Erased { erased, token } = asked.await?;
+        if !erased {
+            return Err(ClientError::Unexpected("it erased nothing".to_owned()));
+        }
+        transport.session.lock().record(token);
+        Ok(())
+    }
+
+    /// Sends what is queued, then gives an erased name back, empty, which may take minutes. Returns
+    /// `false` if the last attempt found it not erased.
+    ///
+    /// # Errors
+    /// [`ClientError`]; always in a cluster.
+    pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
+        let path = format!("tenants/{}/reopen", name(tenant)?);
+        self.queue.drain().await;
+        let transport = &self.queue.transport;
+        let timeout = transport.options.timeout.saturating_add(PURGE_TIMEOUT);
+        let asked = transport.request(&path, |http, url| http.post(url).timeout(timeout));
+        let Reopened { reopened } = asked.await?;
+        Ok(reopened)
+    }
+}
