@@ -154,12 +154,15 @@ class Queue:
                 return
             self._has_sender = True
             self._changed.notify_all()
-        while True:
-            rows = self._take()
+        # With gevent this thread is a greenlet, which a child inherits. It must leave the child's queue alone.
+        pid = os.getpid()
+        while rows := self._take(pid):
             try:
                 failures = deliver(self._transport, rows, self._batch_size)
             except Exception as error:  # Callers wait for these items, whatever went wrong.
                 failures = fail(rows, RequestError(repr(error)))
+            if os.getpid() != pid:
+                return
             if failures:
                 self._log(failures)
             with self._lock:
@@ -185,7 +188,7 @@ class Queue:
         finally:
             self._logging_thread = None
 
-    def _take(self) -> list[Row]:
+    def _take(self, pid: int) -> list[Row]:
         with self._lock:
             while (
                 len(self._rows) < self._batch_size
@@ -194,6 +197,8 @@ class Queue:
                 and threading.main_thread().is_alive()
             ):
                 self._changed.wait(min(wait, EXIT_POLL_S))
+                if os.getpid() != pid:
+                    return []
             self._is_exiting = _program_has_ended()
             rows, self._rows = self._rows, []
             self._taken += len(rows)
