@@ -112,7 +112,7 @@ impl App {
     /// Whether a tenant is erased, by all that reads have shown so far.
     pub(crate) async fn is_erased(&self, tenant: &str) -> bool {
         let erased = self.coordinator.learn_erased().await;
-        erased.is_some_and(|erased| erased.contains(tenant))
+        erased.is_some() && self.coordinator.is_erased(tenant)
     }
 
     /// Creates a JSON response that may be large: a client that does not take it holds memory.

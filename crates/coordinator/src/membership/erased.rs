@@ -22,7 +22,9 @@ pub(crate) struct KnownErased {
     /// Spares the posts of a service without erasures the lock.
     has_any: AtomicBool,
     tenants: RwLock<Arc<ErasedTenants>>,
-    /// The digests of sets that `tenants` includes, the latest first.
+    /// Those of `tenants` whose mark no log has acknowledged and no counter has shown.
+    doubtful: Mutex<BTreeSet<TenantName>>,
+    /// The digests of sets that `tenants` includes without doubt, the latest first.
     included: Mutex<VecDeque<u64>>,
     /// Held while a counter's list is read, and while a name is removed.
     listing: tokio::sync::Mutex<()>,
@@ -38,12 +40,34 @@ impl KnownErased {
         has_any.then(|| Arc::clone(&self.tenants.read()))
     }
 
+    /// Whether the mark of a tenant is known to be durable.
+    pub(crate) fn is_certain(&self, name: &str) -> bool {
+        let tenants = self.tenants.read();
+        tenants.contains(name) && !self.doubtful.lock().contains(name)
+    }
+
+    /// Adds a tenant whose mark may be durable, or may never have been sent.
+    pub(crate) fn add_doubtful(&self, name: &TenantName) {
+        let mut tenants = self.tenants.write();
+        if !tenants.contains(name.as_str()) {
+            self.doubtful.lock().insert(name.clone());
+            Arc::make_mut(&mut tenants).insert(name.clone());
+            self.has_any.store(true, Ordering::Release);
+        }
+    }
+
     pub(crate) fn add(&self, names: Vec<TenantName>) {
         let mut tenants = self.tenants.write();
+        let mut doubtful = self.doubtful.lock();
+        for name in &names {
+            doubtful.remove(name);
+        }
         if names.iter().any(|name| !tenants.contains(name.as_str())) {
             Arc::make_mut(&mut tenants).extend(names);
             self.has_any.store(true, Ordering::Release);
-            self.note_included(tenants.digest());
+            if doubtful.is_empty() {
+                self.note_included(tenants.digest());
+            }
         }
     }
 
@@ -51,6 +75,7 @@ impl KnownErased {
     pub(crate) async fn remove(&self, name: &TenantName) {
         let _listing = self.listing.lock().await;
         Arc::make_mut(&mut self.tenants.write()).remove(name);
+        self.doubtful.lock().remove(name);
         self.included.lock().clear();
     }
 

@@ -57,7 +57,9 @@ struct Erasing<'e>(&'e KnownErased, Option<&'e TenantName>);
 
 impl Drop for Erasing<'_> {
     fn drop(&mut self) {
-        self.0.add(Vec::from_iter(self.1.cloned()));
+        if let Some(tenant) = self.1 {
+            self.0.add_doubtful(tenant);
+        }
     }
 }
 
@@ -71,7 +73,7 @@ impl Drop for Reopening<'_> {
 }
 
 impl PartitionedCoordinator {
-    /// The tenants that are known to be erased; `None` if there never was one. The caller of
+    /// The tenants that are or may be erased; `None` if there never was one. The caller of
     /// [`write`](Self::write) refuses their items.
     #[inline]
     #[must_use]
@@ -86,6 +88,13 @@ impl PartitionedCoordinator {
             part.inner.members.learn_erased().await;
         }
         self.erased()
+    }
+
+    /// Whether a tenant is known to be erased durably. After an erasure with an unknown outcome its
+    /// items are refused, but nobody may be told that it is erased: they would not repeat it.
+    #[must_use]
+    pub fn is_erased(&self, tenant: &str) -> bool {
+        self.erased.is_certain(tenant)
     }
 
     /// Whether the service runs alone, and can therefore [reopen](Self::reopen) names.
@@ -108,8 +117,10 @@ impl PartitionedCoordinator {
         }
         let mut erasing = Erasing(&self.erased, Some(tenant));
         let written = self.write_mark(tenant).await;
-        if written.as_ref().is_err_and(WriteError::is_rejection) {
-            erasing.1 = None;
+        match &written {
+            Ok(_) => self.erased.add(Vec::from_iter(erasing.1.take().cloned())),
+            Err(error) if error.is_rejection() => erasing.1 = None,
+            Err(_) => {}
         }
         Ok(written?)
     }

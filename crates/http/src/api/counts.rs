@@ -226,7 +226,7 @@ pub(crate) async fn get_counts(
     };
     let counts = tenants.iter().zip(read.value);
     let counts = counts.map(|(name, count)| TenantCount {
-        erased: count == 0 && erased.as_ref().is_some_and(|it| it.hides(name)),
+        erased: count == 0 && erased.is_some() && app.coordinator.is_erased(name.as_str()),
         ..row(name, count)
     });
     let missing_partitions = read.missing;
