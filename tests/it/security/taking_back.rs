@@ -150,3 +150,19 @@ async fn no_page_of_another_origin_takes_anything_back() {
         );
     }
 }
+
+#[tokio::test]
+async fn no_page_takes_anything_back_from_an_open_service_by_a_name_of_its_own() {
+    let node = Node::start(&[
+        "--listen",
+        "0.0.0.0:0",
+        "--insecure",
+        "--hosts",
+        "ours.example",
+    ]);
+    for (host, status) in [("theirs.example", 421), ("ours.example", 200)] {
+        let page = [("host", host), ("origin", &format!("http://{host}"))];
+        assert_eq!(statuses(&node, &page).await, [status; 7], "{host}");
+        assert_eq!(statuses(&node, &page[..1]).await, [200; 7], "not a page");
+    }
+}

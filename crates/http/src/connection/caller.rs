@@ -74,6 +74,12 @@ impl Caller {
         Answering(self)
     }
 
+    /// Whether a request may be from a foreign page, by DNS rebinding.
+    pub(crate) fn may_be_rebound(&self, heads: &Headers<'_>) -> bool {
+        let connection = self.0.as_ref();
+        connection.is_some_and(|it| it.terms.access.may_be_rebound(heads))
+    }
+
     /// Checks whether a request is allowed. A request with the same `Host` as an earlier one that
     /// passed, and without an `Origin`, is not checked again.
     pub(crate) fn check(&self, heads: &Headers<'_>, version: Version) -> Result<Foreign, Problem> {

@@ -83,6 +83,12 @@ impl AccessLimits {
         }
     }
 
+    /// Whether a request is from a page with a name that anybody may have pointed at this service.
+    pub(crate) fn may_be_rebound(&self, heads: &Headers<'_>) -> bool {
+        let host = heads.host.and_then(|host| host.to_str().ok());
+        heads.origin.is_some() && host.is_some_and(|host| !self.leads_here(host))
+    }
+
     /// Whether a service that listens only on loopback accepts this host name. A name without a dot
     /// cannot be one that an attacker has registered.
     fn leads_here(&self, host: &str) -> bool {

@@ -341,11 +341,9 @@ impl Routes {
         if let Some(answer) = methods::preflight(parts, &foreign) {
             return answer.map(Either::Left);
         }
-        if (foreign.is_some() || is_other_page(&parts.headers)) && takes_back(parts) {
-            let problem = Problem::foreign_origin(
-                "Pages of other origins can't void, erase, reopen or purge, even if cors-origins \
-                 names them. Use the dashboard, or send the request from a server.",
-            );
+        if takes_back(parts)
+            && let Err(problem) = self.check_page(parts, &foreign, caller)
+        {
             let mut response = self.refuse(problem, &parts.method);
             methods::share(&mut response, foreign);
             return response;
@@ -365,6 +363,26 @@ impl Routes {
         methods::share(&mut response, foreign);
         *kept = back.lock().take();
         response
+    }
+
+    /// Checks that a request which takes something back is not that of a foreign page.
+    fn check_page(&self, parts: &Parts, foreign: &Foreign, caller: &Caller) -> Result<(), Problem> {
+        if foreign.is_some() || is_other_page(&parts.headers) {
+            return Err(Problem::foreign_origin(
+                "Pages of other origins can't void, erase, reopen or purge, even if cors-origins \
+                 names them. Use the dashboard, or send the request from a server.",
+            ));
+        }
+        // Such a page would have no key.
+        let app = self.inner.fast_path.as_ref().map(|it| &it.app);
+        let has_keys = app.is_some_and(|app| app.keys.are_needed());
+        match !has_keys && caller.may_be_rebound(&Headers::of(&parts.headers)) {
+            true => Err(Problem::foreign_host(
+                "Without API keys, a page can void, erase, reopen or purge only under localhost, \
+                 an IP address, or a name without a dot. Add its name to the setting hosts.",
+            )),
+            false => Ok(()),
+        }
     }
 }
 
