@@ -175,7 +175,8 @@ proptest! {
         // Each answer twice, so that some share a cover.
         let answers = CountsAnswers([answers.clone(), answers].concat());
         prop_assert_eq!(there_and_back(&answers), answers);
-        let membership = Answer { coverage: coverage.clone(), value: Contains { counted: flag, voided: false } };
+        let value = Contains { counted: flag, voided: !flag };
+        let membership = Answer { coverage: coverage.clone(), value };
         prop_assert_eq!(there_and_back(&membership), membership);
         let partitions = coverage.partitions.len();
         let tenants = tenants.into_iter();
