@@ -192,8 +192,8 @@ pub struct CommonArgs {
     #[arg(long, env, value_name = "TIME", default_value = "5s",
           value_parser = time("ms", MS..=HOUR))]
     pub drain_timeout_ms: Duration,
-    /// File to which a JSON line is appended for each request of a key with the scope admin, and
-    /// for each backup and accepted loss, which need the cluster's secret.
+    /// File to which a JSON line is appended for each request of a key with the scope admin, for
+    /// each void, erasure, reopening and purge, and for each backup and accepted loss.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub audit_file: Maybe<PathBuf>,
