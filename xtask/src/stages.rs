@@ -67,7 +67,7 @@ const SLOW: [&str; 5] = [
 
 /// Filters for the tests of clusters that `--all` adds. Each repeats a kind of fault that another
 /// test brings about, with another layout or in another order.
-const VARIANTS: [&str; 12] = [
+const VARIANTS: [&str; 13] = [
     "faults::with_partitions::killing_each",
     "faults::with_partitions::a_half_open",
     "late_history::a_late_counter",
@@ -79,6 +79,7 @@ const VARIANTS: [&str; 12] = [
     "placement::a_counter_that_never_comes",
     "remaking::a_queue_that_works",
     "restore::a_counter_restored_from_an_old_copy",
+    "taking_back::a_move",
     "testkit::brokers::",
 ];
 
@@ -190,9 +191,10 @@ const STAGES: [Stage; 23] = [
         // Each commit tries other seeds, and always the same ones, so that a failure repeats.
         r#"base=$(git rev-parse --short=7 HEAD) || base=9e34
         cargo xtask sim --scenarios --seeds 80 --seed-base "$((0x$base))" --jobs 2
-        cargo xtask sim --scenarios --events --seeds 40 --seed-base "$((0x$base))" --jobs 2
+        cargo xtask sim --scenarios --deletions --seeds 40 --seed-base "$((0x$base))" --jobs 2
         cargo xtask sim --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 60
-        cargo xtask sim --events --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 --limit-s 60"#,
+        cargo xtask sim --deletions --seeds 1000000 --seed-base "$((0x$base))" --jobs 2 \
+            --limit-s 60"#,
     ),
     (
         "torture",
