@@ -63,6 +63,9 @@ pub async fn serve(
         started = try_join_all(starts) => drop(started?),
     }
     let coordinator = partitioned(coordinators)?;
+    if let Err(error) = coordinator.complete_erasures().await {
+        tracing::warn!(%error, "an interrupted erasure holds in some partitions only; repeat it");
+    }
     let took_ms = started.elapsed().as_millis() as u64;
     tracing::info!(took_ms, "coordinator started");
 

@@ -140,6 +140,8 @@ async fn voids_follow_their_ids_and_a_mark_in_any_partition_reaches_all_new_ones
     let told = tells(dir, "verify --data-dir 3", 0, "intact: 390 items");
     assert_eq!(told.matches(", 3 erased tenants").count(), 3, "{told}");
     assert_erased(&serve_fixture(&dir.join("3")).await, "half").await;
+    // A start completes it too.
+    assert_erased(&serve_fixture(&dir.join("2")).await, "half").await;
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) struct KnownErased {
     included: Mutex<VecDeque<u64>>,
     /// Held while a counter's list is read, and while a name is removed.
     listing: tokio::sync::Mutex<()>,
-    /// The names that are being reopened.
+    /// The names that are being reopened, or whose marks are being completed.
     pub reopening: Mutex<BTreeSet<TenantName>>,
 }
 

@@ -33,6 +33,20 @@ impl Members {
         }
     }
 
+    /// The digest of the erased tenants of each counter that answers.
+    pub(crate) async fn erased_digests(&self) -> Vec<u64> {
+        let (members, nothing) = (self.member_set(), &ReadRequirement::default());
+        let asked = Vec::from_iter(members.iter().map(|it| it.replica.coverage(nothing)));
+        let mut digests = Vec::new();
+        for (coverage, member) in join_all(asked).await.into_iter().zip(members.iter()) {
+            if let Ok(coverage) = coverage {
+                member.note_erased(&coverage);
+                digests.push(coverage.taken_back.digest);
+            }
+        }
+        digests
+    }
+
     /// Whether a counter has the mark of a tenant, or does not tell.
     pub(crate) async fn may_have_mark(&self, tenant: &TenantName) -> bool {
         let members = self.member_set();

@@ -12,6 +12,7 @@ use thiserror::Error;
 use super::PartitionedCoordinator;
 use crate::membership::erased::KnownErased;
 use crate::{Receipt, WriteError};
+use headcount_log::wire::VERSION_DELETIONS;
 use headcount_model::{
     ERASED_TENANTS_MAX, ErasedTenants, Partition, PurgeProgress, TenantItems, TenantName,
 };
@@ -19,6 +20,9 @@ use headcount_rpc::ErasureRequest;
 
 /// How often a reopening checks whether its purge has ended.
 const REOPEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The most marks of one post that completes erasures.
+const MARKS_AT_ONCE: usize = 256;
 
 /// Why a tenant is not erased, or not reopened.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -63,10 +67,17 @@ impl Drop for Erasing<'_> {
     }
 }
 
-/// The turn of a request to reopen a name.
-struct Reopening<'r>(&'r KnownErased, &'r TenantName);
+/// The sole right to drop or to complete the mark of a name.
+struct Turn<'t>(&'t KnownErased, &'t TenantName);
 
-impl Drop for Reopening<'_> {
+impl<'t> Turn<'t> {
+    fn take(known: &'t KnownErased, name: &'t TenantName) -> Option<Self> {
+        let is_free = known.reopening.lock().insert(name.clone());
+        is_free.then(|| Self(known, name))
+    }
+}
+
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.0.reopening.lock().remove(self.1);
     }
@@ -130,6 +141,35 @@ impl PartitionedCoordinator {
         self.write(vec![mark].into()).await
     }
 
+    /// Writes the marks again if a partition may lack one, because an erasure or a reopening was
+    /// interrupted. Such a tenant is refused, and would keep a part of its count.
+    ///
+    /// # Errors
+    /// If the marks are not acknowledged.
+    pub async fn complete_erasures(&self) -> Result<(), WriteError> {
+        if !self.several() {
+            return Ok(());
+        }
+        let digests = self
+            .parts
+            .iter()
+            .map(|it| it.inner.members.erased_digests());
+        let digests = join_all(digests).await.concat();
+        let known = self.learn_erased().await;
+        let Some(known) = known.filter(|known| digests.iter().any(|it| *it != known.digest()))
+        else {
+            return Ok(());
+        };
+        for names in Vec::from_iter(known.iter()).chunks(MARKS_AT_ONCE) {
+            // With its turn, a name cannot be reopened between the check and its mark.
+            let turns = Vec::from_iter(names.iter().filter_map(|it| Turn::take(&self.erased, it)));
+            let erased = turns.iter().filter(|turn| self.is_erased(turn.1.as_str()));
+            let marks = Vec::from_iter(erased.map(|it| TenantItems::mark(it.1, self.partitioning)));
+            self.write(marks.into()).await?;
+        }
+        Ok(())
+    }
+
     /// Gives an erased name back, without items and voids. Returns `false`, and changes nothing, if
     /// it is not erased. It takes as long as a purge. If the future is dropped, the name may stay
     /// refused until the next call.
@@ -140,10 +180,7 @@ impl PartitionedCoordinator {
         if !self.is_alone() {
             return Err(EraseError::InCluster);
         }
-        if !self.erased.reopening.lock().insert(tenant.clone()) {
-            return Err(EraseError::Reopening);
-        }
-        let _turn = Reopening(&self.erased, tenant);
+        let _turn = Turn::take(&self.erased, tenant).ok_or(EraseError::Reopening)?;
         if !self.learn_erased().await.is_some_and(|it| it.hides(tenant)) {
             return Ok(false);
         }
@@ -178,8 +215,10 @@ impl PartitionedCoordinator {
     /// everything that was acknowledged before.
     ///
     /// # Errors
-    /// If the log takes no barrier.
+    /// If a node is not upgraded, or the log takes no barrier or no mark that a partition lacks.
     pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
+        self.check_format(VERSION_DELETIONS)?;
+        self.complete_erasures().await?;
         let begun = self.parts.iter().map(async |part| {
             let (writer, members) = (&part.inner.writer, &part.inner.members);
             let limit = writer.options.accept_timeout;

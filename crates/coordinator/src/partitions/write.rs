@@ -58,7 +58,7 @@ impl PartitionedCoordinator {
 
     /// Checks that all partitions may carry batches of this format, so that whether a post is
     /// rejected does not depend on its ids.
-    fn check_format(&self, version: u8) -> Result<(), WriteError> {
+    pub(super) fn check_format(&self, version: u8) -> Result<(), WriteError> {
         let mut writers = self.parts.iter().map(|part| &part.inner.writer);
         writers.try_for_each(|writer| writer.admission.lock().check_format(version))
     }
