@@ -9,10 +9,11 @@
 //! subtraction at most. A sketch such as Space-Saving would cost a table lookup for each tenant of
 //! each commit.
 
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use headcount_model::{GroupName, Growth, TenantGrowth};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, Growth, TenantGrowth};
 
 /// Number of items in a full sample. Of a tenant with 1 % of all new items it has about 40.
 const SAMPLE_ITEMS: usize = 4_096;
@@ -63,8 +64,32 @@ impl GrowthSample {
             let old = std::mem::replace(&mut self.present, Window::new(now));
             self.last = (age < 2 * WINDOW).then_some(old);
         }
-        for (tenant, count) in added.filter(|(name, _)| name.is_ids()) {
-            self.present.add(tenant, count, &mut self.random);
+        // Voids come before the ids that they bring. The void of a known id brings none, and then
+        // hides one item of its tenant in the same commit.
+        let mut voids = BTreeMap::<&str, u64>::new();
+        for (name, mut count) in added {
+            match name.kind() {
+                GroupKind::Voids => *voids.entry(name.tenant().as_str()).or_default() += count,
+                GroupKind::Ids => {
+                    if let Some(voids) = voids.get_mut(name.as_str()) {
+                        (count, *voids) =
+                            (count.saturating_sub(*voids), voids.saturating_sub(count));
+                    }
+                    self.present.add(name, count, &mut self.random);
+                }
+                GroupKind::Mark | GroupKind::Sightings => {}
+            }
+        }
+    }
+
+    /// Forgets whose items those of reopened tenants were. They keep their places in the samples.
+    pub(crate) fn forget(&mut self, reopened: &ErasedTenants) {
+        let windows = self.last.iter_mut().chain([&mut self.present]);
+        for name in windows
+            .flat_map(|it| &mut it.sample)
+            .filter(|it| reopened.hides(it))
+        {
+            *name = GroupName::of_mark(name.tenant());
         }
     }
 
@@ -76,7 +101,7 @@ impl GrowthSample {
         let mut estimates: HashMap<&GroupName, f64> = HashMap::new();
         for window in &windows {
             let weight = window.items as f64 / window.sample.len().max(1) as f64;
-            for tenant in &window.sample {
+            for tenant in window.sample.iter().filter(|it| it.is_ids()) {
                 *estimates.entry(tenant).or_default() += weight;
             }
         }

@@ -204,5 +204,6 @@ pub(crate) fn show_reopened(
     });
     let generation = shared.version().generation;
     shared.count_cache.lock().forget(generation);
+    shared.growth.lock().forget(reopened);
     committed.reopen(reopened, marks);
 }
