@@ -111,6 +111,11 @@ async fn taking_back_is_audited_without_keys_and_without_ids() {
     assert_eq!(node.post(&items("eu-1", 0, 1)).await.status, 200);
     assert_eq!(statuses(&node, &[]).await, [200; 7]);
     assert_audited(audit.path(), "anonymous");
+    let lines = std::fs::read_to_string(audit.path()).expect("read");
+    assert!(
+        lines.contains(r#""voids":{"ids":1,"tenants":{"eu-1":1}}"#),
+        "{lines}"
+    );
     let log = node.log();
     assert!(
         log.contains("tenant erased") && !log.contains("personal"),

@@ -16,6 +16,7 @@ use crate::body::decompress::unpack;
 use crate::body::media::{self, EventMedia, Packing};
 use crate::body::memory_budget::BodyPermit;
 use crate::body::sniff;
+use crate::connection::audit::Voids;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::params::{POST_PARAMS, QueryParams};
@@ -126,6 +127,7 @@ where
         Posted::Items | Posted::Events => items.tenants,
         Posted::Voids => items.tenants.into_voids(),
     };
+    let voids = (posted == Posted::Voids).then(|| Voids::of(&groups));
     let written = app.coordinator.write(groups).await;
     let receipt = written.inspect_err(|error| {
         if error.is_rejection() {
@@ -145,7 +147,11 @@ where
         Some(permit) => permit.hold(to_json(&answer)),
         None => to_json(&answer),
     };
-    Ok(whole(headers, json))
+    let mut response = whole(headers, json);
+    if let Some(voids) = voids {
+        response.extensions_mut().insert(voids);
+    }
+    Ok(response)
 }
 
 /// Receives and parses a body. The returned [`BodyPermit`] is held until the items wait under the

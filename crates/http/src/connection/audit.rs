@@ -15,6 +15,7 @@
 //! the cluster's secret. `status` is null if the connection was cut before the answer: the request
 //! may have had its effect.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -24,6 +25,8 @@ use std::path::{Path, PathBuf};
 use axum::http::Method;
 use axum::http::request::Parts;
 use serde::Serialize;
+
+use headcount_model::{TenantItems, item_count};
 
 /// Where the lines go.
 #[derive(Debug, Default)]
@@ -37,6 +40,30 @@ pub(crate) struct Line<'l> {
     pub method: &'l str,
     pub path: &'l str,
     pub status: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voids: Option<&'l Voids>,
+}
+
+/// The most tenants that a line names.
+const TENANTS_MAX: usize = 100;
+
+/// What an acknowledged post has voided. Its response carries this to its line.
+#[derive(Clone, Serialize)]
+pub(crate) struct Voids {
+    ids: usize,
+    /// The ids of the first tenants.
+    tenants: BTreeMap<String, usize>,
+}
+
+impl Voids {
+    pub(crate) fn of(groups: &[TenantItems]) -> Self {
+        let first = groups.iter().take(TENANTS_MAX);
+        let each = first.map(|it| (it.tenant.tenant().as_str().to_owned(), it.hashes.len()));
+        Self {
+            ids: item_count(groups),
+            tenants: each.collect(),
+        }
+    }
 }
 
 impl AuditLog {
@@ -99,6 +126,7 @@ mod tests {
             method: "GET",
             path: "/counts?tenant=a\n\"b",
             status: Some(200),
+            voids: None,
         };
         let text = serde_json::to_string(&line).expect("JSON");
         assert_eq!(text.lines().count(), 1);

@@ -22,7 +22,7 @@ use futures_util::FutureExt;
 use tokio::io::Interest;
 use tokio::time::sleep;
 
-use super::audit::{AuditLog, Line};
+use super::audit::{AuditLog, Line, Voids};
 use super::{Bytes, Connection, ConnectionOptions, Terms};
 use crate::error::Problem;
 use crate::request::grant::Grant;
@@ -363,6 +363,7 @@ pub(crate) struct Audited {
     method: Method,
     path: String,
     status: Option<u16>,
+    pub voids: Option<Voids>,
 }
 
 impl Audited {
@@ -373,6 +374,7 @@ impl Audited {
             method: method.clone(),
             path,
             status: None,
+            voids: None,
         }
     }
 
@@ -391,6 +393,7 @@ impl Drop for Audited {
                 method: self.method.as_str(),
                 path: &hide_keys(&self.path),
                 status: self.status,
+                voids: self.voids.as_ref(),
             });
         }
     }

@@ -187,7 +187,8 @@ impl Routes {
             let settled = drain_body::settle(left, waits_to_continue, &mut response, &caller);
             Box::pin(settled).await;
         }
-        if let Some(audited) = info.audited.take() {
+        if let Some(mut audited) = info.audited.take() {
+            audited.voids = response.extensions_mut().remove();
             audited.answered(response.status());
         }
         self.inner.error_log.finish(&mut response, info);
