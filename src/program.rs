@@ -101,10 +101,8 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Purge(args) => asked(cli::purge(&args).await, format),
         Command::Bench(args) => {
             let output = &mut std::io::stdout();
-            done(
-                headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output).await,
-                format,
-            )
+            let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
+            done(run.await, format)
         }
         Command::Verify(store) => asked(cli::verify(&store), format),
         Command::Salvage(args) => asked(cli::salvage(&args), format),
@@ -147,6 +145,7 @@ async fn demo(args: &DemoArgs) -> Result<Result<(), NodeError>, DemoError> {
     tokio::select! {
         ended = serve(settings, Box::new(|node| drop(tell.send(node)))) => Ok(ended),
         Err(error) = filled => Err(error),
+        never = demo.stop_at_hangup() => match never {},
     }
 }
 

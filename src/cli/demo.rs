@@ -1,8 +1,9 @@
 //! `headcount demo`: the settings and the generated events of a throwaway service.
 //!
-//! Invariant: generated events never reach real data, from which they could not be deleted. The
-//! service has a new temporary directory, whatever the environment says.
+//! Invariant: generated events never reach real data. The service has a new temporary directory,
+//! whatever the environment says.
 
+use std::convert::Infallible;
 use std::fmt::Write;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -10,8 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Command, FromArgMatches};
 use jiff::Timestamp;
+use rustix::process::{Signal, getpid, kill_process};
 use tempfile::TempDir;
 use thiserror::Error;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::print::print;
 use super::retry::{Retry, RetryArgs};
@@ -65,6 +68,15 @@ pub(crate) struct Demo(TempDir);
 impl Demo {
     pub(crate) fn new() -> Result<Self, DemoError> {
         Ok(Self(TempDir::with_prefix("headcount-demo-")?))
+    }
+
+    /// Stops the service when its terminal closes. Any other would take that for a reload.
+    pub(crate) async fn stop_at_hangup(&self) -> Infallible {
+        if let Ok(mut hangups) = signal(SignalKind::hangup()) {
+            hangups.recv().await;
+            let _ = kill_process(getpid(), Signal::TERM);
+        }
+        std::future::pending().await
     }
 
     /// The settings of its service.

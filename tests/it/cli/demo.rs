@@ -39,7 +39,9 @@ fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
         let mut cells = shop.expect("a row").split(',');
         assert!(cells.any(|cell| cell.parse().is_ok_and(|users: u64| users > 100)));
     }
-    assert!(demo.terminate().success());
+    // A closed terminal, which the demo passes on as SIGTERM.
+    demo.signal(rustix::process::Signal::HUP);
+    assert!(demo.wait().success());
     assert_eq!(entries(), 0);
 }
 
