@@ -26,6 +26,8 @@ use headcount_model::{ERASED_TENANTS_MAX, TenantName};
 
 /// Requests in flight.
 const REQUESTS_MAX: usize = 8;
+/// Names that are reopened together, and so share a rewrite of the run that has their marks.
+const REOPENINGS_MAX: usize = 32;
 /// Tenants in a page of the list.
 const PAGE_TENANTS_MAX: usize = 1_000;
 
@@ -209,6 +211,9 @@ async fn listed(
 fn overview(chosen: &[Chosen], previews: &[ErasurePreview]) -> String {
     let rows = chosen.iter().zip(previews).map(|((name, row), preview)| {
         let count = match row {
+            Some(row) if preview.erased && row.count > 0 => {
+                format!("{} (erased only in part)", HumanCount(row.count))
+            }
             _ if preview.erased => "erased already".to_owned(),
             None => "not readable".to_owned(),
             Some(row) if !row.exact => format!("{} (not exact)", HumanCount(row.count)),
@@ -244,24 +249,39 @@ async fn carry_out(
     names: &[&str],
     args: &EraseArgs,
 ) -> Result<(), EraseError> {
-    for names in names.chunks(REQUESTS_MAX) {
-        let requests = names.iter();
-        let requests = requests.map(|it| retried(args.retry, async move || client.erase(it).await));
-        let mut failure = None;
-        for (&name, erased) in names.iter().zip(join_all(requests).await) {
-            match erased.map_err(|error| EraseError::Erase(name.to_owned(), error)) {
-                Ok(()) => tell(name, "erased"),
+    let erase = async |name: &str| {
+        let erased = retried(args.retry, async || client.erase(name).await).await;
+        erased.map_err(|error| EraseError::Erase(name.to_owned(), error))
+    };
+    in_groups(names, REQUESTS_MAX, "erased", erase).await?;
+    // The name is open also if it "was not erased": an attempt without an answer reopened it.
+    let reopen = async |name: &str| {
+        let reopened = retried(args.retry, async || client.reopen(name).await).await;
+        reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))
+    };
+    match args.reopen {
+        true => in_groups(names, REOPENINGS_MAX, "reopened", reopen).await,
+        false => Ok(()),
+    }
+}
+
+/// Sends so many requests at a time until one fails, and tells the outcome of each that it sent.
+async fn in_groups<T>(
+    names: &[&str],
+    at_once: usize,
+    done: &str,
+    request: impl AsyncFn(&str) -> Result<T, EraseError>,
+) -> Result<(), EraseError> {
+    for names in names.chunks(at_once) {
+        let (outcomes, mut failure) = (join_all(names.iter().map(|it| request(it))).await, None);
+        for (name, outcome) in names.iter().zip(outcomes) {
+            match outcome {
+                Ok(_) => tell(name, done),
                 Err(error) if failure.is_some() => print_error(&error.to_string()),
                 Err(error) => failure = Some(error),
             }
         }
         failure.map_or(Ok(()), Err)?;
-    }
-    for &name in names.iter().filter(|_| args.reopen) {
-        // The name is open also if it "was not erased": an attempt without an answer reopened it.
-        let reopened = retried(args.retry, async || client.reopen(name).await).await;
-        reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))?;
-        tell(name, "reopened");
     }
     Ok(())
 }

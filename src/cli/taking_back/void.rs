@@ -14,7 +14,7 @@ use crate::cli::load::{LoadArgs, LoadError, post_files};
 use crate::cli::print::{print, print_json};
 use crate::cli::retry::{RetryArgs, remedy, warn};
 use crate::cli::target::Target;
-use headcount_client::{ClientError, PublicClient};
+use headcount_client::{ClientError, CountsRequest, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
 /// Extensions by which an argument is taken for a file, even for one that does not exist.
@@ -196,6 +196,12 @@ async fn post_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), V
     let retry = RetryArgs {
         retry_for_s: args.retry_for_s,
     };
+    // A void may come before its item, and the key need not read, so this is only a hint.
+    let request = CountsRequest {
+        tenants: vec![tenant.to_owned()],
+        ..CountsRequest::default()
+    };
+    let before = client.counts(&request).await.unwrap_or_default();
     let mut accepted = 0;
     for part in ids.chunks(args.batch_items.clamp(1, REQUEST_ITEMS_MAX)) {
         let items = Vec::from_iter(part.iter().map(|id| json!({"id": id, "tenant": tenant})));
@@ -207,6 +213,12 @@ async fn post_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), V
             error,
         })?;
         accepted += part.len();
+    }
+    if before.iter().any(|it| it.exact && it.count == 0) {
+        warn(
+            &format!("the tenant {tenant:?} had no items: check its name"),
+            args.json,
+        );
     }
     Ok(())
 }

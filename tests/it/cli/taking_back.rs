@@ -321,3 +321,32 @@ fn an_older_service_is_named() {
         User::of(&fake.url).fails(line, "upgrade it");
     }
 }
+
+#[test]
+fn void_warns_of_a_tenant_without_items() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    user.ok("add acme 1");
+    assert!(
+        user.types("void acne 1", "")
+            .stderr
+            .contains("check its name")
+    );
+    assert_eq!(user.types("void acme 1", "").stderr, "");
+}
+
+#[tokio::test]
+async fn voids_and_reopened_tenants_do_not_grow() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    for line in [
+        "add kept 1",
+        "add wrong 1 2",
+        "void kept 2 3",
+        "erase wrong --reopen --yes",
+    ] {
+        user.ok(line);
+    }
+    let growing = node.get("/tenants/growing").await.json;
+    assert_eq!(growing["tenants"], json!([{"tenant": "kept", "new": 1}]));
+}
