@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +30,7 @@ REPEATS = 3
 CONNECTIONS = 4
 BODY_EVENTS = 1_000
 
-Numbers = NDArray[np.int64]
+Numbers: TypeAlias = NDArray[np.int64]
 Figures = dict[str, float]
 # The ids of each day, if the question has days, and then those of the month.
 Answer = list[int]
