@@ -4,15 +4,31 @@
 //! Each item of a batch belongs to one post. So an item that is new, which is marked once, is
 //! reported to one post.
 
+use std::borrow::Borrow;
 use std::ops::Deref;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::name_order::each_ascending;
 use super::{GroupKind, GroupName, ItemHash, Partition, Partitioning};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
 pub type ItemHashes = SmallVec<[ItemHash; 1]>;
+
+/// The hashes of all parts, with at most one allocation.
+#[inline]
+pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clone) -> ItemHashes {
+    let mut hashes = ItemHashes::with_capacity(parts.clone().map(<[_]>::len).sum());
+    for part in parts {
+        match part {
+            // Most parts have one, which costs less than a call that copies memory.
+            [hash] => hashes.push(*hash),
+            _ => hashes.extend_from_slice(part),
+        }
+    }
+    hashes
+}
 
 /// Items of one tenant, as hashes: plain ones, or its events of one quarter-hour.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,13 +43,6 @@ pub struct TenantItems {
 #[must_use]
 pub fn item_count(groups: &[TenantItems]) -> usize {
     groups.iter().map(|group| group.hashes.len()).sum()
-}
-
-/// Whether any of these ascending groups has events.
-#[must_use]
-pub fn has_events(groups: &[TenantItems]) -> bool {
-    let mut kinds = groups.iter().map(|group| group.tenant.kind());
-    kinds.find(|kind| !kind.takes_back()) == Some(GroupKind::Sightings)
 }
 
 /// The first kind among ascending groups, which decides their format.
@@ -58,21 +67,25 @@ impl Deref for GroupedItems {
 impl From<Vec<TenantItems>> for GroupedItems {
     fn from(mut items: Vec<TenantItems>) -> Self {
         items.retain(|group| !group.hashes.is_empty());
-        // The sort is stable, so that equal content in the same order of arrival has one form.
-        items.sort_by(|a, b| a.tenant.cmp(&b.tenant));
-        Self::combined(items)
+        if items.is_sorted_by(|one, next| one.tenant < next.tenant) {
+            return Self(items);
+        }
+        Self::combined(&items, |_| {})
     }
 }
 
 impl GroupedItems {
-    /// Combines the groups of the same tenant in `sorted`.
-    fn combined(mut sorted: Vec<TenantItems>) -> Self {
-        sorted.dedup_by(|later, earlier| {
-            let same = later.tenant == earlier.tenant;
-            if same {
-                earlier.hashes.append(&mut later.hashes);
-            }
-            same
+    /// Sorts `groups`, and combines those of the same tenant. They keep their order, so that equal
+    /// content in the same order of arrival has one form. `visit` gets the place of each.
+    fn combined<G: Borrow<TenantItems>>(groups: &[G], mut visit: impl FnMut(usize)) -> Self {
+        let names = groups.iter().map(|group| group.borrow().tenant.as_str());
+        let mut sorted = Vec::new();
+        each_ascending(&names.collect::<Vec<_>>(), |places| {
+            let parts = places.iter().map(|place| &groups[*place].borrow().hashes);
+            let tenant = groups[places[0]].borrow().tenant.clone();
+            let hashes = concatenated(parts.map(ItemHashes::as_slice));
+            sorted.push(TenantItems { tenant, hashes });
+            places.iter().copied().for_each(&mut visit);
         });
         Self(sorted)
     }
@@ -95,17 +108,15 @@ impl GroupedItems {
         if shares.posts <= 1 {
             return (posts.next().unwrap_or_default(), shares);
         }
-        let mut groups = Vec::with_capacity(shares.posts);
-        for (post, items) in (0_u32..).zip(posts) {
-            groups.extend(items.0.into_iter().map(|group| (post, group)));
+        let posts: Vec<Self> = posts.collect();
+        let (mut groups, mut runs) = (Vec::new(), Vec::new());
+        for (post, items) in (0_u32..).zip(&posts) {
+            groups.extend(items.iter());
+            runs.extend(items.iter().map(|group| (post, group.hashes.len() as u32)));
         }
-        groups.sort_by(|(_, a), (_, b)| a.tenant.cmp(&b.tenant));
-        let runs = groups.iter();
-        shares.runs = runs
-            .map(|(post, group)| (*post, group.hashes.len() as u32))
-            .collect();
-        let sorted = groups.into_iter().map(|(_, group)| group).collect();
-        (Self::combined(sorted), shares)
+        shares.runs.reserve(runs.len());
+        let merged = Self::combined(&groups, |place| shares.runs.push(runs[place]));
+        (merged, shares)
     }
 
     /// Splits the items by partition. Partitions without items are left out.

@@ -56,7 +56,9 @@ fn check_name(text: &str, chars_max: usize) -> Result<(), NameError> {
     if text == "." || text == ".." {
         return Err(NameError::Dots);
     }
-    let plain_ascii = text.bytes().all(|byte| (0x20..0x7f).contains(&byte));
+    // Without an early exit, the loop compiles to vector instructions.
+    let is_plain = |byte| (0x20..0x7f).contains(&byte);
+    let plain_ascii = text.bytes().fold(true, |all, byte| all & is_plain(byte));
     if !plain_ascii && text.chars().any(char::is_control) {
         return Err(NameError::Control);
     }

@@ -6,8 +6,9 @@ use serde::de::MapAccess;
 
 use crate::faults::{Faults, Place};
 use crate::json::{Raw, RawItem};
+use crate::plain::Scanner;
 use crate::{Items, ParseError, Rules};
-use headcount_model::{GroupedItems, TenantItems};
+use headcount_model::GroupedItems;
 
 /// What the elements of a body are: which fields they have, and where the valid ones are kept.
 pub(crate) trait Shape {
@@ -22,14 +23,19 @@ pub(crate) trait Shape {
         object: A,
     ) -> Result<Self::Fields<'de>, A::Error>;
 
+    /// Reads the fields of an object as `read` does, if it is [plain](crate::plain).
+    fn read_plain<'a>(_: &mut Scanner<'a>) -> Option<Self::Fields<'a>> {
+        None
+    }
+
     /// Keeps the element, or adds at least one error; never both.
     fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>);
 
     /// Discards what was kept.
     fn clear(&mut self);
 
-    /// What was kept. A group may occur several times.
-    fn into_groups(self) -> Vec<TenantItems>;
+    /// What was kept.
+    fn into_groups(self) -> GroupedItems;
 }
 
 /// Collects valid items, and errors.
@@ -108,7 +114,7 @@ impl<'r, S: Shape> Collector<'r, S> {
         }
         let (invalid_items, left_out) = self.faults.finish()?;
         Ok(Items {
-            tenants: GroupedItems::from(self.shape.into_groups()),
+            tenants: self.shape.into_groups(),
             count: self.read - invalid_items,
             left_out,
         })

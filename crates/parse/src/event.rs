@@ -12,10 +12,10 @@ use thiserror::Error;
 use crate::collector::Shape;
 use crate::faults::{Faults, Place, REPEATED};
 use crate::item::{ItemFields, ItemShape};
-use crate::json::{Field, FieldName, NameSeed, Written, field};
-use crate::sightings::Sightings;
+use crate::json::{Field, FieldName, NameSeed, Written, field, field_of_json};
+use crate::plain::Scanner;
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant, parse_unix};
-use headcount_model::{Quarter, TenantItems};
+use headcount_model::{GroupedItems, Grouper, Quarter};
 
 /// Why an event must not have a field `value`.
 pub(crate) const NOT_SUMMED: &str =
@@ -30,10 +30,11 @@ const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-Type: \
 pub(crate) struct EventShape {
     /// The present Unix time, in seconds.
     now: i64,
-    sightings: Sightings,
+    sightings: Grouper,
 }
 
 /// The fields of an event.
+#[derive(Default)]
 pub(crate) struct EventFields<'a> {
     item: ItemFields<'a>,
     time: Written<'a>,
@@ -75,7 +76,7 @@ enum TimeFault {
 
 impl EventShape {
     pub(crate) fn new(now: i64) -> Self {
-        let sightings = Sightings::default();
+        let sightings = Grouper::default();
         Self { now, sightings }
     }
 
@@ -88,11 +89,11 @@ impl EventShape {
     }
 }
 
-fn seconds_of_json(json: &RawValue) -> Result<i64, TimeFault> {
-    if let Some(b'-' | b'0'..=b'9') = json.get().as_bytes().first() {
-        return Ok(parse_unix(json.get())?);
+fn seconds_of_json(json: &str) -> Result<i64, TimeFault> {
+    if let Some(b'-' | b'0'..=b'9') = json.as_bytes().first() {
+        return Ok(parse_unix(json)?);
     }
-    match field(json) {
+    match field_of_json(json) {
         // Many writers of JSON put integers of 64 bits in quotes.
         Field::Text(text) => Ok(parse_instant(&text, Numbers::Plain)?),
         Field::Other(found) => Err(TimeFault::Other(found)),
@@ -114,7 +115,7 @@ impl Shape for EventShape {
             match name {
                 Some(Name::Id) => id.set(field(object.next_value()?)),
                 Some(Name::Tenant) => tenant.set(field(object.next_value()?)),
-                Some(Name::Time) => time.set(object.next_value()?),
+                Some(Name::Time) => time.set(object.next_value::<&RawValue>()?.get()),
                 Some(Name::Value | Name::Specversion) | None => {
                     has_value |= matches!(name, Some(Name::Value));
                     has_specversion |= matches!(name, Some(Name::Specversion));
@@ -130,6 +131,19 @@ impl Shape for EventShape {
         })
     }
 
+    fn read_plain<'a>(scanner: &mut Scanner<'a>) -> Option<EventFields<'a>> {
+        let mut fields = EventFields::default();
+        scanner.object(|name, value| match Name::of(name) {
+            Some(Name::Id) => fields.item.id.set(value.into()),
+            Some(Name::Tenant) => fields.item.tenant.set(value.into()),
+            Some(Name::Time) => fields.time.set(value.json),
+            Some(Name::Value) => fields.has_value = true,
+            Some(Name::Specversion) => fields.has_specversion = true,
+            None => {}
+        })?;
+        Some(fields)
+    }
+
     fn take(&mut self, fields: &EventFields<'_>, place: Place, faults: &mut Faults<'_>) {
         if fields.has_specversion {
             return faults.of_field(place, "specversion", &OTHER_TYPE);
@@ -140,15 +154,15 @@ impl Shape for EventShape {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
         if let (Some((tenant, id)), Some(quarter), false) = (item, quarter, faults.refuse_all()) {
-            self.sightings.add(tenant, quarter, id);
+            self.sightings.add(tenant, Some(quarter), id);
         }
     }
 
     fn clear(&mut self) {
-        self.sightings = Sightings::default();
+        self.sightings = Grouper::default();
     }
 
-    fn into_groups(self) -> Vec<TenantItems> {
-        self.sightings.into_groups()
+    fn into_groups(self) -> GroupedItems {
+        self.sightings.finish()
     }
 }

@@ -9,16 +9,18 @@ use serde::de::{IgnoredAny, MapAccess};
 use crate::collector::Shape;
 use crate::faults::{Faults, Place};
 use crate::json::{Field, FieldName, NameSeed, field};
-use headcount_model::{CheckedTenant, GroupName, ItemHash, Quarter, TenantItems, check_item_id};
+use crate::plain::Scanner;
+use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, check_item_id};
 
 /// Reads items, and keeps them by tenant.
 pub(crate) struct ItemShape {
-    tenants: Vec<TenantItems>,
+    items: Grouper,
     /// The quarter-hour of all items, if they are dated.
     quarter: Option<Quarter>,
 }
 
 /// The fields of an item.
+#[derive(Default)]
 pub(crate) struct ItemFields<'a> {
     pub(crate) id: Field<'a>,
     pub(crate) tenant: Field<'a>,
@@ -55,8 +57,8 @@ impl ItemFields<'_> {
 
 impl ItemShape {
     pub(crate) fn new(quarter: Option<Quarter>) -> Self {
-        let tenants = Vec::new();
-        Self { tenants, quarter }
+        let items = Grouper::default();
+        Self { items, quarter }
     }
 }
 
@@ -84,34 +86,28 @@ impl Shape for ItemShape {
     }
 
     #[inline]
+    fn read_plain<'a>(scanner: &mut Scanner<'a>) -> Option<ItemFields<'a>> {
+        let mut fields = ItemFields::default();
+        scanner.object(|name, value| match Name::of(name) {
+            Some(Name::Id) => fields.id.set(value.into()),
+            Some(Name::Tenant) => fields.tenant.set(value.into()),
+            None => {}
+        })?;
+        Some(fields)
+    }
+
+    #[inline]
     fn take(&mut self, fields: &ItemFields<'_>, place: Place, faults: &mut Faults<'_>) {
-        let Some((tenant, id)) = fields.check(place, faults) else {
-            return;
-        };
-        if faults.refuse_all() {
-            return;
-        }
-        let hash = ItemHash::of_id(id);
-        match self.tenants.last_mut() {
-            // Consecutive items often have the same tenant.
-            Some(last) if last.tenant.as_str() == tenant.as_str() => last.hashes.push(hash),
-            _ => self.tenants.push(TenantItems {
-                tenant: tenant.into(),
-                hashes: [hash].into(),
-            }),
+        if let (Some((tenant, id)), false) = (fields.check(place, faults), faults.refuse_all()) {
+            self.items.add(tenant, self.quarter, id);
         }
     }
 
     fn clear(&mut self) {
-        self.tenants.clear();
+        self.items = Grouper::default();
     }
 
-    fn into_groups(mut self) -> Vec<TenantItems> {
-        if let Some(quarter) = self.quarter {
-            for group in &mut self.tenants {
-                group.tenant = GroupName::of_sightings(group.tenant.tenant(), quarter);
-            }
-        }
-        self.tenants
+    fn into_groups(self) -> GroupedItems {
+        self.items.finish()
     }
 }

@@ -25,7 +25,9 @@ pub(crate) enum RawItem<Fields> {
 pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
 
 /// An id or a tenant, before it is validated.
+#[derive(Default)]
 pub(crate) enum Field<'a> {
+    #[default]
     Missing,
     Repeated,
     /// A string, or an integer as it is written.
@@ -54,11 +56,11 @@ pub(crate) enum Written<'a> {
     #[default]
     Missing,
     Repeated,
-    Once(&'a RawValue),
+    Once(&'a str),
 }
 
 impl<'a> Written<'a> {
-    pub(crate) fn set(&mut self, value: &'a RawValue) {
+    pub(crate) fn set(&mut self, value: &'a str) {
         *self = match self {
             Self::Missing => Self::Once(value),
             _ => Self::Repeated,
@@ -67,7 +69,11 @@ impl<'a> Written<'a> {
 }
 
 /// Reads the whole body: an item, or an array of items.
-pub(crate) struct BodySeed<'c, 'r, S>(pub &'c mut Collector<'r, S>);
+pub(crate) struct BodySeed<'c, 'r, S> {
+    pub(crate) collector: &'c mut Collector<'r, S>,
+    /// The number of elements at the start of an array that the collector has already.
+    pub(crate) taken: usize,
+}
 
 impl<'de, S: Shape> DeserializeSeed<'de> for BodySeed<'_, '_, S> {
     type Value = ();
@@ -100,7 +106,7 @@ macro_rules! other_values {
 
 impl<S: Shape> BodySeed<'_, '_, S> {
     fn single<E>(self, item: &Raw<'_, S>) -> Result<(), E> {
-        self.0.take(0, None, item);
+        self.collector.take(0, None, item);
         Ok(())
     }
 }
@@ -113,10 +119,13 @@ impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        let mut index = 0;
+        for _ in 0..self.taken {
+            array.next_element::<IgnoredAny>()?;
+        }
+        let mut index = self.taken;
         while let Some(item) = array.next_element_seed(ItemSeed::<S, false>(PhantomData))? {
-            self.0.take(index, Some(index), &item);
-            if self.0.is_stopped() {
+            self.collector.take(index, Some(index), &item);
+            if self.collector.is_stopped() {
                 return Err(A::Error::custom(STOPPED));
             }
             index += 1;
@@ -210,7 +219,11 @@ impl<N: FieldName, const UNPAIRED: bool> Visitor<'_> for NameSeed<N, UNPAIRED> {
 
 /// Converts a value of any type into a field, which keeps only strings and integers.
 pub(crate) fn field(value: &RawValue) -> Field<'_> {
-    let text = value.get();
+    field_of_json(value.get())
+}
+
+/// The same for the text of a value, which is valid JSON.
+pub(crate) fn field_of_json(text: &str) -> Field<'_> {
     let found = match text.as_bytes().first() {
         Some(b'"') => {
             let inner = text.get(1..text.len() - 1).unwrap_or_default();

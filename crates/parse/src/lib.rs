@@ -16,7 +16,7 @@ mod item;
 mod json;
 #[cfg(test)]
 mod number_tests;
-mod sightings;
+mod plain;
 #[cfg(test)]
 mod tests;
 
@@ -31,7 +31,8 @@ use crate::cloud_event::CloudEventShape;
 use crate::collector::{Collector, Shape};
 use crate::event::EventShape;
 use crate::item::ItemShape;
-use crate::json::{BodySeed, ItemSeed, Raw, read_unpaired, unpaired_item};
+use crate::json::{BodySeed, ItemSeed, Raw, RawItem, read_unpaired, unpaired_item};
+use crate::plain::Taken;
 use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
 pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
@@ -270,8 +271,11 @@ fn read_json<S: Shape>(
     skipped: usize,
     collector: &mut Collector<'_, S>,
 ) -> Result<(), ParseError> {
+    let Taken::Elements(taken) = plain::read_body(text, collector) else {
+        return Ok(());
+    };
     let mut json = serde_json::Deserializer::from_str(text);
-    let seed = BodySeed(collector);
+    let seed = BodySeed { collector, taken };
     let mut parsed = seed.deserialize(&mut json).and_then(|()| json.end());
     if parsed.is_err() && !collector.is_stopped() && may_be_unpaired(text) {
         collector.start_again();
@@ -302,6 +306,10 @@ fn read_line<S: Shape>(
     collector: &mut Collector<'_, S>,
 ) -> Result<(), ParseError> {
     if collector.is_stopped() || line.bytes().all(|byte| byte.is_ascii_whitespace()) {
+        return Ok(());
+    }
+    if let Some(fields) = plain::read_alone::<S>(line) {
+        collector.take(index, None, &RawItem::Object(fields));
         return Ok(());
     }
     let mut json = serde_json::Deserializer::from_str(line);

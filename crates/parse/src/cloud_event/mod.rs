@@ -19,11 +19,10 @@ use crate::collector::Shape;
 use crate::event::NOT_SUMMED;
 use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
 use crate::json::{Field, FieldName, NameSeed, field};
-use crate::sightings::Sightings;
 use crate::{ItemError, ParseError};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_model::{
-    BYTE_ORDER_MARK, CheckedTenant, ITEM_ID_CHARS_MAX, NameError, Quarter, TenantItems,
+    BYTE_ORDER_MARK, CheckedTenant, GroupedItems, Grouper, ITEM_ID_CHARS_MAX, NameError, Quarter,
     check_item_id,
 };
 
@@ -180,7 +179,7 @@ pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> 
 pub(crate) struct CloudEventShape {
     /// The present Unix time, in seconds.
     now: i64,
-    sightings: Sightings,
+    sightings: Grouper,
     /// The id of the last event; its memory is used again.
     id: String,
 }
@@ -189,7 +188,7 @@ impl CloudEventShape {
     pub(crate) fn new(now: i64) -> Self {
         Self {
             now,
-            sightings: Sightings::default(),
+            sightings: Grouper::default(),
             id: String::new(),
         }
     }
@@ -238,15 +237,15 @@ impl Shape for CloudEventShape {
         }
         let is_kept = version.and(kind).and(id).is_some() && !faults.refuse_all();
         if let (Some(tenant), Some(quarter), true) = (tenant, quarter, is_kept) {
-            self.sightings.add(tenant, quarter, &self.id);
+            self.sightings.add(tenant, Some(quarter), &self.id);
         }
     }
 
     fn clear(&mut self) {
-        self.sightings = Sightings::default();
+        self.sightings = Grouper::default();
     }
 
-    fn into_groups(self) -> Vec<TenantItems> {
-        self.sightings.into_groups()
+    fn into_groups(self) -> GroupedItems {
+        self.sightings.finish()
     }
 }

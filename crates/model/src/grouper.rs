@@ -1,0 +1,119 @@
+//! Hashes and groups the items or events of a post, in whatever order they arrive.
+//!
+//! Invariant: a group has its hashes in the order of their arrival, and its name is built once.
+
+use smallvec::SmallVec;
+
+use super::grouped_items::concatenated;
+use super::id_hasher::IdHasher;
+use super::name_order::each_ascending;
+use super::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
+
+/// Collects valid items, and returns them as [`GroupedItems`].
+#[derive(Default)]
+pub struct Grouper {
+    /// The tenants of the stretches, one after the other.
+    names: String,
+    stretches: SmallVec<[Stretch; 1]>,
+    ids: IdHasher,
+}
+
+/// Consecutive items of one group.
+struct Stretch {
+    /// Where its tenant is in [`Grouper::names`].
+    tenant: std::ops::Range<usize>,
+    quarter: Option<Quarter>,
+    /// The index of its first item.
+    first: usize,
+}
+
+impl Grouper {
+    /// Adds an item, or with a quarter-hour an event.
+    pub fn add(&mut self, tenant: CheckedTenant<'_>, quarter: Option<Quarter>, id: &str) {
+        let last = self.stretches.last();
+        let tenant = match last.filter(|last| self.tenant(last).as_str() == tenant.as_str()) {
+            Some(last) if last.quarter == quarter => return self.ids.push(id),
+            Some(last) => last.tenant.clone(),
+            None => {
+                let begin = self.names.len();
+                self.names.push_str(tenant.as_str());
+                begin..self.names.len()
+            }
+        };
+        self.stretches.push(Stretch {
+            tenant,
+            quarter,
+            first: self.ids.len(),
+        });
+        self.ids.push(id);
+    }
+
+    /// The groups.
+    #[must_use]
+    pub fn finish(mut self) -> GroupedItems {
+        let hashes = std::mem::take(&mut self.ids).finish();
+        let stretches = self.stretches.as_slice();
+        if let [only] = stretches {
+            let tenant = self.group_name(only);
+            return vec![TenantItems { tenant, hashes }].into();
+        }
+        let hashes_of = |at: &usize| {
+            let end = stretches.get(at + 1).map_or(hashes.len(), |it| it.first);
+            &hashes[stretches[*at].first..end]
+        };
+        let names = stretches.iter().map(|it| self.tenant(it).as_str());
+        let mut groups = Vec::new();
+        each_ascending(&names.collect::<Vec<_>>(), |of_tenant| {
+            let quarter = |at: &usize| stretches[*at].quarter;
+            of_tenant.sort_by_key(quarter);
+            for of_group in of_tenant.chunk_by(|one, next| quarter(one) == quarter(next)) {
+                let hashes = concatenated(of_group.iter().map(hashes_of));
+                let tenant = self.group_name(&stretches[of_group[0]]);
+                groups.push(TenantItems { tenant, hashes });
+            }
+        });
+        groups.into()
+    }
+
+    fn tenant(&self, stretch: &Stretch) -> CheckedTenant<'_> {
+        CheckedTenant(&self.names[stretch.tenant.clone()])
+    }
+
+    fn group_name(&self, stretch: &Stretch) -> GroupName {
+        match stretch.quarter {
+            Some(quarter) => GroupName::of_sightings(self.tenant(stretch), quarter),
+            None => self.tenant(stretch).into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{ItemHash, ItemHashes, TenantName};
+
+    proptest! {
+        #[test]
+        fn groups_are_those_of_a_map(
+            items in prop::collection::vec(
+                ("t(-and-a-long-name-too)?[aé]?", prop::option::of(0_u32..3), "[a-c]{1,70}"),
+                0..60,
+            ),
+        ) {
+            let (mut grouper, mut map) = (Grouper::default(), BTreeMap::<_, ItemHashes>::new());
+            for (tenant, quarter, id) in &items {
+                let quarter = quarter.and_then(Quarter::new);
+                let name = TenantName::new(tenant).expect("valid");
+                grouper.add(name.tenant(), quarter, id);
+                let group = quarter.map_or(name.clone().into(), |it| name.sightings(it));
+                map.entry(group).or_default().push(ItemHash::of_id(id));
+            }
+            let groups = map.into_iter().map(|(tenant, hashes)| TenantItems { tenant, hashes });
+            prop_assert_eq!(&grouper.finish()[..], groups.collect::<Vec<_>>());
+        }
+    }
+}

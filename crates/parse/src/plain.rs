@@ -1,0 +1,162 @@
+//! Reads the JSON that clients usually write: flat objects of integers and strings without escapes.
+//!
+//! Invariant: it accepts only valid JSON, and finds the same fields in it as [`crate::json`]. It
+//! reports no errors: whatever it does not accept is left to that module.
+
+use std::borrow::Cow;
+
+use crate::collector::{Collector, Shape};
+use crate::json::{Field, RawItem};
+
+/// A position in a text.
+pub(crate) struct Scanner<'a> {
+    text: &'a str,
+    at: usize,
+}
+
+/// A string without escapes, or an integer without a sign.
+#[derive(Clone, Copy)]
+pub(crate) struct Plain<'a> {
+    /// As it is written, with the quotes of a string.
+    pub(crate) json: &'a str,
+    text: &'a str,
+}
+
+impl<'a> From<Plain<'a>> for Field<'a> {
+    fn from(plain: Plain<'a>) -> Self {
+        Self::Text(Cow::Borrowed(plain.text))
+    }
+}
+
+/// How much of a body was plain.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// The body needs no more reading.
+    All,
+    /// That many elements at the start of an array.
+    Elements(usize),
+}
+
+/// Passes the plain items at the start of a JSON body to `collector`.
+pub(crate) fn read_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) -> Taken {
+    let mut scanner = Scanner { text, at: 0 };
+    if !scanner.skip(b'[') {
+        let Some(fields) = read_alone::<S>(text) else {
+            return Taken::Elements(0);
+        };
+        collector.take(0, None, &RawItem::Object(fields));
+        return Taken::All;
+    }
+    let mut index = 0;
+    while let Some(fields) = S::read_plain(&mut scanner) {
+        collector.take(index, Some(index), &RawItem::Object(fields));
+        index += 1;
+        if collector.is_stopped() {
+            return Taken::All;
+        }
+        if !scanner.skip(b',') {
+            let is_whole = scanner.skip(b']') && scanner.is_at_end();
+            return if is_whole {
+                Taken::All
+            } else {
+                Taken::Elements(index)
+            };
+        }
+    }
+    Taken::Elements(index)
+}
+
+/// The fields of the item in `text`, if it is plain and nothing follows it.
+pub(crate) fn read_alone<S: Shape>(text: &str) -> Option<S::Fields<'_>> {
+    let mut scanner = Scanner { text, at: 0 };
+    S::read_plain(&mut scanner).filter(|_| scanner.is_at_end())
+}
+
+impl<'a> Scanner<'a> {
+    /// Reads an object, and passes each name with its value to `take`.
+    #[inline]
+    pub(crate) fn object(&mut self, mut take: impl FnMut(&str, Plain<'a>)) -> Option<()> {
+        self.skip(b'{').then_some(())?;
+        loop {
+            let name = self.skip(b'"').then(|| self.rest_of_string())??;
+            self.skip(b':').then_some(())?;
+            take(name, self.value()?);
+            if !self.skip(b',') {
+                return self.skip(b'}').then_some(());
+            }
+        }
+    }
+
+    /// What follows an integer is not checked here: a fraction is no comma and no brace.
+    #[inline]
+    fn value(&mut self) -> Option<Plain<'a>> {
+        if self.skip(b'"') {
+            let begin = self.at - 1;
+            let text = self.rest_of_string()?;
+            let json = self.text.get(begin..self.at)?;
+            return Some(Plain { json, text });
+        }
+        let rest = self.text.get(self.at..)?;
+        let text = &rest[..rest.bytes().take_while(u8::is_ascii_digit).count()];
+        self.at += text.len();
+        let is_number = matches!(text.as_bytes(), [b'0'] | [b'1'..=b'9', ..]);
+        is_number.then_some(Plain { json: text, text })
+    }
+
+    /// Reads a string after its opening quote.
+    #[inline]
+    fn rest_of_string(&mut self) -> Option<&'a str> {
+        let (begin, bytes) = (self.at, self.text.as_bytes());
+        let end = begin + plain_bytes(bytes.get(begin..)?);
+        (bytes.get(end) == Some(&b'"')).then_some(())?;
+        self.at = end + 1;
+        self.text.get(begin..end)
+    }
+
+    /// Skips whitespace, and then `wanted` if it is next.
+    #[inline]
+    fn skip(&mut self, wanted: u8) -> bool {
+        loop {
+            match self.text.as_bytes().get(self.at) {
+                Some(byte) if *byte == wanted => {
+                    self.at += 1;
+                    return true;
+                }
+                Some(byte) if is_whitespace(*byte) => self.at += 1,
+                _ => return false,
+            }
+        }
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.text.bytes().skip(self.at).all(is_whitespace)
+    }
+}
+
+/// RFC 8259, section 2.
+#[inline]
+fn is_whitespace(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
+}
+
+/// The number of bytes before the first quote, backslash or control character.
+#[inline]
+fn plain_bytes(bytes: &[u8]) -> usize {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, rest) = bytes.as_chunks();
+    for (at, word) in words.iter().enumerate() {
+        // Sets the high bit of the first byte that is less than `bound`, and of none before it.
+        let less = |word: u64, bound: u8| word.wrapping_sub(ONES * u64::from(bound)) & !word;
+        let word = u64::from_le_bytes(*word);
+        let is = |byte: u8| less(word ^ (ONES * u64::from(byte)), 1);
+        let found = (is(b'"') | is(b'\\') | less(word, b' ')) & (ONES << 7);
+        if found != 0 {
+            return 8 * at + found.trailing_zeros() as usize / 8;
+        }
+    }
+    let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | ..b' ');
+    8 * words.len() + rest.iter().take_while(is_plain).count()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! The plain reader against the general one.
+//!
+//! Invariant: a body has the same items and the same errors, whichever of them reads it.
+
+use proptest::prelude::*;
+use serde::de::MapAccess;
+
+use super::*;
+use crate::event::EventShape;
+use crate::faults::{Faults, Place};
+use crate::item::ItemShape;
+use crate::{Format, Invalid, Items, ParseError, read};
+use headcount_model::GroupedItems;
+
+const NOW: i64 = 1_800_000_000;
+
+/// A shape that leaves everything to the general reader.
+struct General<S>(S);
+
+impl<S: Shape> Shape for General<S> {
+    type Fields<'a> = S::Fields<'a>;
+
+    const EXPECTED: &'static str = S::EXPECTED;
+
+    fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        object: A,
+    ) -> Result<Self::Fields<'de>, A::Error> {
+        S::read::<A, UNPAIRED>(object)
+    }
+
+    fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>) {
+        self.0.take(fields, place, faults);
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn into_groups(self) -> GroupedItems {
+        self.0.into_groups()
+    }
+}
+
+/// The result in each format and mode, with the room that was asked for.
+fn outcomes<S: Shape>(body: &str, shape: fn() -> S) -> Vec<(Result<Items, ParseError>, usize)> {
+    let mut outcomes = Vec::new();
+    for format in [Format::Json, Format::Ndjson] {
+        for (leaves_out, items_max) in [(false, 100), (true, 100), (false, 2)] {
+            let mut asked = 0;
+            let mut room = |bytes| {
+                asked += bytes;
+                asked < 1_000
+            };
+            let invalid = match leaves_out {
+                true => Invalid::IsLeftOut(&mut room),
+                false => Invalid::RefusesAll,
+            };
+            let collector = Collector::new(shape(), items_max, invalid.into());
+            outcomes.push((read(format, body.as_bytes(), collector), asked));
+        }
+    }
+    outcomes
+}
+
+fn assert_same(body: &str) {
+    let items = outcomes(body, || General(ItemShape::new(None)));
+    assert_eq!(outcomes(body, || ItemShape::new(None)), items, "{body}");
+    let events = outcomes(body, || General(EventShape::new(NOW)));
+    assert_eq!(outcomes(body, || EventShape::new(NOW)), events, "{body}");
+}
+
+const USUAL: &str = r#"[{"id":"a-rather-long-é","tenant":"t","time":"2025-05-01T09:30:00Z"},
+    { "tenant" : 10, "x": "", "id": 0, "time": 1746091800 }, {"id":"","tenant":"u"}] "#;
+
+#[test]
+fn usual_bodies_need_no_general_reader() {
+    let taken = |body| {
+        let rules = Invalid::RefusesAll.into();
+        read_body(body, &mut Collector::new(EventShape::new(NOW), 9, rules))
+    };
+    assert_eq!(taken(USUAL), Taken::All);
+    assert_eq!(taken(" {\"id\":\"5\",\"tenant\":\"asd\"}\r\n"), Taken::All);
+    assert_eq!(taken(r#"[{"id":1},{"id":"\n"}]"#), Taken::Elements(1));
+}
+
+#[test]
+fn one_wrong_character_anywhere_is_read_alike() {
+    let lines = "{\"id\":\"0123456789\",\"tenant\":7}\r\n{\"id\":1,\"tenant\":\"t\"}";
+    for body in [USUAL, lines] {
+        for (at, old) in body.char_indices() {
+            let (before, after) = (&body[..at], &body[at + old.len_utf8()..]);
+            assert_same(before);
+            assert_same(&format!("{before}{after}"));
+            for new in "\"\\{}[],:0-.e \n\x0c\x1f\x7f\u{85}\u{a0}".chars() {
+                assert_same(&format!("{before}{new}{after}"));
+                assert_same(&format!("{before}{new}{old}{after}"));
+            }
+        }
+    }
+}
+
+fn object() -> impl Strategy<Value = String> {
+    let name = r#""(id|id|tenant|tenant|time|value|specversion|x|\\u0069d|\\ud800)""#;
+    let value = prop_oneof![
+        8 => r#""[a.é]{0,12}""#,
+        4 => "[0-9]|1746091800|\"1746091800\"",
+        1 => r#""a\\(n|"|u00e9|ud800)"|-1|1\.5|1e3|null|\[\]|\{"id":1\}"#,
+    ];
+    let field = (name, value).prop_map(|(name, value)| format!(",{name}:{value}"));
+    let start = r#""id":"[ab]","tenant":"[tu]"|"x":1"#;
+    let fields = (start, prop::collection::vec(field, 0..3));
+    fields.prop_map(|(start, more)| format!("{{{start}{}}}", more.concat()))
+}
+
+proptest! {
+    #[test]
+    fn mixed_bodies_are_read_alike(objects in prop::collection::vec(object(), 0..8)) {
+        assert_same(&format!("[{}]", objects.join(",")));
+        assert_same(&objects.join("\n"));
+    }
+}
