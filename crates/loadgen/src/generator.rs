@@ -17,6 +17,9 @@ use super::options::BenchOptions;
 /// filled in later.
 const LENGTH_DIGITS: usize = 8;
 
+/// Events of a connection that have the same second.
+const EVENTS_PER_SECOND: u64 = 100;
+
 /// Kind of the requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -27,6 +30,15 @@ pub enum RequestKind {
     Counts,
     /// Read pages of 100 tenants, each after a random one.
     Listings,
+    /// Post events: items with times, which advance through 1 May 2025.
+    Events,
+}
+
+impl RequestKind {
+    /// Whether its requests add ids.
+    pub(super) fn posts(self) -> bool {
+        matches!(self, Self::Items | Self::Events)
+    }
 }
 
 /// Settings of all connections.
@@ -83,16 +95,20 @@ impl RequestGenerator {
         } = &*recipe;
         let consistency = recipe.options.consistency.as_deref();
         let query = consistency.map_or(String::new(), |level| format!("?consistency={level}"));
+        let (route, end) = match recipe.options.work {
+            RequestKind::Events => ("events", "\",\"time\":\"2025-05-01T"),
+            _ => ("items", "\"}"),
+        };
         let (head, before_id, before_tenant, after_tenant) = match recipe.options.work {
-            RequestKind::Items => (
+            RequestKind::Items | RequestKind::Events => (
                 format!(
-                    "POST {base}/items HTTP/1.1\r\nHost: {authority}\r\n{authorization}\
+                    "POST {base}/{route} HTTP/1.1\r\nHost: {authority}\r\n{authorization}\
                      Content-Type: application/json\r\nContent-Length:{:LENGTH_DIGITS$}\r\n\r\n",
                     ""
                 ),
                 format!("{{\"id\":\"{run}-{connection}-"),
                 format!("\",\"tenant\":\"{prefix}-t"),
-                "\"}".to_owned(),
+                end.to_owned(),
             ),
             RequestKind::Counts => (
                 String::new(),
@@ -130,7 +146,7 @@ impl RequestGenerator {
         self.bytes.truncate(self.head_bytes);
         self.new = self.new.end..self.new.end;
         match self.recipe.options.work {
-            RequestKind::Items => self.make_post(),
+            RequestKind::Items | RequestKind::Events => self.make_post(),
             RequestKind::Counts | RequestKind::Listings => {
                 self.new.end += 1;
                 self.push_tenant(self.new.start);
@@ -146,7 +162,7 @@ impl RequestGenerator {
     /// The tenant of each new id in the last request.
     pub(super) fn new_tenants(&self) -> impl ExactSizeIterator<Item = u32> {
         let new = match self.recipe.options.work {
-            RequestKind::Items => self.new.clone(),
+            RequestKind::Items | RequestKind::Events => self.new.clone(),
             RequestKind::Counts | RequestKind::Listings => 0..0,
         };
         (new.start as usize..new.end as usize).map(|counter| self.tenant(counter as u64))
@@ -155,7 +171,7 @@ impl RequestGenerator {
     /// The number of items per request.
     pub(super) fn items(&self) -> u64 {
         match self.recipe.options.work {
-            RequestKind::Items => self.recipe.options.items_per_request,
+            RequestKind::Items | RequestKind::Events => self.recipe.options.items_per_request,
             RequestKind::Counts | RequestKind::Listings => 0,
         }
     }
@@ -173,6 +189,9 @@ impl RequestGenerator {
             self.bytes.extend_from_slice(&self.before_id);
             push_number(&mut self.bytes, counter);
             self.push_tenant(counter);
+            if self.recipe.options.work == RequestKind::Events {
+                push_time(&mut self.bytes, counter / EVENTS_PER_SECOND);
+            }
         }
         if many {
             self.bytes.push(b']');
@@ -215,6 +234,17 @@ impl RequestGenerator {
         push_number(&mut self.bytes, tenant.into());
         self.bytes.extend_from_slice(&self.after_tenant);
     }
+}
+
+/// Appends the time of day of a second, and the end of its event.
+fn push_time(bytes: &mut Vec<u8>, second: u64) {
+    let mut text = *b"00:00:00Z\"}";
+    let parts = [second / 3600 % 24, second / 60 % 60, second % 60];
+    for (digits, part) in text.chunks_mut(3).zip(parts) {
+        digits[0] += (part / 10) as u8;
+        digits[1] += (part % 10) as u8;
+    }
+    bytes.extend_from_slice(&text);
 }
 
 /// Appends the decimal digits of a number, without the cost of `fmt`.

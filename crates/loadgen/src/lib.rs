@@ -111,14 +111,14 @@ pub async fn run(
     options: &BenchOptions,
     output: &mut impl Write,
 ) -> Result<(), BenchError> {
-    if options.consistency.is_some() && options.work == RequestKind::Items {
+    if options.consistency.is_some() && options.work.posts() {
         return Err(BenchError::Consistency);
     }
     let node_url = node_url(url)?;
     let client = PublicClient::past_proxies(url)?.with_key(key)?;
     let run_name = run_name()?;
     let prefix = options.prefix.as_ref().unwrap_or(&run_name);
-    let checks = options.check && options.work == RequestKind::Items;
+    let checks = options.check && options.work.posts();
     // Tenants with a random prefix do not exist yet, so their counts are 0.
     let counts_before = match checks && options.prefix.is_some() {
         true => check::counts(&client, prefix, options.tenants).await?,

@@ -32,7 +32,7 @@ Reads of counts that an earlier run with --prefix demo made:
 /// What load to generate, and how. The report repeats what describes the load.
 #[derive(Debug, Clone, Args, Serialize)]
 pub struct BenchOptions {
-    /// Post items, or read the counts or the list of tenants.
+    /// Post items or events, or read the counts or the list of tenants.
     #[arg(long, value_enum, value_name = "WORK", default_value = "items")]
     pub work: RequestKind,
     /// Number of connections, each with one request in flight.
@@ -76,7 +76,7 @@ pub struct BenchOptions {
     #[arg(long, value_name = "TEXT", value_parser = prefix)]
     #[serde(skip)]
     pub prefix: Option<String>,
-    /// What reads must include; not with --work items.
+    /// What reads must include; not with --work items or events.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     #[serde(skip)]
     pub consistency: Option<String>,

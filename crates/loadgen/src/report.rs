@@ -129,7 +129,7 @@ impl<'a> Report<'a> {
             )
         };
         text += &line("requests", self.stats.requests, self.requests_per_s);
-        if self.options.work == RequestKind::Items {
+        if self.options.work.posts() {
             text += &line("items", self.stats.items, self.items_per_s);
             text += &format!("  {:<10}{:>14}\n", "new ids", grouped(self.stats.distinct));
         }
@@ -164,6 +164,8 @@ impl<'a> Report<'a> {
         let what = match (options.work, options.items_per_request) {
             (RequestKind::Items, 1) => "single items".to_owned(),
             (RequestKind::Items, items) => format!("{} items per request", grouped(items)),
+            (RequestKind::Events, 1) => "single events".to_owned(),
+            (RequestKind::Events, items) => format!("{} events per request", grouped(items)),
             (RequestKind::Counts, _) => "counts".to_owned(),
             (RequestKind::Listings, _) => "listings".to_owned(),
         };

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::BenchError;
 use super::connection::{HttpConnection, RequestError};
-use super::generator::{Recipe, RequestGenerator, RequestKind};
+use super::generator::{Recipe, RequestGenerator};
 use super::response::{detail, is_exact};
 use super::schedule::{Length, Schedule, Window};
 use super::stats::LoadStats;
@@ -206,7 +206,7 @@ impl Shared {
     fn meaning(&self, answer: &super::connection::Response<'_>) -> Result<Meaning, BenchError> {
         let status = answer.head.status;
         if status == OK {
-            let exact = self.recipe.options.work == RequestKind::Items || is_exact(answer.body);
+            let exact = self.recipe.options.work.posts() || is_exact(answer.body);
             return Ok(Meaning::Done { exact });
         }
         if TRY_AGAIN.contains(&status) {

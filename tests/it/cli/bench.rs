@@ -67,6 +67,19 @@ async fn items_are_measured_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn events_count_on_their_day() {
+    let node = Node::start(&[]);
+    let flags = "bench --json --work events --requests 9 --warmup-s 0 --items-per-request 1000 \
+                 --connections 1 --tenants 1 --prefix e --url";
+    let flags: Vec<&str> = flags.split(' ').chain([node.url()]).collect();
+    let report = report(&run(&flags));
+    assert_eq!(report["work"], "events");
+    assert_eq!(report["checked"]["exact"], true);
+    let usage = node.get("/items/e-t0/usage?from=2025-05-01&to=2025-05-02");
+    assert_eq!(usage.await.json["total"], 9_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn duplicates_in_arrays_count_once() {
     let node = Node::start(&[]);
     let flags = [
