@@ -7,9 +7,9 @@
 #
 #   docker-compose --profile monitoring up
 #
-# With five counters that share the items (decide that before the first start):
+# With six counters that share the items (decide that before the first start):
 #
-#   cp deploy/scaled.env .env
+#   cp deploy/partitioned.env .env
 #   docker-compose up
 #
 # docs/cluster.md shows how to use it and how to add a counter.
@@ -98,7 +98,7 @@ services:
 
   c4:
     <<: *counter
-    profiles: [c4, scaled]
+    profiles: [c4, partitioned, scaled]
     environment:
       <<: *node-settings
       HEADCOUNT_NAME: c4
@@ -110,7 +110,7 @@ services:
 
   c5:
     <<: *counter
-    profiles: [c5, scaled]
+    profiles: [c5, partitioned, scaled]
     environment:
       <<: *node-settings
       HEADCOUNT_NAME: c5
@@ -119,6 +119,18 @@ services:
     volumes:
       - secrets:/run/headcount:ro
       - c5:/data
+
+  c6:
+    <<: *counter
+    profiles: [c6, partitioned]
+    environment:
+      <<: *node-settings
+      HEADCOUNT_NAME: c6
+      HEADCOUNT_DATA_DIR: /data
+      HEADCOUNT_ADVERTISE_URL: http://c6:3000
+    volumes:
+      - secrets:/run/headcount:ro
+      - c6:/data
 
   rabbitmq:
     image: rabbitmq:4.3.6
@@ -199,6 +211,7 @@ volumes:
   c3:
   c4:
   c5:
+  c6:
   rabbitmq:
   prometheus:
   secrets:

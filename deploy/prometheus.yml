@@ -13,6 +13,6 @@ scrape_configs:
       - targets: [coordinator:3001, c1:3000, c2:3000, c3:3000]
     # These run only if a profile starts them.
     dns_sd_configs:
-      - names: [c4, c5]
+      - names: [c4, c5, c6]
         type: A
         port: 3000

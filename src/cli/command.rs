@@ -264,7 +264,7 @@ Divide a service into four partitions:
     /// Show where partitions lie; add and remove counters that share them.
     #[command(after_help = "\
 With the settings of the nodes, here as variables:
-  export HEADCOUNT_PARTITIONS=16 HEADCOUNT_REPLICAS=2 HEADCOUNT_COUNTERS_FILE=counters.txt
+  export HEADCOUNT_PARTITIONS=4 HEADCOUNT_COUNTERS_FILE=counters.txt
 
 See what a fifth counter would get, start it, and let it join:
   headcount placement plan --add c5

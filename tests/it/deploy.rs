@@ -8,6 +8,7 @@ use headcount_testkit::{ports, process};
 
 const DOCKERFILE: &str = include_str!("../../Dockerfile");
 const COMPOSE: &str = include_str!("../../docker-compose.yml");
+const PARTITIONED: &str = include_str!("../../deploy/partitioned.env");
 const SCALED: &str = include_str!("../../deploy/scaled.env");
 
 /// All variables with the prefix `HEADCOUNT_` in `text`.
@@ -26,7 +27,7 @@ fn the_image_the_compose_file_and_the_manifests_use_settings_that_exist() {
     let compose = variables(COMPOSE);
     let kubernetes = variables(include_str!("../../docs/kubernetes.md"));
     let systemd = variables(include_str!("../../deploy/headcount.service"));
-    let scaled = variables(SCALED);
+    let scaled = [variables(PARTITIONED), variables(SCALED)].concat();
     for named in [&dockerfile, &compose, &kubernetes, &systemd, &scaled] {
         assert!(!named.is_empty());
     }
@@ -89,14 +90,35 @@ fn the_health_check_of_the_image_follows_its_environment() {
     assert_eq!(check("0.0.0.0:9", ""), Some(1));
 }
 
+/// The value of a variable in a file for `.env`.
+fn value<'a>(file: &'a str, variable: &str) -> &'a str {
+    let mut pairs = file.lines().filter_map(|line| line.split_once('='));
+    pairs.find(|(name, _)| *name == variable).expect(variable).1
+}
+
 #[test]
-fn the_compose_file_has_the_counters_that_share_the_items() {
-    let (_, counters) = SCALED.split_once("HEADCOUNT_COUNTERS=").expect("counters");
-    let counters = counters.lines().next().expect("their names");
-    for name in counters.split(',') {
-        let service = format!("      HEADCOUNT_NAME: {name}\n");
-        assert!(COMPOSE.contains(&service), "{name}");
+fn each_file_of_settings_starts_exactly_the_counters_that_it_names() {
+    for file in [PARTITIONED, SCALED] {
+        let profile = value(file, "COMPOSE_PROFILES");
+        let started = COMPOSE.split("\n\n").filter_map(|service| {
+            let rest_of_line = |start| service.split_once(start)?.1.lines().next();
+            let profiles = rest_of_line("profiles: [").unwrap_or(profile);
+            let mut profiles = profiles.split([',', ' ', ']']);
+            rest_of_line("HEADCOUNT_NAME: ").filter(|_| profiles.any(|it| it == profile))
+        });
+        let started: Vec<&str> = started.collect();
+        assert_eq!(started.join(","), value(file, "HEADCOUNT_COUNTERS"));
     }
+}
+
+/// A node refuses data that was written with other numbers.
+#[test]
+fn clusters_that_were_started_from_these_files_keep_their_layout() {
+    let layout = |file| ["HEADCOUNT_PARTITIONS", "HEADCOUNT_REPLICAS"].map(|it| value(file, it));
+    assert_eq!(layout(SCALED), ["16", "2"]);
+    assert_eq!(layout(PARTITIONED), ["2", "3"]);
+    assert!(COMPOSE.contains("${HEADCOUNT_PARTITIONS:-1}"));
+    assert!(COMPOSE.contains("${HEADCOUNT_REPLICAS:-3}"));
 }
 
 #[test]

@@ -110,7 +110,8 @@ const STAGES: [Stage; 23] = [
         is_recent() { docker-compose version --short | grep -Eq '^v?([2-9]|[1-9][0-9])\.'; }
         is_recent || [ -z "$INSTALL" ] || sh xtask/fetch-compose.sh "$TOOLS/docker-compose" || :
         if is_recent; then docker-compose --file docker-compose.yml config --quiet
-            docker-compose --env-file deploy/scaled.env --file docker-compose.yml config --quiet
+            for settings in deploy/*.env; do
+                docker-compose --env-file "$settings" --file docker-compose.yml config --quiet; done
         else echo "docker-compose.yml was NOT rendered: docker-compose 2 is not installed"; fi"#,
     ),
     ("web", &["web"], r#"sh xtask/web/check.sh "$TOOLS/web""#),
