@@ -20,7 +20,9 @@ use crate::tools;
 use crate::workspace::{Workspace, run as run_command, stop_signal};
 
 /// Names of counters.
-const COUNTERS: [&str; 8] = ["c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8"];
+const COUNTERS: [&str; 12] = [
+    "c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9", "c10", "c11", "c12",
+];
 
 /// Number of counters in the compose file.
 const COUNTERS_DEFAULT: usize = 3;
@@ -64,7 +66,7 @@ fn parse_counters(text: &str) -> Result<usize, String> {
 /// How large a cluster is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
-    /// Number of counters, at most eight.
+    /// Number of counters, at most twelve.
     pub counters: usize,
     /// Number of partitions.
     pub partitions: u16,
@@ -239,14 +241,38 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops everything, senders before receivers, and removes ephemeral data.
+    /// The ids of the processes of each role.
+    pub fn processes(&self) -> [(&'static str, Vec<u32>); 3] {
+        let mut counters: Vec<u32> = self.nodes.iter().map(Process::id).collect();
+        let coordinator = Vec::from_iter(counters.pop());
+        [
+            ("broker", vec![self.broker.process().id()]),
+            ("coordinator", coordinator),
+            ("counters", counters),
+        ]
+    }
+
+    /// Stops the nodes, senders before receivers. Returns the data directories of the counters.
+    ///
+    /// # Errors
+    /// A node reports a failure. The others are stopped anyway.
+    pub fn stop_nodes(&mut self) -> Result<Vec<PathBuf>, String> {
+        let nodes = self.nodes.drain(..).rev();
+        let statuses: Vec<_> = nodes.map(|mut node| node.terminate()).collect();
+        if let Some(status) = statuses.iter().find(|status| !status.success()) {
+            return Err(format!("a node ended with {status}"));
+        }
+        let dirs = COUNTERS.iter().map(|name| self.data.join(name));
+        Ok(dirs.filter(|dir| dir.exists()).collect())
+    }
+
+    /// Stops everything, and removes ephemeral data.
     ///
     /// # Errors
     /// The data can't be removed.
     pub fn stop(mut self) -> Result<(), String> {
-        for node in self.nodes.iter_mut().rev() {
-            node.terminate();
-        }
+        // After Ctrl-C or a kill by hand, a node may have ended with any status.
+        let _ = self.stop_nodes();
         self.broker.stop();
         println!("stopped; the logs are in {}", self.logs.display());
         match self.is_ephemeral {

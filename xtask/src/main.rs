@@ -76,7 +76,7 @@ enum Task {
     Torture(torture::Options),
     /// Follow each procedure of the manual on a real cluster, and write a report
     Procedures(procedures::Options),
-    /// Measure everything side by side and write docs/reports/RESULTS.md
+    /// Measure Headcount side by side with other systems
     Bench(bench::Options),
 }
 

@@ -64,9 +64,6 @@ pub struct Options {
     /// Memory of the store in MiB, as in `headcount serve --memory-mb`
     #[arg(long, default_value_t = 64)]
     memory_mb: usize,
-    /// Milliseconds from the start to the first item at least, so that two runs begin together
-    #[arg(long, default_value_t = 0)]
-    begin_ms: u64,
     /// Stop after this many measured seconds, regardless of the number of items
     #[arg(long, default_value_t = u64::MAX)]
     seconds_max: u64,
@@ -95,7 +92,6 @@ pub struct Options {
 /// # Errors
 /// The store fails, or its counts are wrong.
 pub fn run(options: &Options) -> Result<()> {
-    let begin = Instant::now() + Duration::from_millis(options.begin_ms);
     if !options.reopen && options.dir.exists() {
         fs::remove_dir_all(&options.dir).context("can't empty the directory")?;
     }
@@ -131,7 +127,6 @@ pub fn run(options: &Options) -> Result<()> {
             "rss_bytes": rss_bytes,
         })
     } else {
-        std::thread::sleep(begin.saturating_duration_since(Instant::now()));
         drive(&mut *store, &mut work, options)?
     };
     println!("{result}");

@@ -1,5 +1,5 @@
-//! The contenders that Headcount is measured against: its own engine alone, other stores, no-op
-//! servers, Redis.
+//! The contenders that Headcount is measured against: its own engine alone, another store, a no-op
+//! server, and the load for Valkey and Kvrocks.
 //!
 //! Invariant: every measurement starts with empty data, checks the counts, and prints one JSON
 //! object.
@@ -10,10 +10,9 @@
 )]
 
 mod engine;
-mod memory;
 mod no_op;
 mod reads;
-mod redis;
+mod sets;
 mod stores;
 mod workload;
 
@@ -29,18 +28,15 @@ enum Cli {
     Engine(engine::Options),
     /// Serve responses like Headcount's without counting, until stopped
     NoOp,
-    /// Serve Headcount's coordinator and counter over the in-memory store, until stopped
-    Memory,
-    /// Count in the Redis on a port of this machine
-    Redis(redis::Options),
+    /// Count in the Valkey or Kvrocks on a port of this machine
+    Sets(sets::Options),
 }
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse() {
         Cli::Engine(options) => engine::run(&options),
         Cli::NoOp => no_op::run(),
-        Cli::Memory => memory::run(),
-        Cli::Redis(options) => redis::run(&options),
+        Cli::Sets(options) => sets::run(&options),
     }
 }
 

@@ -5,7 +5,7 @@
 use crate::workspace::{Workspace, output};
 
 /// Names and commands for the header of the report.
-const FACTS: [(&str, &str); 9] = [
+const FACTS: [(&str, &str); 12] = [
     (
         "processor",
         "sed -n 's/^model name.*: //p' /proc/cpuinfo | head -n 1",
@@ -16,38 +16,42 @@ const FACTS: [(&str, &str); 9] = [
         "awk '/^MemTotal/ { printf \"%.0f GiB\", $2 / 1048576 }' /proc/meminfo",
     ),
     ("Linux", "uname -r"),
-    ("Rust", "rustc --version"),
+    ("Rust", "rustc --version | cut -d ' ' -f 2"),
+    (
+        "Valkey",
+        r#""$TOOLS/peers/bin/valkey-server" --version | sed 's/.* v=//; s/ .*//'"#,
+    ),
+    (
+        "Kvrocks",
+        r#""$TOOLS/peers/bin/kvrocks" --version | sed 's/.*version //; s/ .*//'"#,
+    ),
+    (
+        "PostgreSQL",
+        "$(ls -d /usr/lib/postgresql/*/bin | sort -V | tail -n 1)/postgres -V | cut -d ' ' -f 3",
+    ),
+    (
+        "ClickHouse",
+        r#""$TOOLS/chdb/bin/python" -c 'import chdb; print(chdb.engine_version)'"#,
+    ),
+    (
+        "DuckDB",
+        r#""$TOOLS/chdb/bin/python" -c 'import duckdb; print(duckdb.__version__)'"#,
+    ),
     (
         "fjall",
         "cargo pkgid --manifest-path benchmarks/compare/Cargo.toml fjall | sed 's/.*[#@]//'",
     ),
-    ("Redis", "redis-server --version | sed 's/ sha=.*//'"),
-    (
-        "PostgreSQL",
-        "$(ls -d /usr/lib/postgresql/*/bin | sort -V | tail -n 1)/postgres --version",
-    ),
     (
         "RabbitMQ",
-        "dpkg-query --show --showformat '${Version}' rabbitmq-server",
+        "dpkg-query --show --showformat '${source:Upstream-Version}' rabbitmq-server",
     ),
 ];
-
-/// The commit, and whether the checkout differs from it. The results may differ: they are the
-/// output.
-const COMMIT: &str = "git rev-parse --short HEAD | tr -d '\\n' && \
-                      test -z \"$(git status --porcelain -- . ':!docs/reports')\" || \
-                      printf ', changed'";
 
 /// Names and values for the header of the report.
 pub fn describe(workspace: &Workspace) -> Vec<(String, String)> {
     FACTS
         .map(|(name, command)| (name.to_owned(), shell(workspace, command)))
         .to_vec()
-}
-
-/// The commit, and whether the checkout differs from it.
-pub fn commit(workspace: &Workspace) -> String {
-    shell(workspace, COMMIT)
 }
 
 /// The current time in UTC.

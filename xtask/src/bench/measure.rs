@@ -4,6 +4,7 @@
 //! contender.
 
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -11,29 +12,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use headcount_testkit::ports;
-use headcount_testkit::process::{self, Process};
+use headcount_testkit::{ports, process};
 use serde_json::Value;
 
-use super::plan::{BEFORE, Run, Work};
-use super::processes::{ready, result, start};
+use super::plan::{Load, Run};
+use super::processes::{result, start};
+use super::resources::{cpu_seconds, disk_bytes, peak_bytes, wait_until_idle};
 use super::results::{Results, summary};
-use super::turns::Side;
+use super::servers::{Server, Target};
+use crate::cluster::{Cluster, Size};
+use crate::workspace::Workspace;
 
-/// Number of tenants for single items and for bodies of 1000 items.
-const TENANTS: &str = "1000";
-
-/// Items in a body that fills a store before a measurement.
+/// Items in a body that fills a store before it is backed up.
 const FILLING_ITEMS: u32 = 1_000;
 
-/// Number of such bodies before a cluster is read.
-const FILLING_BODIES: &str = "500";
+/// Single items that are posted to a filled server: few against its ids, and the same for all.
+const SINGLE_ITEMS: u64 = 100_000;
+const CLUSTER_SINGLE_ITEMS: u64 = 20_000;
 
-/// Maximum time of a measurement beyond its duration, for start, check and settling.
-const LIMIT: Duration = Duration::from_secs(120);
+/// The most commands in a request that Kvrocks runs faster one by one than as a transaction, which
+/// has one sync but excludes all other connections.
+const PIPELINED_MAX: u32 = 10;
 
-/// Timeout of an engine run.
-const ENGINE_LIMIT: Duration = Duration::from_secs(3600);
+/// Timeout of a program that measures.
+const LIMIT: Duration = Duration::from_secs(3600);
 
 /// Delay before readers start, so that there are counts to read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
@@ -42,113 +44,71 @@ const READ_PAUSE: Duration = Duration::from_millis(500);
 /// fewer items, which is to its advantage.
 const FJALL_SECONDS_MAX: &str = "40";
 
-/// The programs of one commit.
-#[derive(Debug, Clone)]
-pub struct Programs {
-    /// The Headcount program.
-    pub headcount: PathBuf,
-    /// The program of the contenders.
-    pub contenders: PathBuf,
-}
-
 /// The programs, and what all measurements share.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Tools {
-    /// The programs of this commit, which also make the load for all contenders.
-    pub present: Programs,
-    /// Those of an earlier commit, if it is a contender.
-    pub before: Option<Programs>,
-    /// The scripts that run Redis and PostgreSQL.
-    pub peers: PathBuf,
-    /// The Python that has ClickHouse and DuckDB, and the script that asks them.
-    pub usage: [PathBuf; 2],
+    /// The checkout.
+    pub workspace: Workspace,
+    /// The Headcount program, which also makes the load on itself.
+    pub headcount: PathBuf,
+    /// The program of the contenders, which also makes the load on Valkey and Kvrocks.
+    pub contenders: PathBuf,
+    /// The directory of the programs of Valkey and Kvrocks.
+    pub installed: PathBuf,
     /// Directory for files of the measurements.
     pub scratch: PathBuf,
     /// Duration of each measurement of a rate.
     pub seconds: f64,
     /// Set when everything must stop.
     pub stop: Arc<AtomicBool>,
-    /// The contender to which the started processes belong.
-    pub side: Side,
 }
 
 impl Tools {
-    /// Does the work of `run`, on the cluster at `url` if there is one.
+    /// Does the work of `run`, on the cluster at `url` if works share one.
     ///
     /// # Errors
     /// Something is missing or fails, a count is wrong, or everything must stop.
-    pub fn measure(&self, run: Run<'_>, url: &str, results: &Results) -> Result<Value, String> {
-        if let Some(options) = &run.work.usage {
-            return self.usage(run.contender, options);
-        }
-        if run.work.connections == 0 {
-            return self.engine(run);
-        }
-        if !url.is_empty() {
-            return match run.work.fill {
-                true => self.read_filled(run, url),
-                false => self.load(run, url, results),
-            };
-        }
-        let dir = self.dir("server")?;
-        let mut command = match run.contender {
-            "headcount" | "backup" | BEFORE => process::command(&self.programs(run).headcount),
-            "no-op" | "memory" => Command::new(&self.present.contenders),
-            peer => return self.peer(peer, run.work, &dir),
-        };
-        match run.contender {
-            "headcount" | "backup" | BEFORE => command
-                .args("serve --listen 127.0.0.1:0 --log warn --data-dir".split(' '))
-                .arg(dir.join("data")),
-            other => command.arg(other),
-        };
-        let mut server = self.start(command, &dir);
-        let url = ready(&mut server, &self.present.headcount, &self.stop)?;
-        let result = match run.work.fill {
-            true => self.load_filled(run, &url, &dir)?,
-            false => self.load(run, &url, results)?,
-        };
-        match server.terminate() {
-            status if status.success() => remove(&dir).map(|()| result),
-            status => Err(format!("the server ended with {status}")),
-        }
-    }
-
-    /// Does the work of `run` as one `side` of several, in a directory of its own.
-    ///
-    /// # Errors
-    /// As for [`measure`](Self::measure).
-    pub fn measure_in_turns(
+    pub fn measure(
         &self,
         run: Run<'_>,
-        side: Side,
+        url: Option<&str>,
         results: &Results,
     ) -> Result<Value, String> {
-        let scratch = self.scratch.join(format!("side-{}", run.contender));
-        create(&scratch)?;
-        let tools = Self {
-            scratch,
-            side,
-            ..self.clone()
-        };
-        tools.measure(run, "", results)
+        if let Some(url) = url {
+            return self.load(run, &Target::Http(url.to_owned()), results);
+        }
+        let work = run.work;
+        let dir = self.scratch.join("contender");
+        remove(&dir)?;
+        create(&dir)?;
+        let measured = match (&work.usage, run.cluster) {
+            (Some(options), _) => self.usage(run.contender, options, &dir),
+            (_, Some(size)) => self.fill_cluster(run, size, &dir),
+            _ if work.files => self.script("benchmarks/files.sh", run, &dir),
+            _ if work.connections == 0 => self.engine(run),
+            _ if run.contender == "postgres" => {
+                self.script("benchmarks/compare/peers/postgres.sh", run, &dir)
+            }
+            _ => self.server(run, &dir, results),
+        }?;
+        remove(&dir).map(|()| measured)
     }
 
-    /// The programs that `run` measures.
-    pub fn programs(&self, run: Run<'_>) -> &Programs {
-        let before = self.before.as_ref().filter(|_| run.is_before());
-        before.unwrap_or(&self.present)
-    }
-
-    /// Duration of a measurement of `work`.
-    fn seconds(&self, work: &Work) -> f64 {
-        work.seconds.unwrap_or(self.seconds)
+    /// Starts a cluster with empty data below `dir`. Returns it with its URL.
+    ///
+    /// # Errors
+    /// It does not become ready.
+    pub fn cluster(&self, size: Size, dir: &Path) -> Result<(Cluster, String), String> {
+        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free_port()));
+        let mut cluster = Cluster::new(&self.workspace, dir, true)?;
+        cluster.start(&self.headcount, listen, size, &self.stop)?;
+        Ok((cluster, format!("http://{listen}")))
     }
 
     /// Drives a store alone. A killed one stays, so that the next work can open it.
     fn engine(&self, run: Run<'_>) -> Result<Value, String> {
         let dir = self.scratch.join("engine");
-        let mut command = Command::new(&self.programs(run).contenders);
+        let mut command = Command::new(&self.contenders);
         command
             .args(["engine", "--dir"])
             .arg(&dir)
@@ -159,7 +119,7 @@ impl Tools {
         } else if run.contender == "fjall" {
             command.args(["--store", "fjall", "--seconds-max", FJALL_SECONDS_MAX]);
         }
-        let result = result(self.start(command, &self.scratch), ENGINE_LIMIT, &self.stop)?;
+        let result = self.result(command)?;
         if !run.work.options.contains("--kill-after") {
             remove(&dir)?;
         }
@@ -167,39 +127,105 @@ impl Tools {
     }
 
     /// Runs the script that posts events and asks for usage.
-    fn usage(&self, contender: &str, options: &str) -> Result<Value, String> {
-        let ([python, script], dir) = (&self.usage, self.dir("usage")?);
-        let mut command = process::command(python);
-        command.arg(script).arg(contender).current_dir(&dir);
-        command.arg("--program").arg(&self.present.headcount);
-        command.args(options.split_whitespace());
-        let result = result(self.start(command, &self.scratch), ENGINE_LIMIT, &self.stop)?;
-        remove(&dir).map(|()| result)
+    fn usage(&self, contender: &str, options: &str, dir: &Path) -> Result<Value, String> {
+        let mut command = process::command(self.workspace.target.join("tools/chdb/bin/python"));
+        command.arg(self.workspace.root.join("benchmarks/usage/usage.py"));
+        command.arg(contender).arg("--program").arg(&self.headcount);
+        command.args(options.split_whitespace()).current_dir(dir);
+        self.result(command)
     }
 
-    /// Runs the script of Redis or PostgreSQL.
-    fn peer(&self, name: &str, work: &Work, dir: &Path) -> Result<Value, String> {
-        // All forms of Redis have one script.
-        let script = name.split('-').next().unwrap_or(name);
-        let mut command = Command::new("sh");
+    /// Runs a shell script of the checkout that starts its own server.
+    fn script(&self, path: &str, run: Run<'_>, dir: &Path) -> Result<Value, String> {
+        let (script, load) = (self.workspace.root.join(path), run.work.load());
+        let mut command = process::command("bash");
         command
-            .arg(self.peers.join(script).with_extension("sh"))
+            .arg(&script)
             .current_dir(dir)
-            .envs([("PEERS", &self.peers), ("BENCH", &self.present.contenders)])
-            .envs([("CONTENDER", name), ("TENANTS", TENANTS)])
-            .env("CONNECTIONS", work.connections.to_string())
-            .env("ITEMS", work.items.to_string())
+            .env("PEERS", script.with_file_name(""))
+            .env("PROGRAM", &self.headcount)
+            .env("CONTENDER", run.contender)
+            .env("TENANTS", load.tenants.to_string())
+            .env("CONNECTIONS", load.connections.to_string())
+            .env("ITEMS", load.items.to_string())
             .env("PORT", ports::free_port().to_string())
-            .env("DURATION_S", self.seconds(work).to_string());
-        let result = self.result(command)?;
-        remove(dir)?;
-        Ok(result)
+            .env("DURATION_S", self.seconds.to_string());
+        self.result(command)
     }
 
-    /// Posts to the coordinator at `url`, or reads from it while another process posts.
-    fn load(&self, run: Run<'_>, url: &str, results: &Results) -> Result<Value, String> {
-        let (work, seconds) = (run.work, self.seconds(run.work));
-        let mut command = self.bench(url, work.connections, work.items, seconds);
+    /// Measures a server that runs alone.
+    fn server(&self, run: Run<'_>, dir: &Path, results: &Results) -> Result<Value, String> {
+        let mut server = Server::start(self, run.contender, dir)?;
+        let mut measured = match run.work.ids {
+            Some(ids) => self.fill_server(run, ids, &server)?,
+            None if run.work.backups => self.beside_backups(run, &server.target, dir)?,
+            None => self.load(run, &server.target, results)?,
+        };
+        server.stop()?;
+        if run.work.ids.is_some() {
+            measured["disk_bytes"] = disk_bytes(&server.data, "").into();
+        }
+        Ok(measured)
+    }
+
+    /// Posts `ids` new ids, and then single items.
+    fn fill_server(&self, run: Run<'_>, ids: u64, server: &Server) -> Result<Value, String> {
+        let (id, load) = (server.process.id(), run.work.load());
+        let mut measured = self.result(self.filler(&server.target, load, ids))?;
+        wait_until_idle(&[id])?;
+        measured["cpu_ns"] = (cpu_seconds(&[id]) * 1e9 / ids as f64).into();
+        let single = self.filler(&server.target, load.single_items(), SINGLE_ITEMS);
+        measured["single"] = self.on_filled(single, &measured)?;
+        // Read first, so that a peer is not charged for a compaction that only this run asks for.
+        measured["rss_max_bytes"] = peak_bytes(id).into();
+        server.compact(self).map(|()| measured)
+    }
+
+    /// Posts the work's ids to a new cluster, which has the machine to itself.
+    fn fill_cluster(&self, run: Run<'_>, size: Size, dir: &Path) -> Result<Value, String> {
+        let ids = run.work.ids.ok_or("the work has no ids")?;
+        let (mut cluster, url) = self.cluster(size, dir)?;
+        let (target, load) = (Target::Http(url), run.work.load());
+        let roles = cluster.processes();
+        let cpu = || roles.each_ref().map(|(_, ids)| cpu_seconds(ids));
+        let mut filler = self.filler(&target, load, ids);
+        filler.arg("--settle");
+        let before = cpu();
+        let mut measured = self.result(filler)?;
+        let [.., (_, counters)] = &roles;
+        wait_until_idle(counters)?;
+        let mut all_ns = 0.0;
+        for (((role, _), before), after) in roles.iter().zip(before).zip(cpu()) {
+            let ns = (after - before) * 1e9 / ids as f64;
+            measured[format!("{role}_cpu_ns")] = ns.into();
+            all_ns += ns;
+        }
+        measured["cpu_ns"] = all_ns.into();
+        let single = self.filler(&target, load.single_items(), CLUSTER_SINGLE_ITEMS);
+        measured["single"] = self.on_filled(single, &measured)?;
+        let mut reader = self.timed(&target, load.single_items(), self.seconds);
+        reader.args(["--work", "counts"]);
+        measured["counts"] = self.on_filled(reader, &measured)?;
+        // A counter that stops moves its newest items from the journal to a run.
+        let dirs = cluster.stop_nodes()?;
+        let fullest = |prefix| dirs.iter().map(|dir| disk_bytes(dir, prefix)).max();
+        measured["runs_bytes"] = fullest("run-").into();
+        measured["disk_bytes"] = fullest("").into();
+        cluster.stop().map(|()| measured)
+    }
+
+    /// Runs a load generator on the tenants of an earlier one. The peers' names never differ.
+    fn on_filled(&self, mut generator: Command, filled: &Value) -> Result<Value, String> {
+        if let Some(prefix) = filled["prefix"].as_str() {
+            generator.args(["--prefix", prefix]);
+        }
+        self.result(generator)
+    }
+
+    /// Posts to `target`, or reads from it while another process posts.
+    fn load(&self, run: Run<'_>, target: &Target, results: &Results) -> Result<Value, String> {
+        let work = run.work;
+        let mut command = self.timed(target, work.load(), self.seconds);
         command.args(work.options.split_whitespace());
         if run.contender == "no-op" {
             command.args(["--check", "false"]);
@@ -210,14 +236,13 @@ impl Tools {
         };
         let rate = summary(&results.series(&format!("{half} requests_per_s")));
         let all = rate.ok_or_else(|| format!("there is no rate of {half}"))?;
-        let rate = format!("{:.0}", all.median / 2.0 / f64::from(self.side.sharers));
         let prefix = format!("reads-{}", std::process::id());
         // Runs longer than the readers, which start later.
-        let longer = seconds + 2.0 * READ_PAUSE.as_secs_f64();
-        let mut writer = self.bench(url, work.connections, work.items, longer);
+        let longer = self.seconds + 2.0 * READ_PAUSE.as_secs_f64();
+        let mut writer = self.timed(target, work.load(), longer);
         writer.args(["--check", "false", "--prefix", &prefix]);
-        writer.args(["--rate", &rate]);
-        let writer = self.start(writer, &self.scratch);
+        writer.args(["--rate", &format!("{:.0}", all.median / 2.0)]);
+        let writer = start(writer, &self.scratch);
         thread::sleep(READ_PAUSE);
         command.args(["--check", "false", "--prefix", &prefix]);
         let mut read = self.result(command)?;
@@ -225,38 +250,25 @@ impl Tools {
         Ok(read)
     }
 
-    /// Posts a fixed number of items to a cluster, and then only reads them.
-    fn read_filled(&self, run: Run<'_>, url: &str) -> Result<Value, String> {
-        let prefix = format!("{}-{}", run.work.name, std::process::id());
-        let mut filler = process::command(&self.present.headcount);
-        filler
-            .args(["bench", "--json", "--url", url, "--tenants", TENANTS])
-            .args(["--items-per-request", &FILLING_ITEMS.to_string()])
-            .args(["--requests", FILLING_BODIES, "--warmup-s", "0"])
-            .args(["--connections", "16", "--settle", "--prefix", &prefix]);
-        self.result(filler)?;
-        let mut reader = self.bench(url, run.work.connections, 1, self.seconds(run.work));
-        reader.args(run.work.options.split_whitespace());
-        reader.args(["--prefix", &prefix]);
-        self.result(reader)
-    }
-
     /// Fills the service, then posts single items, beside backups if the contender is that.
-    fn load_filled(&self, run: Run<'_>, url: &str, dir: &Path) -> Result<Value, String> {
-        let (connections, seconds) = (run.work.connections, self.seconds(run.work));
-        let mut filler = self.bench(url, connections, FILLING_ITEMS, seconds);
-        filler.args(["--check", "false"]);
-        self.result(filler)?;
-        let posts = self.bench(url, connections, run.work.items, seconds);
-        let posts = self.start(posts, &self.scratch);
-        let limit = LIMIT + Duration::from_secs_f64(self.seconds);
+    fn beside_backups(&self, run: Run<'_>, target: &Target, dir: &Path) -> Result<Value, String> {
+        let Target::Http(url) = target else {
+            return Err("only Headcount is backed up".to_owned());
+        };
+        let filling = Load {
+            items: FILLING_ITEMS,
+            ..run.work.load()
+        };
+        self.result(self.timed(target, filling, self.seconds))?;
+        let posts = self.timed(target, run.work.load(), self.seconds);
+        let posts = start(posts, &self.scratch);
         let is_over = AtomicBool::new(run.contender != "backup");
         thread::scope(|scope| {
             let backups = scope.spawn(|| {
                 let mut number = 0;
                 while !is_over.load(Ordering::Relaxed) {
                     number += 1;
-                    let mut backup = process::command(&self.present.headcount);
+                    let mut backup = process::command(&self.headcount);
                     let to = dir.join(format!("backup-{number}"));
                     backup.args(["backup", "--url", url, "--to"]).arg(&to);
                     let ran = process::run(&mut backup, "");
@@ -267,7 +279,7 @@ impl Tools {
                 }
                 Ok(number)
             });
-            let posted = result(posts, limit, &self.stop);
+            let posted = result(posts, LIMIT, &self.stop);
             is_over.store(true, Ordering::Relaxed);
             let made = backups
                 .join()
@@ -278,33 +290,40 @@ impl Tools {
         })
     }
 
-    fn bench(&self, url: &str, connections: u32, items: u32, seconds: f64) -> Command {
-        let mut command = process::command(&self.present.headcount);
+    /// The load generator for `target`. Both have the same options.
+    fn generator(&self, target: &Target, load: Load) -> Command {
+        let mut command = process::command(match target {
+            Target::Http(_) => &self.headcount,
+            Target::Sets { .. } => &self.contenders,
+        });
+        match target {
+            Target::Http(url) => command.args(["bench", "--json", "--url", url]),
+            Target::Sets { port, syncs_each } => command
+                .args(["sets", "--port", &port.to_string()])
+                .args((*syncs_each && load.tenants > PIPELINED_MAX).then_some("--transaction")),
+        };
         command
-            .args(["bench", "--json", "--url", url, "--tenants", TENANTS])
-            .args(["--connections", &connections.to_string()])
-            .args(["--items-per-request", &items.to_string()])
-            .args(["--duration-s", &seconds.to_string()]);
+            .args(["--tenants", &load.tenants.to_string()])
+            .args(["--connections", &load.connections.to_string()])
+            .args(["--items-per-request", &load.items.to_string()]);
         command
     }
 
-    fn start(&self, command: Command, dir: &Path) -> Process {
-        let process = start(command, dir);
-        self.side.add(process.id());
-        process
+    fn timed(&self, target: &Target, load: Load, seconds: f64) -> Command {
+        let mut command = self.generator(target, load);
+        command.args(["--duration-s", &seconds.to_string()]);
+        command
+    }
+
+    fn filler(&self, target: &Target, load: Load, ids: u64) -> Command {
+        let requests = ids / u64::from(load.items);
+        let mut command = self.generator(target, load);
+        command.args(["--warmup-s", "0", "--requests", &requests.to_string()]);
+        command
     }
 
     fn result(&self, command: Command) -> Result<Value, String> {
-        let limit = LIMIT + Duration::from_secs_f64(self.seconds);
-        result(self.start(command, &self.scratch), limit, &self.stop)
-    }
-
-    /// Creates an empty directory.
-    fn dir(&self, name: &str) -> Result<PathBuf, String> {
-        let dir = self.scratch.join(name);
-        remove(&dir)?;
-        create(&dir)?;
-        Ok(dir)
+        result(start(command, &self.scratch), LIMIT, &self.stop)
     }
 }
 

@@ -1,98 +1,89 @@
 //! `cargo xtask bench`: measures every claim about speed, side by side on the machine on which it
 //! runs.
 //!
-//! `plan.toml` has the works and the goals; `measure` does a work. `plan`, `results` and `report`
-//! are pure.
+//! `plan.toml` has the works, the goals and the tables; `measure` does a work. `plan`, `results`,
+//! `report`, `tables` and `plot` are pure.
 //!
-//! Invariant: no started process outlives the command, and the report contains only data from the
-//! raw results.
+//! Invariant: no started process outlives the command, and the manual has the figures of one whole
+//! run.
 
 mod machine;
 mod measure;
 mod plan;
+mod plot;
 mod processes;
 mod report;
+mod resources;
 mod results;
-mod turns;
+mod servers;
+mod tables;
 
 use std::env;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Args;
-use headcount_testkit::ports;
-use serde_json::Value;
 
-use crate::cluster::{Cluster, Size};
-use crate::releases;
 use crate::tools;
-use crate::workspace::{Workspace, output, run as run_command, stop_signal};
-use measure::{Programs, Tools, create, remove};
+use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
+use measure::{Tools, create, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;
-use turns::Side;
 
-/// Timeout of a build.
-const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
-
-/// What `cargo build` is told to make the program of the contenders.
-const CONTENDERS: [&str; 2] = ["--release", "--manifest-path=benchmarks/compare/Cargo.toml"];
-
-/// File name of the raw results, in the directory of the report.
+/// The directory of the published report, and the names of its files.
+const REPORT: &str = "docs/reports";
 const RESULTS: &str = "results.json";
+const MARKDOWN: &str = "RESULTS.md";
+
+/// The published plot, and the table that it shows and that a run prints.
+const PLOT: &str = "docs/performance/peers.svg";
+const PLOTTED: &str = "plot";
+const PRINTED: &str = "headline";
 
 /// What `cargo xtask bench` is asked for.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Also the runs of 100 M items
+    /// Also clusters, usage, files and the engine; rewrites the performance page
     #[arg(long)]
     full: bool,
-    /// Also the run of a billion items, which takes half an hour
+    /// Also the limits of the engine, up to a billion items
     #[arg(long)]
     billion: bool,
-    /// Measure only these rows of the table
-    #[arg(long, value_name = "ROW,…", value_delimiter = ',',
-          value_parser = clap::value_parser!(u8).range(1..=22))]
+    /// Measure only these rows of the goals
+    #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
     rows: Vec<u8>,
-    /// Number of rounds, for works that do not have their own
-    #[arg(long, default_value = "3", value_parser = clap::value_parser!(u32).range(1..=100))]
-    rounds: u32,
-    /// Duration of each measurement of a rate, for works that do not have their own
-    #[arg(long, default_value = "5")]
+    /// Number of rounds, instead of that of each work
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: Option<u32>,
+    /// Duration of each measurement of a rate
+    #[arg(long, default_value = "3")]
     seconds: f64,
-    /// Directory of the report, instead of docs/reports
+    /// Directory of the report; the manual then stays as it is
     #[arg(long, value_name = "FOLDER")]
     output: Option<PathBuf>,
-    /// Fail if RabbitMQ, Redis or PostgreSQL are missing, instead of installing them
+    /// Fail if another system is missing, instead of installing it
     #[arg(long)]
     no_install: bool,
     /// Measure the last build
     #[arg(long)]
     no_build: bool,
-    /// Also compare with the programs of an earlier commit
-    #[arg(long, value_name = "COMMIT")]
-    against: Option<String>,
-    /// Only write the report again from its results.json
+    /// Only write the report and the manual's figures again from results.json
     #[arg(long)]
     render: bool,
 }
 
-/// Measures everything and writes the report.
+/// Measures and writes the report.
 ///
 /// # Errors
 /// Something is missing, fails or counts wrong, or a signal stops the command. The report contains
 /// what was measured before.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let plan = Plan::read()?;
-    let report = workspace.root.join("docs/reports");
-    let report = options.output.as_ref().unwrap_or(&report);
-    let raw = report.join(RESULTS);
     if options.render {
-        return write_report(&plan, &Results::read(&raw)?, report);
+        return render(workspace, &plan, options.output.as_deref());
     }
     if !(options.seconds > 0.0 && options.seconds <= 600.0) {
         return Err("--seconds is more than 0 and at most 600".to_owned());
@@ -100,67 +91,71 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let scale = match (options.billion, options.full) {
         (true, _) => Scale::Billion,
         (false, true) => Scale::Full,
-        (false, false) => Scale::Usual,
+        (false, false) => Scale::Headline,
     };
-    let runs = plan.runs(&options.rows, scale, options.against.is_some());
+    let runs = plan.runs(&options.rows, scale)?;
     tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
-    let before = options.against.as_ref();
-    let before = before.map(|commit| build_earlier(workspace, commit));
-    let tools = Tools {
-        before: before.transpose()?,
-        present: build(workspace, options)?,
-        peers: workspace.root.join("benchmarks/compare/peers"),
-        usage: usage_script(workspace),
-        scratch: workspace.target.join("xtask/bench"),
-        seconds: options.seconds,
-        stop: stop_signal()?,
-        side: Side::one_of(1),
-    };
-    for dir in [report, &tools.scratch] {
+    let tools = build(workspace, options)?;
+    let report = options.output.clone();
+    let report = report.unwrap_or_else(|| workspace.target.join("bench/report"));
+    for dir in [&report, &tools.scratch] {
         create(dir)?;
     }
     let args: Vec<String> = env::args().skip(1).collect();
-    let mut results = Results {
-        version: results::VERSION,
-        machine: machine::describe(workspace),
-        commit: machine::commit(workspace),
-        command: format!("cargo xtask {}", args.join(" ")),
-        started: machine::now(workspace),
-        ..Results::default()
-    };
-    let started = Instant::now();
     let mut benchmark = Benchmark {
-        workspace,
-        options,
         tools: &tools,
-        results: &mut results,
+        rounds: options.rounds,
+        results: Results {
+            version: results::VERSION,
+            machine: machine::describe(workspace),
+            commit: workspace.commit(),
+            command: format!("cargo xtask {}", args.join(" ")),
+            started: machine::now(workspace),
+            ..Results::default()
+        },
         failures: Vec::new(),
     };
+    let started = Instant::now();
     let outcome = benchmark.measure(&runs);
-    let failures = benchmark.failures;
+    let (mut results, failures) = (benchmark.results, benchmark.failures);
     results.seconds = started.elapsed().as_secs();
     let cleared = remove(&tools.scratch);
-    results.write(&raw)?;
-    write_report(&plan, &results, report)?;
+    results.write(&report.join(RESULTS))?;
+    write_report(&plan, &results, &report)?;
     outcome.and(cleared)?;
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(failures.join("\n")),
+    if !failures.is_empty() {
+        return Err(failures.join("\n"));
+    }
+    match options.rows.as_slice() {
+        [] if scale >= Scale::Full && options.output.is_none() => {
+            results.write(&workspace.root.join(REPORT).join(RESULTS))?;
+            publish(workspace, &plan, &results)
+        }
+        [] => {
+            println!("\n{}", tables::markdown(plan.table(PRINTED)?, &results));
+            Ok(())
+        }
+        _ => Ok(()),
     }
 }
 
-/// The Python that has the peers of usage, and the script that it runs.
-fn usage_script(workspace: &Workspace) -> [PathBuf; 2] {
-    let python = workspace.target.join("tools/chdb/bin/python");
-    [python, workspace.root.join("benchmarks/usage/usage.py")]
+/// Writes the report in `output` again, or else the published one with the manual's figures.
+fn render(workspace: &Workspace, plan: &Plan, output: Option<&Path>) -> Result<(), String> {
+    match output {
+        Some(dir) => write_report(plan, &Results::read(&dir.join(RESULTS))?, dir),
+        None => {
+            let results = Results::read(&workspace.root.join(REPORT).join(RESULTS))?;
+            publish(workspace, plan, &results)
+        }
+    }
 }
 
 /// State of one run of the command.
 struct Benchmark<'a> {
-    workspace: &'a Workspace,
-    options: &'a Options,
     tools: &'a Tools,
-    results: &'a mut Results,
+    /// The number of rounds of all works, if it was given.
+    rounds: Option<u32>,
+    results: Results,
     /// Errors of failed works; the other works continue.
     failures: Vec<String>,
 }
@@ -168,132 +163,96 @@ struct Benchmark<'a> {
 impl Benchmark<'_> {
     /// Does all works: those that follow one another on the same cluster, or on none, in rounds.
     fn measure(&mut self, runs: &[Run<'_>]) -> Result<(), String> {
-        for runs in runs.chunk_by(Run::is_beside) {
-            match runs.first().and_then(|run| run.cluster) {
-                Some(_) => self.with_clusters(runs)?,
-                None => self.rounds(runs, |_| String::new())?,
-            }
-        }
-        Ok(())
-    }
-
-    fn rounds(&mut self, runs: &[Run<'_>], url: impl Fn(Run<'_>) -> String) -> Result<(), String> {
-        let order = plan::in_rounds(runs, self.options.rounds);
-        let take_turns = |one: &(u32, Run<'_>), next: &(u32, Run<'_>)| {
-            one.1.work.turns && (one.0, &one.1.work.name) == (next.0, &next.1.work.name)
-        };
-        for together in order.chunk_by(take_turns) {
-            check(&self.tools.stop)?;
-            // Writes back the data of the previous work, so that this one does not wait for it.
-            let _ = output(&mut Command::new("sync"));
-            let (tools, results, started) = (self.tools, &*self.results, Instant::now());
-            let measured = match together {
-                [(_, run)] => vec![tools.measure(*run, &url(*run), results)],
-                several => turns::measure(several, |(_, run), side| {
-                    tools.measure_in_turns(*run, side, results)
-                }),
-            };
-            check(&self.tools.stop)?;
-            for (run, measured) in together.iter().zip(measured) {
-                self.record(*run, measured, started.elapsed());
-            }
-        }
-        Ok(())
-    }
-
-    fn record(
-        &mut self,
-        (round, run): (u32, Run<'_>),
-        measured: Result<Value, String>,
-        took: Duration,
-    ) {
-        let key = run.key();
-        match measured {
-            Ok(result) => {
-                let rate = |field| result[field].as_f64().unwrap_or(0.0);
-                let rate = rate("items_per_s").max(rate("requests_per_s"));
-                println!("round {round}: {key:<30} {rate:>12.0}/s in {took:.1?}");
-                self.results.add(&key, round, result);
-            }
-            Err(why) => {
-                println!("round {round}: {key:<30} failed: {why}");
-                self.failures.push(format!("{key}, round {round}: {why}"));
-            }
-        }
-    }
-
-    fn with_clusters(&mut self, runs: &[Run<'_>]) -> Result<(), String> {
-        let tools = self.tools;
-        let needs = |run: &Run<'_>| (run.is_before(), run.cluster);
-        let mut clusters: Vec<((bool, Option<Size>), String, Cluster)> = Vec::new();
-        let mut outcome = Ok(());
-        // Contenders that are compared within a round need their clusters at the same time.
-        for run in runs {
-            let is_new = clusters.iter().all(|(of, ..)| *of != needs(run));
-            let Some(size) = run.cluster.filter(|_| is_new) else {
+        for runs in runs.chunk_by(|one, next| one.shared_cluster() == next.shared_cluster()) {
+            let Some(size) = runs.first().and_then(Run::shared_cluster) else {
+                self.rounds(runs, None)?;
                 continue;
             };
-            let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free_port()));
-            let dir = tools.scratch.join(format!("cluster-{}", clusters.len()));
-            let mut cluster = Cluster::new(self.workspace, &dir, true)?;
-            let program = &tools.programs(*run).headcount;
-            let started = cluster.start(program, listen, size, &tools.stop);
-            clusters.push((needs(run), format!("http://{listen}"), cluster));
-            if let Err(why) = started {
-                self.failures.push(format!("{}: {why}", run.key()));
-                outcome = Err(why);
+            let dir = self.tools.scratch.join("cluster");
+            let (cluster, url) = self.tools.cluster(size, &dir)?;
+            self.rounds(runs, Some(&url)).and(cluster.stop())?;
+        }
+        Ok(())
+    }
+
+    fn rounds(&mut self, runs: &[Run<'_>], url: Option<&str>) -> Result<(), String> {
+        for (round, run) in plan::in_rounds(runs, self.rounds) {
+            // Writes back the data of the previous work, so that this one does not wait for it.
+            let _ = output(&mut Command::new("sync"));
+            let (key, started) = (run.key(), Instant::now());
+            let measured = self.tools.measure(run, url, &self.results);
+            check(&self.tools.stop)?;
+            match measured {
+                Ok(result) => {
+                    let rate = |field| result[field].as_f64().unwrap_or(0.0);
+                    let rate = rate("items_per_s").max(rate("requests_per_s"));
+                    let took = started.elapsed();
+                    println!("round {round}: {key:<30} {rate:>12.0}/s in {took:.1?}");
+                    self.results.add(&key, round, result);
+                }
+                Err(why) => {
+                    println!("round {round}: {key:<30} failed: {why}");
+                    self.failures.push(format!("{key}, round {round}: {why}"));
+                }
             }
         }
-        let url = |run: Run<'_>| {
-            let url = clusters.iter().find(|(of, ..)| *of == needs(&run));
-            url.map(|(_, url, _)| url.clone()).unwrap_or_default()
-        };
-        let outcome = match outcome {
-            Ok(()) => self.rounds(runs, url),
-            Err(_) => check(&tools.stop),
-        };
-        let stopped = clusters.into_iter().map(|(.., cluster)| cluster.stop());
-        stopped.fold(outcome, Result::and)
+        Ok(())
     }
 }
 
-/// Builds the programs of this commit, unless the last build is asked for.
-fn build(workspace: &Workspace, options: &Options) -> Result<Programs, String> {
+/// Builds the programs, unless the last build is asked for.
+fn build(workspace: &Workspace, options: &Options) -> Result<Tools, String> {
     let target = workspace.target.join("bench");
     if !options.no_build {
-        workspace.build("dist", ["--bin", "headcount"])?;
+        workspace.build("release", ["--bin", "headcount"])?;
         let mut cargo = Command::new("cargo");
-        cargo.args(["build", "--locked"]).args(CONTENDERS);
+        cargo.args(["build", "--locked", "--release"]);
+        cargo.arg("--manifest-path=benchmarks/compare/Cargo.toml");
         cargo.arg("--target-dir").arg(&target);
         run_command(cargo.current_dir(&workspace.root), BUILD_LIMIT)?;
     }
-    Ok(Programs {
-        headcount: workspace.target.join("dist/headcount"),
+    Ok(Tools {
+        workspace: workspace.clone(),
+        headcount: workspace.target.join("release/headcount"),
         contenders: target.join("release/headcount-bench"),
+        installed: workspace.target.join("tools/peers/bin"),
+        scratch: workspace.target.join("xtask/bench"),
+        seconds: options.seconds,
+        stop: stop_signal()?,
     })
 }
 
-/// Builds the programs of an earlier commit in the same way.
-fn build_earlier(workspace: &Workspace, commit: &str) -> Result<Programs, String> {
-    // In commits without the profile `dist`, `release` has its settings.
-    let profile = "--config=profile.dist.inherits='release'";
-    let dist = [profile, "--profile=dist", "--bin=headcount"];
-    let build = |args: &[&str], program| releases::build_with(workspace, commit, args, program);
-    let mut has_old_path = workspace.shell("git cat-file -e \"$0:bench/Cargo.toml\"");
-    let contenders = match crate::workspace::output(has_old_path.arg(commit)) {
-        Some(_) => ["--release", "--manifest-path=bench/Cargo.toml"],
-        None => CONTENDERS,
-    };
-    Ok(Programs {
-        headcount: build(&dist, "dist/headcount")?,
-        contenders: build(&contenders, "release/headcount-bench")?,
-    })
+fn write_report(plan: &Plan, results: &Results, dir: &Path) -> Result<(), String> {
+    write(&dir.join(MARKDOWN), &report::markdown(plan, results))
 }
 
-fn write_report(plan: &Plan, results: &Results, output: &Path) -> Result<(), String> {
-    let path = output.join("RESULTS.md");
-    fs::write(&path, report::markdown(plan, results))
-        .map_err(|why| format!("can't write {}: {why}", path.display()))?;
-    println!("the report is {}", path.display());
+/// The files of the checkout that show `results`, with the content that they must have.
+fn published(
+    root: &Path,
+    plan: &Plan,
+    results: &Results,
+) -> Result<Vec<(PathBuf, String)>, String> {
+    let report = root.join(REPORT).join(MARKDOWN);
+    let mut files = vec![
+        (report, report::markdown(plan, results)),
+        (root.join(PLOT), plot::svg(plan.table(PLOTTED)?, results)?),
+    ];
+    for name in tables::PAGES {
+        let path = root.join(name);
+        let page = fs::read_to_string(&path).map_err(|why| why.to_string());
+        let page = page.and_then(|page| tables::fill(&page, plan, results));
+        files.push((path, page.map_err(|why| format!("{name}: {why}"))?));
+    }
+    Ok(files)
+}
+
+fn publish(workspace: &Workspace, plan: &Plan, results: &Results) -> Result<(), String> {
+    let files = published(&workspace.root, plan, results)?;
+    files.iter().try_for_each(|(path, text)| write(path, text))
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    fs::write(path, text).map_err(|why| format!("can't write {}: {why}", path.display()))?;
+    println!("wrote {}", path.display());
     Ok(())
 }

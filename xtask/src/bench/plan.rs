@@ -1,7 +1,7 @@
-//! The works and the goals of `plan.toml`.
+//! The works, goals and tables of `plan.toml`.
 //!
-//! Invariant: within a round, all contenders of a work run once, one after the other or in
-//! turns, so that a slow phase of the machine does not affect only one of them.
+//! Invariant: within a round, all contenders of a work run once, one after the other, so that a
+//! slow phase of the machine does not affect only one of them.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,39 @@ pub struct Plan {
     /// All works, in the order in which they run.
     #[serde(rename = "work")]
     pub works: Vec<Work>,
+    /// The tables of the manual.
+    #[serde(rename = "table")]
+    pub tables: Vec<Table>,
+}
+
+/// Figures that a page shows.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Table {
+    pub name: String,
+    #[serde(default)]
+    pub head: String,
+    #[serde(default)]
+    pub ahead: bool,
+    #[serde(default)]
+    pub spread: bool,
+    pub columns: Vec<(String, String)>,
+    pub lines: Vec<Line>,
+}
+
+/// A line of a table.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Line {
+    pub what: String,
+    of: String,
+}
+
+impl Line {
+    /// The work, contender and field of the cell in the column with this key.
+    pub fn of(&self, key: &str) -> String {
+        self.of.replace('*', key)
+    }
 }
 
 /// A measured number, and its bound if it has one.
@@ -31,8 +64,7 @@ pub struct Goal {
     pub least: Option<f64>,
     pub most: Option<f64>,
     pub of: String,
-    #[serde(default)]
-    pub to: Vec<String>,
+    pub to: Option<String>,
     pub minus: Option<String>,
 }
 
@@ -48,35 +80,33 @@ pub struct Work {
     pub connections: u32,
     #[serde(default = "one")]
     pub items: u32,
+    #[serde(default = "thousand")]
+    pub tenants: u32,
+    pub ids: Option<u64>,
     pub counters: Option<usize>,
-    pub partitions: Option<u16>,
-    pub replicas: Option<usize>,
     pub vary: Option<String>,
     #[serde(default)]
     pub scale: Scale,
     pub rounds: Option<u32>,
-    pub seconds: Option<f64>,
     #[serde(default)]
-    pub only_against: bool,
+    pub backups: bool,
     #[serde(default)]
-    pub fill: bool,
-    #[serde(default)]
-    pub turns: bool,
+    pub files: bool,
     pub half: Option<String>,
     pub usage: Option<String>,
     pub contenders: BTreeMap<String, Vec<u8>>,
 }
 
-/// The sizes of works. Each includes those before.
+/// The sizes of runs. Each includes those before.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scale {
-    /// Seconds, at most a minute.
+    /// One node against Valkey and Kvrocks.
+    Headline,
+    /// Also clusters, usage, files and the engine.
     #[default]
-    Usual,
-    /// 100 million items.
     Full,
-    /// A billion items.
+    /// The limits of the engine, up to a billion items.
     Billion,
 }
 
@@ -84,8 +114,35 @@ fn one() -> u32 {
     1
 }
 
-/// The contender that is the program of an earlier commit.
-pub const BEFORE: &str = "before";
+const fn thousand() -> u32 {
+    1_000
+}
+
+/// The contenders of a default run.
+const HEADLINE: [&str; 3] = ["headcount", "valkey", "kvrocks"];
+
+/// The number of counters that hold an item in a cluster whose size varies.
+const REPLICAS: usize = 3;
+
+/// The requests of a load generator.
+#[derive(Debug, Clone, Copy)]
+pub struct Load {
+    pub connections: u32,
+    /// Items in a request.
+    pub items: u32,
+    pub tenants: u32,
+}
+
+impl Load {
+    /// What is posted to the same tenants once they are filled.
+    pub fn single_items(self) -> Self {
+        Self {
+            connections: 64,
+            items: 1,
+            ..self
+        }
+    }
+}
 
 /// A work of one contender.
 #[derive(Debug, Clone, Copy)]
@@ -99,16 +156,25 @@ pub struct Run<'a> {
 }
 
 impl Work {
-    /// The cluster of a contender.
+    /// Its requests.
+    pub fn load(&self) -> Load {
+        Load {
+            connections: self.connections,
+            items: self.items,
+            tenants: self.tenants,
+        }
+    }
+
+    /// The cluster of a contender: each counter holds one replica of one partition.
     fn cluster(&self, contender: &str) -> Option<Size> {
-        let varied = |option| Some(contender).filter(|_| self.vary.as_deref() == Some(option));
-        let counters = varied("counters").and_then(|it| it.parse().ok());
-        let partitions = varied("partitions").and_then(|it| it.parse().ok());
-        let counters = counters.or(self.counters)?;
+        let counters = match self.vary.as_deref() {
+            Some("counters") => contender.parse().ok()?,
+            _ => self.counters?,
+        };
         Some(Size {
             counters,
-            partitions: partitions.or(self.partitions).unwrap_or(1),
-            replicas: self.replicas.unwrap_or(counters),
+            partitions: u16::try_from(counters / REPLICAS).ok()?.max(1),
+            replicas: REPLICAS,
         })
     }
 }
@@ -119,19 +185,9 @@ impl Run<'_> {
         format!("{}/{}", self.work.name, self.contender)
     }
 
-    /// Whether it measures the program of the earlier commit.
-    pub fn is_before(&self) -> bool {
-        self.contender == BEFORE
-    }
-
-    /// Whether the next run is measured in the same rounds, so that their clusters run at the same
-    /// time: it needs the same one, or both vary the same setting of it in rounds.
-    pub fn is_beside(&self, next: &Self) -> bool {
-        let varies = |run: &Self| run.cluster.is_some() && run.work.rounds.is_some();
-        match (&self.work.vary, &next.work.vary) {
-            (Some(one), Some(other)) if varies(self) && varies(next) => one == other,
-            _ => self.cluster == next.cluster,
-        }
+    /// The cluster that it shares with the works next to it. One that is filled is not shared.
+    pub fn shared_cluster(&self) -> Option<Size> {
+        self.cluster.filter(|_| self.work.ids.is_none())
     }
 
     /// The tool that it needs in addition to those for building.
@@ -139,7 +195,8 @@ impl Run<'_> {
         match self.contender {
             _ if self.cluster.is_some() => Some("rabbitmq"),
             _ if self.work.usage.is_some() => Some("chdb"),
-            name if name.starts_with("redis") => Some("redis"),
+            _ if self.work.files => Some("file-tools"),
+            "valkey" | "kvrocks" => Some("peers"),
             "postgres" => Some("postgresql"),
             _ => None,
         }
@@ -155,44 +212,56 @@ impl Plan {
         toml::from_str(include_str!("plan.toml")).map_err(|why| why.to_string())
     }
 
-    /// What to run for `rows`; no rows are all. With `against`, an earlier commit is a contender.
-    pub fn runs(&self, rows: &[u8], scale: Scale, against: bool) -> Vec<Run<'_>> {
-        let mut runs = self.all_runs(rows, scale);
-        runs.retain(|run| against || !(run.is_before() || run.work.only_against));
-        runs
+    /// The table with this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn table(&self, name: &str) -> Result<&Table, String> {
+        let table = self.tables.iter().find(|table| table.name == name);
+        table.ok_or_else(|| format!("plan.toml has no table {name}"))
     }
 
-    fn all_runs(&self, rows: &[u8], scale: Scale) -> Vec<Run<'_>> {
+    /// What to run for `rows`, or else for all rows of `scale`.
+    ///
+    /// # Errors
+    /// There is no such row.
+    pub fn runs(&self, rows: &[u8], scale: Scale) -> Result<Vec<Run<'_>>, String> {
+        let has = |row: &&u8| self.goals.iter().any(|goal| goal.row == **row);
+        if let Some(row) = rows.iter().find(|row| !has(row)) {
+            return Err(format!("xtask/src/bench/plan.toml has no row {row}"));
+        }
         let mut runs = Vec::new();
-        for work in self.works.iter().filter(|work| work.scale <= scale) {
+        for work in &self.works {
             for (contender, needed_by) in &work.contenders {
-                if rows.is_empty() || needed_by.iter().any(|row| rows.contains(row)) {
-                    runs.push(Run {
-                        work,
-                        contender,
-                        cluster: work.cluster(contender),
-                    });
-                }
+                let is_wanted = match rows {
+                    [] if scale == Scale::Headline => {
+                        work.scale == scale && HEADLINE.contains(&contender.as_str())
+                    }
+                    [] => work.scale <= scale,
+                    rows => needed_by.iter().any(|row| rows.contains(row)),
+                };
+                runs.extend(is_wanted.then(|| Run {
+                    work,
+                    contender,
+                    cluster: work.cluster(contender),
+                }));
             }
         }
-        runs
+        Ok(runs)
     }
 }
 
-/// The order in which `runs` are measured, each with its round. `usual` is the number of rounds of
-/// a work that has none of its own.
-pub fn in_rounds<'a>(runs: &[Run<'a>], usual: u32) -> Vec<(u32, Run<'a>)> {
+/// The order in which `runs` are measured, each with its round. `asked` is the number of rounds of
+/// all works, if it was given.
+pub fn in_rounds<'a>(runs: &[Run<'a>], asked: Option<u32>) -> Vec<(u32, Run<'a>)> {
     let mut order = Vec::new();
     for runs in runs.chunk_by(|a, b| a.work.name == b.work.name) {
-        let Some(Run { work, .. }) = runs.first() else {
-            continue;
-        };
-        let unset = if work.vary.is_some() { 1 } else { usual };
-        for round in 1..=work.rounds.unwrap_or(unset) {
+        let own = runs.first().and_then(|run| run.work.rounds);
+        for round in 1..=asked.or(own).unwrap_or(1) {
             let first = order.len();
             order.extend(runs.iter().map(|run| (round, *run)));
-            // Such works look for small differences, which being the first could cause too.
-            if work.rounds.is_some() && round % 2 == 0 {
+            // No contender is always the first.
+            if round % 2 == 0 {
                 order[first..].reverse();
             }
         }
@@ -215,106 +284,82 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn every_row_has_works_and_no_key_comes_twice() {
-        let plan = Plan::read().expect("a plan");
-        let rows = plan
-            .works
-            .iter()
-            .flat_map(|work| work.contenders.values().flatten());
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), (1..=22).collect());
-        let keys: Vec<String> = plan
-            .runs(&[], Scale::Billion, true)
-            .iter()
-            .map(Run::key)
-            .collect();
-        assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
+    fn keys(plan: &Plan, rows: &[u8], scale: Scale) -> Vec<String> {
+        let runs = plan.runs(rows, scale).expect("rows");
+        runs.iter().map(Run::key).collect()
+    }
+
+    fn key(of: &str) -> String {
+        of.split(' ').next().expect("a key").to_owned()
     }
 
     #[test]
-    fn every_row_with_a_number_has_a_goal_and_measures_what_it_compares() {
+    fn every_row_has_works_and_goals_and_no_key_comes_twice() {
         let plan = Plan::read().expect("a plan");
-        for row in (1..=9).chain(11..=15).chain(17..=20) {
-            assert!(plan.goals.iter().any(|goal| goal.row == row), "{row}");
-        }
+        let works = plan.works.iter();
+        let rows = works.flat_map(|work| work.contenders.values().flatten());
+        let of_goals: BTreeSet<u8> = plan.goals.iter().map(|goal| goal.row).collect();
+        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), of_goals);
+        let keys = keys(&plan, &[], Scale::Billion);
+        assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
+        assert!(plan.runs(&[200], Scale::Full).is_err());
+    }
+
+    #[test]
+    fn every_goal_measures_what_it_compares() {
+        let plan = Plan::read().expect("a plan");
         for goal in &plan.goals {
             assert!(goal.least.is_none() || goal.most.is_none(), "{}", goal.what);
-            let keys: Vec<String> = plan
-                .runs(&[goal.row], Scale::Billion, true)
-                .iter()
-                .map(Run::key)
-                .collect();
+            let keys = keys(&plan, &[goal.row], Scale::Headline);
             for of in goal.to.iter().chain(&goal.minus).chain([&goal.of]) {
-                let key = of.split(' ').next().expect("a key").to_owned();
-                assert!(keys.contains(&key), "{}: {key}", goal.what);
+                assert!(keys.contains(&key(of)), "{}: {of}", goal.what);
             }
         }
     }
 
     #[test]
-    fn an_earlier_commit_runs_beside_this_one_if_it_is_asked_for() {
+    fn a_full_run_measures_the_first_column_of_every_table() {
         let plan = Plan::read().expect("a plan");
-        let keys = |row, against| -> Vec<String> {
-            let runs = plan.runs(&[row], Scale::Usual, against);
-            runs.iter().map(Run::key).collect()
-        };
-        let (before, ours) = (
-            "cluster-thousand-16/before",
-            "cluster-thousand-16/headcount",
-        );
-        assert_eq!(keys(7, true), [before, ours]);
-        assert_eq!(keys(7, false), [ours]);
-        assert_eq!(keys(19, false), ["one-64/headcount"]);
-    }
-
-    #[test]
-    fn a_work_with_its_own_rounds_alternates_its_contenders() {
-        let plan = Plan::read().expect("a plan");
-        let rounds = |row| -> Vec<(u32, &str)> {
-            let order = in_rounds(&plan.runs(&[row], Scale::Full, false), 2);
-            let order = order.iter().map(|(round, run)| (*round, run.contender));
-            order.collect()
-        };
-        let (one, many) = ("1", "1000000");
-        assert_eq!(rounds(14)[..4], [(1, one), (1, many), (2, many), (2, one)]);
-        assert_eq!(rounds(14).len(), 40);
-        assert_eq!(rounds(15), [(1, "headcount")]);
-        assert_eq!(rounds(7), [(1, "headcount"), (2, "headcount")]);
-    }
-
-    #[test]
-    fn no_cluster_takes_turns() {
-        let plan = Plan::read().expect("a plan");
-        for run in plan.runs(&[], Scale::Billion, true) {
-            assert!(!run.work.turns || run.cluster.is_none(), "{}", run.key());
+        let keys = keys(&plan, &[], Scale::Full);
+        for table in &plan.tables {
+            for line in &table.lines {
+                let of = line.of(&table.columns[0].1);
+                assert!(keys.contains(&key(&of)), "{}: {of}", table.name);
+            }
         }
     }
 
     #[test]
-    fn clusters_that_are_compared_run_at_the_same_time() {
+    fn contenders_alternate() {
         let plan = Plan::read().expect("a plan");
-        let runs = plan.runs(&[20], Scale::Full, false);
-        let sizes = |runs: &[Run<'_>]| -> BTreeSet<_> {
-            let sizes = runs.iter().filter_map(|run| run.cluster);
-            let sizes = sizes.map(|it| (it.counters, it.partitions, it.replicas));
-            sizes.collect()
-        };
-        let together: Vec<_> = runs.chunk_by(Run::is_beside).map(sizes).collect();
-        let by_counters = [(2, 16, 2), (4, 16, 2), (8, 16, 2)].into();
-        assert_eq!(together, [by_counters, [(3, 1, 3), (3, 16, 3)].into()]);
+        let order = in_rounds(&plan.runs(&[20], Scale::Full).expect("a row"), Some(2));
+        let order = order.iter().map(|(round, run)| (*round, run.contender));
+        let expected = [(1, "12"), (1, "3"), (1, "6"), (2, "6"), (2, "3"), (2, "12")];
+        assert_eq!(order.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn each_cluster_of_the_capacity_row_is_new_and_has_three_replicas() {
+        let plan = Plan::read().expect("a plan");
+        let runs = plan.runs(&[20], Scale::Full).expect("a row");
+        assert!(runs.iter().all(|run| run.shared_cluster().is_none()));
+        let sizes = runs.iter().filter_map(|run| run.cluster);
+        let sizes = sizes.map(|it| (it.counters, it.partitions, it.replicas));
+        let expected = [(3, 1, 3), (6, 2, 3), (12, 4, 3)];
+        assert_eq!(sizes.collect::<BTreeSet<_>>(), expected.into());
     }
 
     #[test]
     fn only_what_the_rows_compare_with_is_needed() {
         let plan = Plan::read().expect("a plan");
-        let tools = ["cc", "redis", "postgresql", "rabbitmq"];
-        let needs = |rows: &[u8]| {
-            let needed = needed(&plan.runs(rows, Scale::Full, false));
+        let tools = ["cc", "peers", "postgresql", "rabbitmq"];
+        let needs = |rows: &[u8], scale| {
+            let needed = needed(&plan.runs(rows, scale).expect("rows"));
             tools.map(|tool| needed.contains(&tool))
         };
-        assert_eq!(needs(&[]), [true, true, true, true]);
-        assert_eq!(needs(&[1, 3]), [true, false, false, false]);
-        assert_eq!(needs(&[1, 5]), [true, true, true, false]);
-        assert_eq!(needs(&[8]), [true, false, false, true]);
+        assert_eq!(needs(&[], Scale::Full), [true, true, true, true]);
+        assert_eq!(needs(&[], Scale::Headline), [true, true, false, false]);
+        assert_eq!(needs(&[1, 3], Scale::Headline), [true, false, false, false]);
+        assert_eq!(needs(&[8], Scale::Headline), [true, false, false, true]);
     }
 }

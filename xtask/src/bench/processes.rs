@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use headcount_testkit::process::{self, Process};
+use headcount_testkit::process::Process;
 use serde_json::Value;
 
-/// Timeout for a server to become ready.
-const READY_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for a server to start, or to sync what it compacted.
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(20);
@@ -50,26 +50,40 @@ pub fn result(mut program: Process, limit: Duration, stop: &AtomicBool) -> Resul
     }
 }
 
-/// Waits until `server` is ready, which the program `headcount` asks. Returns its URL.
+/// Waits until `probe` finds `server` ready. Returns what it found.
 ///
 /// # Errors
 /// It doesn't become ready, or `stop` is set.
-pub fn ready(server: &mut Process, headcount: &Path, stop: &AtomicBool) -> Result<String, String> {
+pub fn ready<T>(
+    server: &mut Process,
+    stop: &AtomicBool,
+    probe: impl Fn(&Process) -> Option<T>,
+) -> Result<T, String> {
+    let ready = until(stop, "the start", || match server.ended() {
+        Some(status) => Err(format!("the server ended with {status}")),
+        None => Ok(probe(server)),
+    });
+    ready.map_err(|why| format!("{why}:\n{}", server.log_tail()))
+}
+
+/// Waits until `probe` finds the end of `what`. Returns what it found.
+///
+/// # Errors
+/// `probe` fails, it takes too long, or `stop` is set.
+pub fn until<T>(
+    stop: &AtomicBool,
+    what: &str,
+    mut probe: impl FnMut() -> Result<Option<T>, String>,
+) -> Result<T, String> {
     let started = Instant::now();
-    loop {
-        if let Some(url) = server.face().url() {
-            let mut health = process::command(headcount);
-            health.args(["health", "--ready", "--url", &url]);
-            if process::run(&mut health, "").status.success() {
-                return Ok(url);
-            }
+    while started.elapsed() < WAIT_LIMIT {
+        if let Some(found) = probe()? {
+            return Ok(found);
         }
         check(stop)?;
-        if server.ended().is_some() || started.elapsed() > READY_LIMIT {
-            return Err(format!("the server is not ready:\n{}", server.log_tail()));
-        }
         thread::sleep(POLL);
     }
+    Err(format!("{what} takes too long"))
 }
 
 /// # Errors

@@ -1,10 +1,10 @@
 //! `RESULTS.md`: the goals, and all numbers behind them.
 //!
 //! Invariant: it is pure; the same results give the same text. A goal is judged by the median of
-//! its rounds. A goal that was not measured is neither met nor missed.
+//! its rounds. A goal that was not measured is left out.
 
 use super::plan::{Goal, Plan};
-use super::results::{MANY_ROUNDS, Results, Summary, best, difference, ratio, summary};
+use super::results::{Results, Summary, difference, ratio, summary};
 
 /// The complete report.
 pub fn markdown(plan: &Plan, results: &Results) -> String {
@@ -23,17 +23,16 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     for (name, value) in &results.machine {
         text += &format!("| {name} | {value} |\n");
     }
-    text += &format!(
-        "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the highest \
-         value; from {MANY_ROUNDS} rounds on, with\nthe 95 % interval of the median instead. \
+    text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the highest \
+         value.\n\
          Ratios are computed within a round.\n\
          [profiles.md](../performance/profiles.md) explains the missed goals.\n\n\
-         | row | work | goal | measured | met |\n|---|---|---|---|---|\n"
+         | row | work | goal | measured | met |\n|---|---|---|---|---|\n";
+    text.extend(
+        plan.goals
+            .iter()
+            .filter_map(|goal| goal_line(goal, results)),
     );
-    for goal in &plan.goals {
-        text += &goal_line(goal, results);
-    }
-    text += &comparison(results);
     text += "\n## Measurements\n";
     for work in &plan.works {
         let prefix = format!("{}/", work.name);
@@ -44,68 +43,18 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
             }
         }
         // Values of an option are in the order of numbers.
-        keys.sort_by_key(|key| key[prefix.len()..].parse::<u64>().ok());
+        keys.sort_by_key(|key| (key[prefix.len()..].parse::<u64>().ok(), *key));
         if let Some(table) = table(results, &keys) {
             text += &format!("\n### {}\n\n{table}", work.title);
-            if let Some(varied) = &work.vary {
-                text += &plot(results, varied, &keys);
-            }
         }
     }
     text
 }
 
-/// The time for an item against what a work varies, as a chart that Markdown viewers draw.
-fn plot(results: &Results, varied: &str, keys: &[&str]) -> String {
-    let points = keys.iter().filter_map(|key| {
-        let rate = summary(&results.series(&format!("{key} items_per_s")))?;
-        let time_ns = (rate.median > 0.0).then(|| (1e9 / rate.median).round() as u64)?;
-        Some((key.rsplit('/').next()?, time_ns))
-    });
-    let (values, times_ns): (Vec<&str>, Vec<u64>) = points.unzip();
-    let Some(most) = times_ns.iter().max() else {
-        return String::new();
-    };
-    format!(
-        "\n```mermaid\nxychart-beta\n    x-axis {:?} {values:?}\n    \
-         y-axis \"ns for each item\" 0 --> {most}\n    line {times_ns:?}\n```\n",
-        varied.trim_start_matches('-')
-    )
-}
-
-/// Each work against the same of an earlier commit, if that was measured.
-fn comparison(results: &Results) -> String {
-    let mut lines = String::new();
-    for run in results.runs.iter().filter(|run| run.round == 1) {
-        let Some(work) = run.key.strip_suffix("/before") else {
-            continue;
-        };
-        let rate = match run.result.get("requests_per_s") {
-            Some(_) => "requests_per_s",
-            None => "items_per_s",
-        };
-        for field in [rate, "settled_items_per_s"] {
-            let of = |contender| results.series(&format!("{work}/{contender} {field}"));
-            if let Some(measured) = summary(&ratio(&of("headcount"), &of("before"))) {
-                let measured = spread(measured, |value| number(value, "×"));
-                lines += &format!("| {work} | {field} | {measured} |\n");
-            }
-        }
-    }
-    match lines.as_str() {
-        "" => lines,
-        lines => format!(
-            "\n## Against the earlier commit\n\nEach number is the median of the ratios within a \
-             round, with its spread as above.\n\n\
-             | work | number | ratio |\n|---|---|---|\n{lines}"
-        ),
-    }
-}
-
-fn goal_line(goal: &Goal, results: &Results) -> String {
+fn goal_line(goal: &Goal, results: &Results) -> Option<String> {
     let mut series = results.series(&goal.of);
-    if !goal.to.is_empty() {
-        series = ratio(&series, &best(goal.to.iter().map(|of| results.series(of))));
+    if let Some(to) = &goal.to {
+        series = ratio(&series, &results.series(to));
     }
     if let Some(less) = &goal.minus {
         series = difference(&series, &results.series(less));
@@ -123,21 +72,16 @@ fn goal_line(goal: &Goal, results: &Results) -> String {
         _ => 1.0,
     };
     series.values_mut().for_each(|value| *value *= scale);
-    let (measured, met) = match summary(&series) {
-        None => ("not measured".to_owned(), ""),
-        Some(measured) if bound.is_empty() => (spread(measured, number), ""),
-        Some(measured) => {
-            let is_met = (least..=most).contains(&measured.median);
-            (
-                spread(measured, number),
-                if is_met { "yes" } else { "**no**" },
-            )
-        }
+    let measured = summary(&series)?;
+    let met = match (least..=most).contains(&measured.median) {
+        _ if bound.is_empty() => "",
+        true => "yes",
+        false => "**no**",
     };
-    format!(
-        "| {} | {} | {bound} | {measured} | {met} |\n",
-        goal.row, goal.what
-    )
+    let (row, what, measured) = (goal.row, &goal.what, spread(measured, number));
+    Some(format!(
+        "| {row} | {what} | {bound} | {measured} | {met} |\n"
+    ))
 }
 
 fn spread(summary: Summary, write: impl Fn(f64) -> String) -> String {
@@ -166,7 +110,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 32] = [
+const COLUMNS: [(&str, &[&str]); 42] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -196,6 +140,16 @@ const COLUMNS: [(&str, &[&str]); 32] = [
     ("resident MB", &["rss_max_bytes", "rss_bytes"]),
     ("disk B for each id", &["disk_bytes_per_id"]),
     ("rewrites of each id", &["rewritten_per_id"]),
+    ("disk MB", &["disk_bytes"]),
+    ("MB of runs", &["runs_bytes"]),
+    ("CPU ns an item", &["cpu_ns"]),
+    ("of the broker", &["broker_cpu_ns"]),
+    ("of the coordinator", &["coordinator_cpu_ns"]),
+    ("of the counters", &["counters_cpu_ns"]),
+    ("then single items/s", &["single/items_per_s"]),
+    ("their p99 µs", &["single/latency_us/p99"]),
+    ("then counts/s", &["counts/requests_per_s"]),
+    ("command, s", &["command_seconds"]),
     ("not exact", &["not_exact"]),
     ("refused", &["refused"]),
     ("in doubt", &["in_doubt"]),
@@ -263,7 +217,7 @@ mod tests {
         let text = report([20_000.0, 30_000.0, 25_000.0]);
         let missed = format!("{line}0.25 × (0.20 ×–0.30 ×) | **no** |");
         assert!(text.contains(&missed), "{text}");
-        assert!(text.contains("| not measured |  |"), "{text}");
+        assert!(!text.contains("against Valkey"), "{text}");
         let text = report([60_000.0, 40_000.0, 90_000.0]);
         assert!(
             text.contains(&format!("{line}0.60 × (0.40 ×–0.90 ×) | yes |")),

@@ -12,9 +12,6 @@ use serde_json::Value;
 /// Version of the file format.
 pub const VERSION: u32 = 1;
 
-/// Number of rounds from which on the extremes say less than the interval of the median.
-pub const MANY_ROUNDS: usize = 20;
-
 /// All measurements of one run of the command.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
@@ -37,7 +34,7 @@ pub struct Results {
 /// One measurement.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Measured {
-    /// The work and the contender, such as `one-64/redis`.
+    /// The work and the contender, such as `one-64/valkey`.
     pub key: String,
     /// Round, from 1.
     pub round: u32,
@@ -53,9 +50,9 @@ pub type Series = BTreeMap<u32, f64>;
 pub struct Summary {
     /// The middle one, or the mean of the two in the middle.
     pub median: f64,
-    /// The least, or from [`MANY_ROUNDS`] on the lower end of the median's 95 % interval.
+    /// The least.
     pub min: f64,
-    /// The greatest, or the upper end of that interval.
+    /// The greatest.
     pub max: f64,
 }
 
@@ -109,17 +106,10 @@ pub fn summary(series: &Series) -> Option<Summary> {
     let mut values: Vec<f64> = series.values().copied().collect();
     values.sort_by(f64::total_cmp);
     let (last, middle) = (values.len().checked_sub(1)?, values.len() / 2);
-    // The number of values below the true median is binomial, with a deviation of √n / 2 (Conover,
-    // Practical Nonparametric Statistics, section 3.2).
-    let rounds = values.len() as f64;
-    let outside = match values.len() < MANY_ROUNDS {
-        true => 0,
-        false => (rounds / 2.0 - 0.98 * rounds.sqrt() - 0.5) as usize,
-    };
     Some(Summary {
         median: f64::midpoint(values[last / 2], values[middle]),
-        min: values[outside],
-        max: values[last - outside],
+        min: values[0],
+        max: values[last],
     })
 }
 
@@ -136,15 +126,6 @@ pub fn difference(of: &Series, less: &Series) -> Series {
 fn paired(one: &Series, other: &Series, combine: fn(f64, f64) -> Option<f64>) -> Series {
     let pair = |(round, value): (&u32, &f64)| Some((*round, combine(*value, *other.get(round)?)?));
     one.iter().filter_map(pair).collect()
-}
-
-/// The one with the greatest median.
-pub fn best(of: impl IntoIterator<Item = Series>) -> Series {
-    let median = |series: &Series| summary(series).map_or(f64::MIN, |summary| summary.median);
-    let best = of
-        .into_iter()
-        .max_by(|a, b| median(a).total_cmp(&median(b)));
-    best.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -179,29 +160,11 @@ mod tests {
     }
 
     #[test]
-    fn many_rounds_have_the_interval_of_their_median() {
-        // The ranks are those of the binomial distribution's table.
-        for (rounds, interval) in [(19, (1.0, 19.0)), (20, (6.0, 15.0)), (100, (40.0, 61.0))] {
-            let ranks: Vec<f64> = (1..=rounds).map(f64::from).collect();
-            let summary = summary(&series(&ranks)).expect("some");
-            assert_eq!((summary.min, summary.max), interval);
-        }
-    }
-
-    #[test]
     fn ratios_pair_the_rounds() {
         let of = Series::from([(1, 10.0), (2, 30.0), (3, 7.0)]);
         let to = Series::from([(1, 5.0), (2, 10.0), (4, 1.0)]);
         assert_eq!(ratio(&of, &to), Series::from([(1, 2.0), (2, 3.0)]));
         assert_eq!(difference(&of, &to), Series::from([(1, 5.0), (2, 20.0)]));
         assert!(ratio(&of, &series(&[0.0, 0.0])).is_empty());
-    }
-
-    #[test]
-    fn the_best_has_the_greatest_median() {
-        let steady = series(&[5.0, 5.0, 5.0]);
-        let lucky = series(&[1.0, 100.0, 2.0]);
-        assert_eq!(best([lucky, steady.clone()]), steady);
-        assert!(best([]).is_empty());
     }
 }

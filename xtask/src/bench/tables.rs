@@ -1,0 +1,218 @@
+//! The tables of the README and the manual, between `<!-- bench: NAME -->` and `<!-- end -->`.
+//!
+//! Invariant: it is pure; a page has only figures of the given results, and names the strongest peer
+//! wherever it is ahead by more than the noise.
+
+use super::plan::{Line, Plan, Table};
+use super::results::{Results, Series, Summary, ratio, summary};
+
+/// The pages that have tables.
+pub const PAGES: [&str; 2] = ["README.md", "docs/performance/README.md"];
+
+const START: &str = "<!-- bench: ";
+const END: &str = "<!-- end -->";
+
+/// Two figures that differ by less than this factor are level.
+const NOISE: f64 = 1.1;
+
+/// `page` with the present content of all its tables.
+///
+/// # Errors
+/// It asks for no table or for one that the plan does not have, or one has no end.
+pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String> {
+    if !page.contains(START) {
+        return Err(format!("the page has no {START}NAME -->"));
+    }
+    let mut parts = page.split(START);
+    let mut filled = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let name = part.split(' ').next().unwrap_or_default();
+        let (_, rest) = part
+            .split_once(END)
+            .ok_or_else(|| format!("the table {name} has no {END}"))?;
+        let content = match name {
+            "run" => run(results),
+            name => markdown(plan.table(name)?, results),
+        };
+        filled += &format!("{START}{name} -->\n{content}{END}{rest}");
+    }
+    Ok(filled)
+}
+
+/// Which run the figures are of.
+fn run(results: &Results) -> String {
+    let facts = results.machine.iter();
+    let facts: Vec<String> = facts.map(|(name, it)| format!("{name} {it}")).collect();
+    format!(
+        "`{}` at commit `{}`, {} UTC, {} minutes.\n{}.\n",
+        results.command,
+        results.commit,
+        results.started,
+        results.seconds.div_ceil(60),
+        facts.join(", ")
+    )
+}
+
+/// A table with the median of each figure.
+pub fn markdown(table: &Table, results: &Results) -> String {
+    let mut heads = vec![table.head.as_str()];
+    heads.extend(table.columns.iter().map(|(head, _)| head.as_str()));
+    heads.extend(table.ahead.then_some("Ahead"));
+    let mut text = format!(
+        "| {} |\n|{}\n",
+        heads.join(" | "),
+        "---|".repeat(heads.len())
+    );
+    for line in &table.lines {
+        let mut cells = vec![line.what.clone()];
+        for (_, key) in &table.columns {
+            let of = line.of(key);
+            let found = summary(&results.series(&of));
+            cells.push(found.map_or_else(String::new, |it| cell(&of, it, table.spread)));
+        }
+        cells.extend(table.ahead.then(|| ahead(table, line, results)));
+        text += &format!("| {} |\n", cells.join(" | "));
+    }
+    text
+}
+
+fn cell(of: &str, found: Summary, spread: bool) -> String {
+    let (scale, unit) = unit(of, found.median);
+    let number = |value: f64| digits(value / scale);
+    let median = format!("{}{unit}", number(found.median));
+    match spread && found.min < found.max {
+        true => format!("{median} ({}–{})", number(found.min), number(found.max)),
+        false => median,
+    }
+}
+
+/// A figure with its unit, which follows from the name of its field.
+pub fn figure(of: &str, value: f64) -> String {
+    let (scale, unit) = unit(of, value);
+    format!("{}{unit}", digits(value / scale))
+}
+
+fn unit(of: &str, value: f64) -> (f64, &'static str) {
+    match of {
+        _ if is_rate(of) && value >= 1e6 => (1e6, "M/s"),
+        _ if is_rate(of) => (1e3, "k/s"),
+        _ if of.ends_with("_us") || of.contains("_us/") => (1e3, " ms"),
+        _ if of.ends_with("_ns") => (1e3, " µs"),
+        _ if of.ends_with("_seconds") => (1.0, " s"),
+        _ if of.ends_with("_bytes") && value >= 1e9 => (1e9, " GB"),
+        _ if of.ends_with("_bytes") => (1e6, " MB"),
+        _ if of.ends_with("bytes_per_id") => (1.0, " B"),
+        _ => (1.0, ""),
+    }
+}
+
+/// Of a rate more is better, of all other figures less.
+fn is_rate(of: &str) -> bool {
+    of.ends_with("_per_s")
+}
+
+/// No more digits than a shared machine reproduces.
+fn digits(value: f64) -> String {
+    match value {
+        9.95.. => format!("{value:.0}"),
+        0.995.. => format!("{value:.1}"),
+        _ => format!("{value:.2}"),
+    }
+}
+
+/// The first column against the best of the others.
+fn ahead(table: &Table, line: &Line, results: &Results) -> String {
+    let [(ours, key), peers @ ..] = table.columns.as_slice() else {
+        return String::new();
+    };
+    let of = line.of(key);
+    let own = results.series(&of);
+    let lead = |peer: &Series| match is_rate(&of) {
+        true => ratio(&own, peer),
+        false => ratio(peer, &own),
+    };
+    let leads = peers.iter().filter_map(|(peer, key)| {
+        let lead = summary(&lead(&results.series(&line.of(key))))?;
+        Some((lead.median, peer))
+    });
+    match leads.min_by(|a, b| a.0.total_cmp(&b.0)) {
+        None => String::new(),
+        Some((lead, _)) if lead >= NOISE => format!("{ours}, {} ×", digits(lead)),
+        Some((lead, peer)) if lead * NOISE <= 1.0 => {
+            format!("**{peer}**, {} ×", digits(1.0 / lead))
+        }
+        Some((_, peer)) => format!("level with {peer}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::bench::{REPORT, RESULTS, published};
+    use crate::workspace::Workspace;
+
+    fn plan() -> Plan {
+        let table = r#"goal = []
+            work = []
+            [[table]]
+            name = "t"
+            head = "What"
+            ahead = true
+            columns = [["We", "we"], ["A", "a"], ["B", "b"]]
+            lines = [
+                { what = "rate", of = "w/* items_per_s" },
+                { what = "memory", of = "w/* rss_bytes" },
+                { what = "p99", of = "w/* latency_us/p99" },
+                { what = "absent", of = "x/* items_per_s" },
+            ]"#;
+        toml::from_str(table).expect("a plan")
+    }
+
+    #[test]
+    fn a_table_names_who_is_ahead() {
+        let mut results = Results::default();
+        for (key, rate, bytes, p99) in [
+            ("w/we", 2_440_000, 3_000_000_000_u64, 2_100),
+            ("w/a", 813_000, 4_000_000_000, 2_000),
+            ("w/b", 3_100, 150_000_000, 90_000),
+        ] {
+            let result =
+                json!({"items_per_s": rate, "rss_bytes": bytes, "latency_us": {"p99": p99}});
+            results.add(key, 1, result);
+        }
+        let page = fill(
+            "a\n<!-- bench: t -->\nold\n<!-- end -->\nb",
+            &plan(),
+            &results,
+        );
+        let expected = "a\n<!-- bench: t -->\n\
+            | What | We | A | B | Ahead |\n|---|---|---|---|---|\n\
+            | rate | 2.4M/s | 813k/s | 3.1k/s | We, 3.0 × |\n\
+            | memory | 3.0 GB | 4.0 GB | 150 MB | **B**, 20 × |\n\
+            | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
+            | absent |  |  |  |  |\n<!-- end -->\nb";
+        assert_eq!(page.as_deref(), Ok(expected));
+    }
+
+    #[test]
+    fn a_wrong_marker_is_an_error() {
+        for page in ["<!-- bench: u -->\n<!-- end -->", "<!-- bench: t -->\n", ""] {
+            assert!(fill(page, &plan(), &Results::default()).is_err(), "{page}");
+        }
+    }
+
+    #[test]
+    fn the_pages_have_the_figures_of_the_committed_run() {
+        let root = Workspace::find().expect("built here").root;
+        let results = Results::read(&root.join(REPORT).join(RESULTS)).expect("results");
+        let plan = Plan::read().expect("a plan");
+        for (path, text) in published(&root, &plan, &results).expect("pages") {
+            let is_current = fs::read_to_string(&path).is_ok_and(|found| found == text);
+            assert!(is_current, "{path:?}: run `cargo xtask bench --render`");
+        }
+    }
+}
