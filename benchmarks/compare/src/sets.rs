@@ -123,7 +123,7 @@ impl Load<'_> {
             for (tenant, _) in &items {
                 sizes[*tenant as usize] += 1;
             }
-            // A slow request of the warm-up adds to the server's throughput, but not to its latency.
+            // A slow request of the warm-up adds to the throughput, but not to the latency.
             self.ended
                 .set(self.ended.get() + u64::from(self.from <= ended));
             if self.from <= started {
@@ -147,9 +147,9 @@ impl Load<'_> {
     }
 }
 
-/// Appends one SADD for each tenant of `items`, which are sorted pairs of tenant and id. Returns the
-/// number of lines of the reply. A transaction adds one for MULTI, one for each queued command, and
-/// one for the number of replies.
+/// Appends one SADD for each tenant of `items`, which are sorted pairs of tenant and id. Returns
+/// the number of lines of the reply. A transaction adds one for MULTI, one for each queued command,
+/// and one for the number of replies.
 fn adds(out: &mut Vec<u8>, prefix: &str, items: &[(u64, u64)], transaction: bool) -> usize {
     let groups = items.chunk_by(|a, b| a.0 == b.0);
     let commands = groups.clone().count();

@@ -23,8 +23,8 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     for (name, value) in &results.machine {
         text += &format!("| {name} | {value} |\n");
     }
-    text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the highest \
-         value.\n\
+    text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the \
+         highest value.\n\
          Ratios are computed within a round.\n\
          [profiles.md](../performance/profiles.md) explains the missed goals.\n\n\
          | row | work | goal | measured | met |\n|---|---|---|---|---|\n";

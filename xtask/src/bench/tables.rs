@@ -1,7 +1,7 @@
 //! The tables of the README and the manual, between `<!-- bench: NAME -->` and `<!-- end -->`.
 //!
-//! Invariant: it is pure; a page has only figures of the given results, and names the strongest peer
-//! wherever it is ahead by more than the noise.
+//! Invariant: it is pure; a page has only figures of the given results, and names the strongest
+//! peer wherever it is ahead by more than the noise.
 
 use super::plan::{Line, Plan, Table};
 use super::results::{Results, Series, Summary, ratio, summary};
