@@ -396,11 +396,19 @@ impl StoreReader for MemoryReader {
 
     fn counts(
         &self,
-        _: &RwLockReadGuard<'_, CommittedState>,
+        committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
     ) -> Reading<Vec<PartitionCounts>> {
         let items = self.shared.items.read();
-        Reading::Known(tenants.iter().map(|it| items.counts(it)).collect())
+        if committed.voids() > 0 {
+            return Reading::Known(tenants.iter().map(|it| items.counts(it)).collect());
+        }
+        let counts = tenants.iter().map(|tenant| {
+            let mut counts = committed.partitioning().zeros();
+            items.tenants.add_to(&mut counts, tenant.as_str());
+            counts
+        });
+        Reading::Known(counts.collect())
     }
 
     fn list(
