@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::tools;
 use crate::workspace::{BUILD_LIMIT, Workspace, run as run_command};
+use crate::{pgo, tools};
 
 /// What `cargo xtask dist` is asked for.
 #[derive(Debug, Args)]
@@ -15,10 +15,10 @@ pub struct Options {
     /// Install the tools that are missing (also when CI is set)
     #[arg(long)]
     install: bool,
-    /// Package this program, such as target/release/headcount, instead of building the profile dist
+    /// Package this program, such as target/release/headcount, instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// For tests: compress less, and write to target/xtask/dist/out instead
+    /// For tests: try the training workload, compress less, and write to target/xtask/dist/out
     #[arg(long)]
     trial: bool,
 }
@@ -40,12 +40,11 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     tools::prepare(workspace, &needed, options.install)?;
     let program = match given {
         Some(program) => program,
-        None => {
-            let build = "cargo build --locked --profile dist --all-features --bin headcount";
-            run_command(&mut workspace.shell(build), BUILD_LIMIT)?;
-            workspace.target.join("dist/headcount")
-        }
+        None => pgo::build(workspace, options.install)?,
     };
+    if options.trial {
+        pgo::train(workspace, &program, 1)?;
+    }
     let mut package = workspace.shell(r#"sh packaging/build.sh "$0" "$@""#);
     package.arg(program).arg(env!("CARGO_PKG_VERSION"));
     package.args(options.trial.then_some("trial"));

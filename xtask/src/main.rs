@@ -16,6 +16,7 @@ mod dist;
 mod instructions;
 mod macos;
 mod mutants;
+mod pgo;
 mod procedures;
 mod releases;
 mod stages;

@@ -156,6 +156,27 @@ fn actionlint() -> Tool {
     }
 }
 
+/// Merges the profiles of an instrumented program, whose format depends on the compiler's LLVM.
+fn llvm_profdata() -> Tool {
+    const VERSION: &str = "$(rustc -vV | sed -n 's/^LLVM version: //p')";
+    Tool {
+        name: "llvm-profdata",
+        packages: "",
+        install: format!(
+            "if command -v micromamba; then\n\
+             micromamba create -qy -p \"$TOOLS/llvm\" --override-channels -c conda-forge \
+             \"llvm-tools={VERSION}\"\n\
+             llvm=$TOOLS/llvm\n\
+             else\n\
+             rustup component add llvm-tools\n\
+             llvm=$(rustc --print target-libdir)/..\n\
+             fi\n\
+             mkdir -p \"$TOOLS/bin\" && ln -sf \"$llvm/bin/llvm-profdata\" \"$TOOLS/bin\"\n"
+        ),
+        probe: format!("llvm-profdata merge --version | grep -qF \"{VERSION}\""),
+    }
+}
+
 fn all() -> Vec<Tool> {
     of_the_system().into_iter().chain(pinned()).collect()
 }
@@ -211,6 +232,7 @@ fn of_the_system() -> Vec<Tool> {
 fn pinned() -> Vec<Tool> {
     vec![
         actionlint(),
+        llvm_profdata(),
         cargo("cargo-deb", "3.8.0"),
         python("maturin", "1.17.1", "maturin"),
         web(),
