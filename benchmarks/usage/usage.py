@@ -236,13 +236,11 @@ def serve(program: str, directory: str = "data") -> Iterator[Headcount]:
 
 
 def headcount(events: Events, options: argparse.Namespace) -> Figures:
-    is_dated = options.contender != "items"
     with serve(options.program) as service:
-        took = service.post("/events" if is_dated else "/items", events.bodies(is_dated))
+        took = service.post("/events", events.bodies(True))
         figures = {"items_per_s": len(events.ids) / took}
         service.settle()
-        if is_dated:
-            figures |= service.ask(events) if options.tenants == 1 else service.invoice(events)
+        figures |= service.ask(events) if options.tenants == 1 else service.invoice(events)
     runs = sum(run.stat().st_size for run in Path("data").glob("run-*"))
     return figures | {"disk_bytes_per_id": runs / len(events.ids)}
 
@@ -266,8 +264,8 @@ def deletions(events: Events, options: argparse.Namespace) -> Figures:
         return {name: statistics.median(each) for name, each in figures.items()} | voided.erase()
 
 
-def in_sql(run: Callable[[str], list[list[int]]], distinct: str, events: Events) -> Figures:
-    """Asks a database with a table `events`, in which `distinct` counts the ids."""
+def in_sql(run: Callable[[str], list[list[int]]], distinct: str, daily: str, events: Events) -> Figures:
+    """Asks a database with a table `events`, in which `distinct` counts ids, and `daily` by day."""
     month = f"tenant = 't' and time >= {START} and time < {START + DAYS * DAY}"
     day = f"cast(floor((time - {START}) / {DAY}) as integer)"
     firsts = "select min(time) as time from events where tenant = 't' group by id"
@@ -281,19 +279,22 @@ def in_sql(run: Callable[[str], list[list[int]]], distinct: str, events: Events)
         return [*(days.get(it, 0) for it in range(DAYS)), total[0]]
 
     questions: dict[str, Question] = {
-        "distinct": partial(by_day, distinct, f"events where {month}"),
+        "distinct": partial(by_day, daily, f"events where {month}"),
         "new": partial(by_day, "count(*)", f"({firsts})"),
         "month": lambda _: run(f"select {distinct} from events where {month}")[0],
     }
     return ask_all(questions, events)
 
 
-def clickhouse(events: Events) -> Figures:
+def clickhouse(events: Events, is_tuned: bool = False) -> Figures:
+    """Tuned, it has the fastest order and functions that were found for these questions and ids."""
+    order = "id, time" if is_tuned else "time"
+    daily = "groupBitmap(toUInt32(id))" if is_tuned else "uniqExact(id)"
     np.column_stack([events.times, events.ids]).astype("<u4").tofile("events.bin")
     # Imported by name, because the package declares types but has none for this class.
     session = importlib.import_module("chdb.session").Session("data")
     columns = "tenant LowCardinality(String), time UInt32, id UInt64"
-    session.query(f"create table events ({columns}) engine MergeTree order by (tenant, time)")
+    session.query(f"create table events ({columns}) engine MergeTree order by (tenant, {order})")
     source = "file('events.bin', RowBinary, 'time UInt32, id UInt32')"
     session.query(f"insert into events select 't', time, id from {source}")
     session.query("optimize table events final")
@@ -302,7 +303,7 @@ def clickhouse(events: Events) -> Figures:
         lines = str(session.query(sql, "CSV")).split()
         return [[int(field) for field in line.split(",")] for line in lines]
 
-    return in_sql(run, "uniqExact(id)", events)
+    return in_sql(run, "uniqExact(id)", daily, events)
 
 
 def duck(events: Events) -> Figures:
@@ -310,25 +311,30 @@ def duck(events: Events) -> Figures:
 
     database = duckdb.connect("data.duckdb")
     database.register("drawn", {"time": events.times, "id": events.ids})
-    database.execute("create table events as select 't' as tenant, time, id from drawn")
+    database.execute("create table events as select 't' as tenant, time, id from drawn order by id, time")
     database.execute("checkpoint; set enable_progress_bar = false")
 
     def run(sql: str) -> list[list[int]]:
         return [list(row) for row in database.execute(sql).fetchall()]
 
-    return in_sql(run, "count(distinct id)", events)
+    return in_sql(run, "count(distinct id)", "count(distinct id)", events)
 
 
 def main() -> None:
+    peers: dict[str, Callable[[Events], Figures]] = {
+        "clickhouse": clickhouse,
+        "clickhouse-tuned": partial(clickhouse, is_tuned=True),
+        "duckdb": duck,
+    }
     parser = argparse.ArgumentParser(description="Runs in an empty directory.")
-    parser.add_argument("contender", choices=["headcount", "items", "deletions", "clickhouse", "duckdb"])
+    parser.add_argument("contender", choices=["headcount", "deletions", *peers])
     parser.add_argument("--program", default="headcount")
     parser.add_argument("--events", type=int, default=30_000_000)
     parser.add_argument("--ids", type=int, default=0, help="by default, each id is new")
     parser.add_argument("--tenants", type=int, default=1, help="several need new ids")
     options = parser.parse_args()
     events = Events.draw(options.events, options.ids, options.tenants)
-    peer = {"clickhouse": clickhouse, "duckdb": duck}.get(options.contender)
+    peer = peers.get(options.contender)
     ours = deletions if options.contender == "deletions" else headcount
     print(json.dumps(peer(events) if peer else ours(events, options)))
 

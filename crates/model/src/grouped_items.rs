@@ -99,7 +99,8 @@ impl GroupedItems {
         self.0.into()
     }
 
-    /// Merges the items of `posts`. Also returns which items belong to which post.
+    /// Merges the items of `posts`. Also returns which items belong to which post. It
+    /// copies them, so several posts briefly take twice their memory; the batch size bounds that.
     pub(super) fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
         let mut shares = Shares {
             posts: posts.len(),

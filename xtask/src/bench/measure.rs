@@ -51,6 +51,8 @@ pub struct Tools {
     pub workspace: Workspace,
     /// The Headcount program, which also makes the load on itself.
     pub headcount: PathBuf,
+    /// The program of the packages.
+    pub package: PathBuf,
     /// The program of the contenders, which also makes the load on Valkey and Kvrocks.
     pub contenders: PathBuf,
     /// The directory of the programs of Valkey and Kvrocks.

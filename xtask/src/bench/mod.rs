@@ -26,8 +26,8 @@ use std::time::Instant;
 
 use clap::Args;
 
-use crate::tools;
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
+use crate::{pgo, tools};
 use measure::{Tools, create, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
@@ -38,15 +38,17 @@ const REPORT: &str = "docs/reports";
 const RESULTS: &str = "results.json";
 const MARKDOWN: &str = "RESULTS.md";
 
-/// The published plot, and the table that it shows and that a run prints.
+/// The published plot, and the table that it shows.
 const PLOT: &str = "docs/performance/peers.svg";
 const PLOTTED: &str = "plot";
-const PRINTED: &str = "headline";
+
+/// The tables that a run prints if it does not publish.
+const PRINTED: [&str; 2] = ["speed", "size"];
 
 /// What `cargo xtask bench` is asked for.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Also clusters, usage, files and the engine; rewrites the performance page
+    /// Also 50 million ids, clusters, usage, files and the engine; rewrites the performance page
     #[arg(long)]
     full: bool,
     /// Also the limits of the engine, up to a billion items
@@ -95,7 +97,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     };
     let runs = plan.runs(&options.rows, scale)?;
     tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
-    let tools = build(workspace, options)?;
+    let tools = build(workspace, options, &runs)?;
     let report = options.output.clone();
     let report = report.unwrap_or_else(|| workspace.target.join("bench/report"));
     for dir in [&report, &tools.scratch] {
@@ -131,10 +133,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
             results.write(&workspace.root.join(REPORT).join(RESULTS))?;
             publish(workspace, &plan, &results)
         }
-        [] => {
-            println!("\n{}", tables::markdown(plan.table(PRINTED)?, &results));
+        [] => PRINTED.iter().try_for_each(|name| {
+            println!("\n{}", tables::markdown(plan.table(name)?, &results));
             Ok(())
-        }
+        }),
         _ => Ok(()),
     }
 }
@@ -201,8 +203,9 @@ impl Benchmark<'_> {
 }
 
 /// Builds the programs, unless the last build is asked for.
-fn build(workspace: &Workspace, options: &Options) -> Result<Tools, String> {
+fn build(workspace: &Workspace, options: &Options, runs: &[Run<'_>]) -> Result<Tools, String> {
     let target = workspace.target.join("bench");
+    let has_package = runs.iter().any(|run| run.contender == "package");
     if !options.no_build {
         workspace.build("release", ["--bin", "headcount"])?;
         let mut cargo = Command::new("cargo");
@@ -210,10 +213,17 @@ fn build(workspace: &Workspace, options: &Options) -> Result<Tools, String> {
         cargo.arg("--manifest-path=benchmarks/compare/Cargo.toml");
         cargo.arg("--target-dir").arg(&target);
         run_command(cargo.current_dir(&workspace.root), BUILD_LIMIT)?;
+        if has_package {
+            pgo::build(workspace, !options.no_install)?;
+        }
+    }
+    if has_package && !pgo::program(workspace).exists() {
+        return Err("the packages' program is not built; omit --no-build".to_owned());
     }
     Ok(Tools {
         workspace: workspace.clone(),
         headcount: workspace.target.join("release/headcount"),
+        package: pgo::program(workspace),
         contenders: target.join("release/headcount-bench"),
         installed: workspace.target.join("tools/peers/bin"),
         scratch: workspace.target.join("xtask/bench"),

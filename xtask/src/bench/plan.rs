@@ -103,7 +103,7 @@ pub struct Work {
 pub enum Scale {
     /// One node against Valkey and Kvrocks.
     Headline,
-    /// Also clusters, usage, files and the engine.
+    /// Also 50 million ids, clusters, usage, files and the engine.
     #[default]
     Full,
     /// The limits of the engine, up to a billion items.

@@ -13,6 +13,8 @@ use super::measure::{Tools, create};
 use super::processes::{self, start};
 use super::resources::wait_until_idle;
 
+const HEADCOUNT: &str = "serve --listen 127.0.0.1:0 --log warn";
+
 /// Without snapshots, and without a rewrite of the append-only file or a conversion of small sets
 /// under load.
 const VALKEY: &str = "--bind 127.0.0.1 --appendonly yes --appendfsync always \
@@ -57,7 +59,8 @@ impl Server {
         let (program, args) = match contender {
             "valkey" | "kvrocks" => return Self::start_peer(tools, contender, dir),
             "no-op" => (&tools.contenders, "no-op"),
-            _ => (&tools.headcount, "serve --listen 127.0.0.1:0 --log warn"),
+            "package" => (&tools.package, HEADCOUNT),
+            _ => (&tools.headcount, HEADCOUNT),
         };
         let mut command = process::command(program);
         command.args(args.split(' '));

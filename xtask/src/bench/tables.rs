@@ -31,7 +31,7 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
             .split_once(END)
             .ok_or_else(|| format!("the table {name} has no {END}"))?;
         let content = match name {
-            "run" => run(results),
+            "machine" => machine(results),
             name => markdown(plan.table(name)?, results),
         };
         filled += &format!("{START}{name} -->\n{content}{END}{rest}");
@@ -39,21 +39,14 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
     Ok(filled)
 }
 
-/// Which run the figures are of.
-fn run(results: &Results) -> String {
+/// The machine and the versions of the contenders.
+fn machine(results: &Results) -> String {
     let facts = results.machine.iter();
     let facts: Vec<String> = facts.map(|(name, it)| format!("{name} {it}")).collect();
-    format!(
-        "`{}` at commit `{}`, {} UTC, {} minutes.\n{}.\n",
-        results.command,
-        results.commit,
-        results.started,
-        results.seconds.div_ceil(60),
-        facts.join(", ")
-    )
+    format!("Measured with: {}.\n", facts.join(", "))
 }
 
-/// A table with the median of each figure.
+/// A table with the median of each figure. It omits lines that were not measured.
 pub fn markdown(table: &Table, results: &Results) -> String {
     let mut heads = vec![table.head.as_str()];
     heads.extend(table.columns.iter().map(|(head, _)| head.as_str()));
@@ -69,6 +62,9 @@ pub fn markdown(table: &Table, results: &Results) -> String {
             let of = line.of(key);
             let found = summary(&results.series(&of));
             cells.push(found.map_or_else(String::new, |it| cell(&of, it, table.spread)));
+        }
+        if cells[1..].iter().all(String::is_empty) {
+            continue;
         }
         cells.extend(table.ahead.then(|| ahead(table, line, results)));
         text += &format!("| {} |\n", cells.join(" | "));
@@ -95,13 +91,13 @@ pub fn figure(of: &str, value: f64) -> String {
 fn unit(of: &str, value: f64) -> (f64, &'static str) {
     match of {
         _ if is_rate(of) && value >= 1e6 => (1e6, "M/s"),
-        _ if is_rate(of) => (1e3, "k/s"),
+        _ if is_rate(of) && value >= 1e3 => (1e3, "k/s"),
+        _ if is_rate(of) => (1.0, "/s"),
         _ if of.ends_with("_us") || of.contains("_us/") => (1e3, " ms"),
         _ if of.ends_with("_ns") => (1e3, " µs"),
         _ if of.ends_with("_seconds") => (1.0, " s"),
         _ if of.ends_with("_bytes") && value >= 1e9 => (1e9, " GB"),
         _ if of.ends_with("_bytes") => (1e6, " MB"),
-        _ if of.ends_with("bytes_per_id") => (1.0, " B"),
         _ => (1.0, ""),
     }
 }
@@ -194,7 +190,7 @@ mod tests {
             | rate | 2.4M/s | 813k/s | 3.1k/s | We, 3.0 × |\n\
             | memory | 3.0 GB | 4.0 GB | 150 MB | **B**, 20 × |\n\
             | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
-            | absent |  |  |  |  |\n<!-- end -->\nb";
+            <!-- end -->\nb";
         assert_eq!(page.as_deref(), Ok(expected));
     }
 
@@ -210,6 +206,11 @@ mod tests {
         let root = Workspace::find().expect("built here").root;
         let results = Results::read(&root.join(REPORT).join(RESULTS)).expect("results");
         let plan = Plan::read().expect("a plan");
+        for table in &plan.tables {
+            for of in table.lines.iter().map(|line| line.of(&table.columns[0].1)) {
+                assert!(!results.series(&of).is_empty(), "the run lacks {of}");
+            }
+        }
         for (path, text) in published(&root, &plan, &results).expect("pages") {
             let is_current = fs::read_to_string(&path).is_ok_and(|found| found == text);
             assert!(is_current, "{path:?}: run `cargo xtask bench --render`");

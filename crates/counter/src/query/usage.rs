@@ -19,7 +19,7 @@ use headcount_store::StoreReader;
 use headcount_store::usage::{RunScan, Scan, UsageOf};
 
 /// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors,
-/// if they are of few ids (docs/performance/usage.md).
+/// if they are of few ids (docs/performance/profiles.md).
 const SIGHTINGS_MAX: u64 = 2_000_000_000;
 
 /// The most long scans that a process runs at a time, whatever its number of partitions.
