@@ -76,8 +76,9 @@ fn cell(of: &str, found: Summary, spread: bool) -> String {
     let (scale, unit) = unit(of, found.median);
     let number = |value: f64| digits(value / scale);
     let median = format!("{}{unit}", number(found.median));
-    match spread && found.min < found.max {
-        true => format!("{median} ({}–{})", number(found.min), number(found.max)),
+    let (min, max) = (number(found.min), number(found.max));
+    match spread && min != max {
+        true => format!("{median} ({min}–{max})"),
         false => median,
     }
 }
@@ -192,6 +193,13 @@ mod tests {
             | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
             <!-- end -->\nb";
         assert_eq!(page.as_deref(), Ok(expected));
+    }
+
+    #[test]
+    fn a_range_is_shown_only_if_its_ends_read_differently() {
+        let (median, min) = (610.0, 609.9);
+        let shown = |max| cell("w/a items_per_s", Summary { median, min, max }, true);
+        assert_eq!([610.2, 701.0].map(shown), ["610/s", "610/s (610–701)"]);
     }
 
     #[test]
