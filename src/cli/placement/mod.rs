@@ -25,10 +25,14 @@ use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
 use headcount_model::{CounterChange, CounterName};
 use plan::Plan;
-use progress::{Listed, Progress, Stage};
+use progress::{Listed, Progress, Stage, is_silent, with_earlier_answers};
 
 /// Interval at which the coordinator is asked for the progress.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a replica must be listed as unreachable before `apply` takes it for down. A listing
+/// waits only a fraction of a second, which a busy replica can miss.
+const LOOKS_AT_SILENT: u32 = 3;
 
 /// Runs a command. Returns whether it did what it was asked to do.
 ///
@@ -126,7 +130,13 @@ async fn apply(
     };
     let mut watch = Watch::new(&options.progress, &next)?;
     if is_new && must_rest {
-        let listed = watch.listed().await?;
+        let mut listed = watch.listed().await?;
+        for _ in 1..LOOKS_AT_SILENT {
+            if listed.iter().any(is_silent) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                listed = with_earlier_answers(watch.listed().await?, listed);
+            }
+        }
         let objection = Listed::new(&listed).objection(&Plan::of(before), change, options.gone);
         if let Some(why) = objection {
             return Err(refused(format!("{why}; --force does it anyway")));

@@ -55,7 +55,7 @@ impl<'l> Listed<'l> {
     }
 
     fn answers(&self, replica: &PlannedReplica) -> bool {
-        self.get(replica).is_some() && !self.is(replica, "unreachable")
+        self.get(replica).is_some_and(|it| !is_silent(it))
     }
 
     /// Why the coordinator's cluster is not that of `plan`, if it is not.
@@ -178,6 +178,25 @@ impl<'l> Listed<'l> {
     }
 }
 
+/// Whether a replica did not answer in time for its listing.
+pub(super) fn is_silent(replica: &CounterStatus) -> bool {
+    replica.state == "unreachable"
+}
+
+/// The listing `now`, in which silent replicas have their state in the `earlier` one.
+pub(super) fn with_earlier_answers(
+    mut now: Vec<CounterStatus>,
+    earlier: Vec<CounterStatus>,
+) -> Vec<CounterStatus> {
+    let mut states = BTreeMap::from_iter(earlier.into_iter().map(|it| (it.name, it.state)));
+    for replica in now.iter_mut().filter(|it| is_silent(it)) {
+        if let Some(state) = states.remove(&replica.name) {
+            replica.state = state;
+        }
+    }
+    now
+}
+
 /// The first of these names, each once.
 fn names<'n>(names: impl Iterator<Item = &'n str>) -> String {
     let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
@@ -224,6 +243,18 @@ mod tests {
             }
         };
         text.split(',').map(replica).collect()
+    }
+
+    #[test]
+    fn a_replica_is_silent_only_if_it_misses_every_listing() {
+        let earlier = listed("a complete, b unreachable, c unreachable, d complete");
+        let now = listed("a unreachable, b complete, c unreachable, d incomplete");
+        let both = with_earlier_answers(now, earlier);
+        let states = Vec::from_iter(both.iter().map(|it| it.state.as_str()));
+        assert_eq!(
+            states,
+            ["complete", "complete", "unreachable", "incomplete"]
+        );
     }
 
     #[test]
