@@ -222,7 +222,7 @@ fn reason(health: Result<String, ClientError>) -> Result<Option<String>, ClientE
 
 /// Why a counter is slow, if it lags although it answers and consumes.
 fn lag(counter: &CounterStatus) -> Option<String> {
-    let consumes = counter.state != "unreachable" && counter.problem.is_none();
+    let consumes = !is_silent(counter) && counter.problem.is_none();
     let lag_ms = counter
         .lag_ms
         .filter(|&ms| consumes && ms >= LAG_NOTED_MS)?;
@@ -236,7 +236,7 @@ fn lag(counter: &CounterStatus) -> Option<String> {
 /// What a move of its partition waits for at a counter.
 fn moving(counter: &CounterStatus) -> Option<&'static str> {
     match counter.moving.as_deref()? {
-        "joining" if counter.last_seen_ms_ago.is_none() && counter.state == "unreachable" => Some(
+        "joining" if counter.last_seen_ms_ago.is_none() && is_silent(counter) => Some(
             "it is joining, but has not been heard; start its counter, or, if the name is wrong, \
              run headcount placement revert",
         ),
@@ -302,6 +302,11 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
+}
+
+/// Whether a replica did not answer in time for its listing.
+pub(super) fn is_silent(replica: &CounterStatus) -> bool {
+    replica.state == "unreachable"
 }
 
 #[cfg(test)]

@@ -18,14 +18,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::operator::{OperatorError, confirm};
 use super::print::{print, print_json};
-use super::status::in_time;
+use super::status::{in_time, is_silent};
 use crate::config::DivisionArgs;
 use crate::node::{self, NodeError};
 use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
 use headcount_model::{CounterChange, CounterName};
 use plan::Plan;
-use progress::{Listed, Progress, Stage, is_silent, with_earlier_answers};
+use progress::{Listed, Progress, Stage, with_earlier_answers};
 
 /// Interval at which the coordinator is asked for the progress.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

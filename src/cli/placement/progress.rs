@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Plan, PlannedReplica};
+use crate::cli::status::is_silent;
 use headcount_client::CounterStatus;
 use headcount_model::{CounterChange, CounterName};
 
@@ -176,11 +177,6 @@ impl<'l> Listed<'l> {
             }
         }
     }
-}
-
-/// Whether a replica did not answer in time for its listing.
-pub(super) fn is_silent(replica: &CounterStatus) -> bool {
-    replica.state == "unreachable"
 }
 
 /// The listing `now`, in which silent replicas have their state in the `earlier` one.
