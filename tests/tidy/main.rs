@@ -308,7 +308,7 @@ fn each_schedule_names_tests_and_mutants() {
             assert!(files.contains_key(&patch), "there is no {patch}");
         }
     }
-    assert_eq!(count, 37);
+    assert_eq!(count, 38);
 }
 
 /// `cargo xtask mutants --only-check` runs this test.

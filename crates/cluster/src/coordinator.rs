@@ -76,8 +76,7 @@ impl CoordinatorNode {
             epoch: Some(settings.epoch),
             ..settings.own
         };
-        let is_divided = settings.amqp.layout.is_some();
-        let former = is_divided.then(|| own.former.clone());
+        let former = own.former.clone();
         let counters = (settings.counters, settings.former);
         // While a partition moves, only its former counters may have a generation.
         let witnesses = counters.0.iter().chain(&counters.1).cloned();
@@ -85,7 +84,7 @@ impl CoordinatorNode {
             witnesses: witnesses.collect::<Vec<_>>().into(),
             ..settings.amqp
         };
-        let across = amqp.across_partitions.clone();
+        let (across, is_divided) = (amqp.across_partitions.clone(), amqp.layout.is_some());
         let (presence, log, conflicts) = join(amqp, own, counters);
         let coordinator = Coordinator::new(
             settings.epoch,
@@ -97,13 +96,14 @@ impl CoordinatorNode {
             &supervisor,
         );
         coordinator.set_agreement(log.status().borrow().agreement.clone());
+        coordinator.set_former(former.clone());
         let remotes = Remotes::new(settings.connect);
         let membership = Membership {
             coordinator: coordinator.clone(),
             remotes,
             across,
             configured: named,
-            former,
+            former: is_divided.then_some(former),
         };
         supervisor.spawn(
             Task::Members,
@@ -209,9 +209,14 @@ impl Membership {
                 ..
             } = log_status.borrow_and_update().clone();
             if let Some(named) = &named {
-                self.rename(named);
                 let is_left = |name: &&_| reached.contains(*name) && !removed.contains_key(*name);
-                self.note_leaving(texts(named.former.iter().filter(is_left)));
+                let leaving = texts(named.former.iter().filter(is_left));
+                // The queues of former counters are reached together with those of the named ones.
+                if named.counters.iter().all(|name| reached.contains(name)) {
+                    self.coordinator.set_former(leaving.clone());
+                }
+                self.rename(named);
+                self.note_leaving(leaving);
             }
             let mut present = Arc::clone(&nodes.borrow_and_update());
             if !removed.is_empty() {

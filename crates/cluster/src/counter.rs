@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::remotes::{Connect, Remotes, detect_conflicts, follow};
 use headcount_counter::{
     AntiEntropy, AntiEntropyOptions, Backups, Barriers, Cluster, CopyFiles, CounterControl,
-    CounterTask, Disconnected, Handover, LocalCounter, NotReached, PassBarriers, Peers,
+    CounterTask, Disconnected, Distrust, Handover, LocalCounter, NotReached, PassBarriers, Peers,
 };
 use headcount_log::StoreStatus;
 use headcount_log_amqp::{
@@ -97,6 +97,7 @@ impl<S: Store> CounterNode<S> {
         };
         let log = AmqpLog::start(amqp, role);
         let barriers = Barriers::new(counter.clone(), log, settings.barrier_epochs, partitioning);
+        let distrust = distrust(&presence, name.clone());
         let cluster = surroundings(&presence, remotes, name);
         let peers = Arc::clone(&cluster.peers);
         let anti_entropy = AntiEntropy::new(
@@ -106,7 +107,7 @@ impl<S: Store> CounterNode<S> {
             cluster,
             AntiEntropyOptions::default(),
         );
-        supervisor.spawn(Task::AntiEntropy, anti_entropy.run());
+        supervisor.spawn(Task::AntiEntropy, anti_entropy.distrusting(distrust).run());
         let pass_barriers: PassBarriers = Arc::new(move || {
             let barriers = barriers.clone();
             async move { barriers.pass().await }.boxed()
@@ -128,7 +129,11 @@ impl<S: Store> CounterNode<S> {
     #[must_use]
     pub fn backups(&self, copy: CopyFiles) -> Backups<S::Reader> {
         let backups = Backups::new(self.counter.clone(), self.control.clone(), copy);
-        backups.in_cluster(Arc::clone(&self.pass_barriers), Arc::clone(&self.peers))
+        let nodes = self.presence.nodes();
+        let distrust = move |it: &str| amqp::may_be_bypassed(&nodes.borrow(), it, Instant::now());
+        backups
+            .in_cluster(Arc::clone(&self.pass_barriers), Arc::clone(&self.peers))
+            .distrusting(Arc::new(distrust))
     }
 
     /// Checks whether other counters have everything that this one has.
@@ -191,6 +196,12 @@ fn disconnected(consuming: watch::Receiver<ConsumerStatus>, health: BrokerHealth
         let is_connected = consuming.borrow().connected;
         (!is_connected).then(|| format!("it is not connected to the broker: {}", error()))
     })
+}
+
+/// Returns a function that says why a peer can't make counter `own` complete.
+fn distrust(presence: &Presence, own: CounterName) -> Distrust {
+    let nodes = presence.nodes();
+    Arc::new(move |peer| amqp::cannot_complete(&nodes.borrow(), own.as_str(), peer, Instant::now()))
 }
 
 /// The view that counter `own` has of its cluster.

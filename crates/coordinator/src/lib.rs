@@ -230,6 +230,12 @@ impl Coordinator {
         *self.inner.members.leaving.lock() = names;
     }
 
+    /// Sets which former counters may still have a queue. A strong read needs a counter that is as
+    /// old as all of them.
+    pub fn set_former(&self, names: Vec<String>) {
+        *self.inner.members.former.lock() = names;
+    }
+
     /// Records which counters are to be configured next. This is for observation only.
     pub fn note_planned(&self, names: Vec<String>) {
         *self.inner.members.planned.lock() = names;

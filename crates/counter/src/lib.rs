@@ -14,7 +14,9 @@ pub mod snapshot;
 mod task;
 
 pub use query::local::{Disconnected, LocalCounter};
-pub use replication::anti_entropy::{AntiEntropy, AntiEntropyOptions, Cluster, NotReached, Peers};
+pub use replication::anti_entropy::{
+    AntiEntropy, AntiEntropyOptions, Cluster, Distrust, NotReached, Peers,
+};
 pub use replication::backup::{BackupChunks, Backups, CopyFiles, PassBarriers};
 pub use replication::barriers::{Barriers, NoBarrier};
 pub use replication::handover::{Handover, NotHandedOver};

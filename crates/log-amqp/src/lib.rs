@@ -48,7 +48,7 @@ pub use options::{
 };
 pub use peers::{
     AcrossPartitions, Announcement, ConflictDetector, Nodes, Role, ServiceClaim, Sighting,
-    Witnesses, claims, not_reached,
+    Witnesses, cannot_complete, claims, may_be_bypassed, not_reached,
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};

@@ -41,14 +41,7 @@ impl CounterName {
     /// as well.
     #[must_use]
     pub fn may_be_of_partition(&self) -> bool {
-        let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
-        let Some((_, partition)) = self.0.rsplit_once("-p") else {
-            return false;
-        };
-        match partition.split_once('-') {
-            Some((partition, since)) => is_number(partition) && is_number(since),
-            None => is_number(partition),
-        }
+        since_in(&self.0).is_some()
     }
 
     /// The name.
@@ -56,6 +49,21 @@ impl CounterName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// The change in a name that [`CounterName::in_partition`] has made.
+fn since_in(name: &str) -> Option<usize> {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let (_, rest) = name.rsplit_once("-p")?;
+    let (partition, since) = rest.split_once('-').unwrap_or((rest, "0"));
+    (is_number(partition) && is_number(since)).then(|| since.parse().unwrap_or(usize::MAX))
+}
+
+/// Whether `replica` came with a later change of the counters than `other`. A coordinator that
+/// missed the change publishes to the older one alone.
+#[must_use]
+pub fn is_younger_replica(replica: &str, other: &str) -> bool {
+    since_in(replica).unwrap_or(0) > since_in(other).unwrap_or(0)
 }
 
 impl fmt::Display for CounterName {
@@ -93,6 +101,15 @@ mod tests {
         for other in ["c1", "c-p", "c-px", "c-p1-", "c-p1-x", "p1"] {
             let other = CounterName::new(other).expect("allowed");
             assert!(!other.may_be_of_partition(), "{other}");
+        }
+    }
+
+    #[test]
+    fn the_age_of_a_replica_is_that_of_its_change() {
+        assert!(is_younger_replica("a-p3-10", "b-p3-9"));
+        assert!(is_younger_replica("a-p1-2-p3-1", "b-p1-2-p3"));
+        for (replica, other) in [("a-p3-2", "b-p3-2"), ("a-p3", "b-p3-1"), ("c9", "c1")] {
+            assert!(!is_younger_replica(replica, other), "{replica} {other}");
         }
     }
 }

@@ -29,10 +29,10 @@ impl RetiringReplica for Replica {
     fn check_handover(
         &self,
         successors: Vec<CounterName>,
-        others_had_its_queue: bool,
+        _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
         let handover = self.handover.clone();
-        async move { handover.check(&successors, others_had_its_queue).await }.boxed()
+        async move { handover.verify(&successors).await }.boxed()
     }
 
     async fn end(self) -> Result<PathBuf, NodeError> {

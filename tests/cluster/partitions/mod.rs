@@ -3,6 +3,7 @@
 //! Invariant: clients see no difference, except that more counters hold more items.
 
 pub(crate) mod following;
+pub(crate) mod missed_moves;
 pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod placement_faults;

@@ -189,11 +189,6 @@ impl ClusterPart {
         self.partition().map_or(0, |partition| partition.0.into())
     }
 
-    /// Whether one of its counters holds it since that change or longer.
-    pub(super) fn is_held_since(&self, change: usize) -> bool {
-        self.holders.present.values().any(|since| *since <= change)
-    }
-
     fn replica(&self, counter: &CounterName, since: usize) -> CounterName {
         replica_name(counter, self.partition(), since)
     }

@@ -33,11 +33,11 @@ pub trait RetiringReplica: Send + 'static {
     /// The other nodes of its partition.
     fn nodes(&self) -> Nodes;
 
-    /// Runs [`Handover::check`](headcount_counter::Handover::check).
+    /// Runs [`Handover::verify`](headcount_counter::Handover::verify). The flag is always false.
     fn check_handover(
         &self,
         successors: Vec<CounterName>,
-        others_had_its_queue: bool,
+        _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>>;
 
     /// Stops it, and marks it durably as [ended](super::Tenure::Ended).
@@ -50,8 +50,6 @@ pub trait RetiringReplica: Send + 'static {
 /// The place in the cluster of a replica whose partition has moved.
 pub struct FormerReplica {
     name: CounterName,
-    /// The number of the change since which it exists.
-    since: usize,
     amqp: AmqpOptions,
     /// The partitions by the present settings, and the place of its own.
     parts: (watch::Receiver<Parts>, usize),
@@ -63,7 +61,6 @@ impl FormerReplica {
     pub fn new(own: &OwnReplica<'_>, amqp: AmqpOptions, parts: watch::Receiver<Parts>) -> Self {
         Self {
             name: own.name.clone(),
-            since: own.since,
             amqp,
             parts: (parts, own.part.number()),
         }
@@ -119,13 +116,9 @@ impl<R: RetiringReplica> Retirement<R> {
             return None;
         }
         self.moved.unsettle();
-        let (name, since) = (self.former.name.clone(), self.former.since);
+        let name = self.former.name.clone();
         let successors = self.moved.successors().to_vec();
-        // Each coordinator that ever named this replica also named one that is at least as old.
-        let others_had_its_queue = self.former.part(|part| part.is_held_since(since));
-        let handover = self
-            .replica
-            .check_handover(successors.clone(), others_had_its_queue);
+        let handover = self.replica.check_handover(successors.clone(), false);
         let checked = async move {
             let checked = handover.await;
             if let Err(error) = &checked {
@@ -253,10 +246,10 @@ mod tests {
     use headcount_log_amqp::{Announcement, Role, Sighting};
     use headcount_model::Holders;
 
-    /// A replica with a full disk: it hands over only if others had its queue.
-    struct Full(Nodes);
+    /// A replica whose successors have everything.
+    struct Spare(Nodes);
 
-    impl RetiringReplica for Full {
+    impl RetiringReplica for Spare {
         type Data = ();
         type Error = ();
 
@@ -266,11 +259,10 @@ mod tests {
 
         fn check_handover(
             &self,
-            successors: Vec<CounterName>,
-            others_had_its_queue: bool,
+            _: Vec<CounterName>,
+            _: bool,
         ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
-            let lacks = NotHandedOver::Lacks(successors[0].clone());
-            std::future::ready(others_had_its_queue.then_some(()).ok_or(lacks)).boxed()
+            std::future::ready(Ok(())).boxed()
         }
 
         fn end(self) -> impl Future<Output = Result<(), ()>> {
@@ -294,7 +286,7 @@ mod tests {
     }
 
     /// A complete counter, and a coordinator that names it.
-    fn heard(counter: &str, seen_at: Instant) -> Full {
+    fn heard(counter: &str, seen_at: Instant) -> Spare {
         let nodes = [(counter, Role::Counter), ("k", Role::Coordinator)].map(|(name, role)| {
             let announcement = Arc::new(Announcement {
                 role,
@@ -312,15 +304,14 @@ mod tests {
                 },
             )
         });
-        Full(nodes.into())
+        Spare(nodes.into())
     }
 
-    /// The first check of a replica that exists since change 1 and hears `b`, and when it ended.
-    fn first_check(parts: watch::Receiver<Parts>) -> (Retirement<Full>, Checked, Instant) {
+    /// The first check of a replica that hears `b`, and when it ended.
+    fn first_check(parts: watch::Receiver<Parts>) -> (Retirement<Spare>, Checked, Instant) {
         let start = Instant::now();
         let former = FormerReplica {
             name: name("a"),
-            since: 1,
             amqp: AmqpOptions::new(Vec::new()),
             parts: (parts, 0),
         };
@@ -337,15 +328,6 @@ mod tests {
         });
         let (checked, now) = checked.expect("settled after a minute");
         (retirement, checked, now)
-    }
-
-    #[test]
-    fn a_full_replica_leaves_its_queue_only_to_one_that_is_as_old() {
-        let may_end = |since| {
-            let (retirement, checked, now) = first_check(watch::channel(held_by("b", since)).1);
-            retirement.may_end(&checked, now)
-        };
-        assert_eq!([0, 1, 2].map(may_end), [true, true, false]);
     }
 
     #[test]

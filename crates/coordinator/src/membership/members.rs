@@ -19,7 +19,7 @@ use super::lag::{LagChange, LagClock};
 use super::member::Member;
 use super::neighbours::Neighbours;
 use super::queue_placement::QueuePlacement;
-use headcount_model::{Growth, Partition};
+use headcount_model::{Growth, Partition, is_younger_replica};
 use headcount_rpc::{QueryError, Replica, Status};
 
 /// Timeout for a counter to report which tenants grow fastest.
@@ -124,6 +124,8 @@ pub(crate) struct Members {
     lags: Mutex<BTreeMap<String, LagClock>>,
     /// Former counters that still get batches. They are listed, whether or not they are members.
     pub leaving: Mutex<Vec<String>>,
+    /// Former counters that may have a queue: all of them, until the log has looked.
+    pub former: Mutex<Vec<String>>,
     /// The counters after the last change of the settings. They are listed, too.
     pub planned: Mutex<Vec<String>>,
     /// All nodes that announce themselves.
@@ -143,6 +145,7 @@ impl Members {
             reported: Mutex::default(),
             lags: Mutex::default(),
             leaving: Mutex::default(),
+            former: Mutex::default(),
             planned: Mutex::default(),
             neighbours: Mutex::default(),
             erased: Mutex::default(),
@@ -151,6 +154,14 @@ impl Members {
 
     pub(crate) fn member_set(&self) -> Arc<MemberSet> {
         Arc::clone(&self.member_set.lock())
+    }
+
+    /// Whether one of `counters` got every batch that the queue of a former counter may have. A
+    /// coordinator that missed their move, and is forgotten since, published to no younger ones.
+    pub(crate) fn stand_for_former(&self, counters: &BTreeSet<&str>) -> bool {
+        let former = self.former.lock();
+        let is_as_old = |name: &&str| !former.iter().any(|it| is_younger_replica(name, it));
+        counters.iter().any(is_as_old)
     }
 
     fn change(&self, change: impl FnOnce(&mut MemberSet)) {

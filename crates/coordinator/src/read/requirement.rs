@@ -69,7 +69,7 @@ impl Reader {
                 .iter()
                 .filter(|report| report.barriers && report.complete);
             let vouching = vouching.map(|report| report.name.as_str()).collect();
-            members.has_majority(&vouching, &others)
+            members.has_majority(&vouching, &others) && self.members.stand_for_former(&vouching)
         };
         let reports = self
             .collect_reports(&members, deadline, floor.is_some(), behind_barrier)

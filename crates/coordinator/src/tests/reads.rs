@@ -398,3 +398,19 @@ async fn a_majority_is_one_of_what_each_other_coordinator_names_too() {
     world.counters[2].set(Mode::Answers);
     assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
 }
+
+/// docs/testing/schedules.md, 38: only the older counters may have got a batch.
+#[tokio::test]
+async fn a_strong_read_needs_a_counter_as_old_as_those_that_leave() {
+    let world = World::named(&["m-p0-1", "n-p0-2", "b-p0"], 3);
+    world.start().await;
+    world.coordinator.set_former(vec!["a-p0".to_owned()]);
+    assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
+    world.counters[2].set(Mode::Gone);
+    let without = world.count(Consistency::Strong).await;
+    assert_eq!(without, Err(ReadError::NoMajority));
+    for former in [vec!["a-p0-1".to_owned()], Vec::new()] {
+        world.coordinator.set_former(former);
+        assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
+    }
+}

@@ -74,6 +74,10 @@ pub type Peers = Arc<dyn Fn() -> Vec<Arc<dyn Peer>> + Send + Sync>;
 /// since the given moment; `None` if all reach it.
 pub type NotReached = Arc<dyn Fn(Instant) -> Option<String> + Send + Sync>;
 
+/// Why the counter with this name may lack acknowledged batches although it is complete; `None` if
+/// it is trusted.
+pub type Distrust = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
 /// What anti-entropy knows about its cluster.
 #[derive(Clone)]
 pub struct Cluster {
@@ -89,6 +93,7 @@ pub struct AntiEntropy<R, L> {
     pub(crate) control: CounterControl,
     barriers: Barriers<R, L>,
     pub(crate) cluster: Cluster,
+    distrust: Distrust,
     pub(crate) options: AntiEntropyOptions,
     reported: Option<(bool, u64)>,
     waits_for: Option<String>,
@@ -133,6 +138,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             control,
             barriers,
             cluster,
+            distrust: Arc::new(|_| None),
             options,
             reported: None,
             waits_for: None,
@@ -142,6 +148,12 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             forks: HashMap::new(),
             unfillable: GaugeShare::of(telemetry::HOLES_UNFILLABLE),
         }
+    }
+
+    /// Sets which peers can't make this counter complete.
+    #[must_use]
+    pub fn distrusting(self, distrust: Distrust) -> Self {
+        Self { distrust, ..self }
     }
 
     /// Runs rounds until the counter's task ends.
@@ -307,7 +319,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         barriers: Option<&[BatchId]>,
         wait: Duration,
     ) -> Vec<PeerInfo> {
-        let compared = &self.compared;
+        let (compared, distrust) = (&self.compared, &self.distrust);
         let peers = (self.cluster.peers)();
         let asked = peers.iter().map(|peer| async move {
             let since = compared.get(peer.name()).copied();
@@ -326,7 +338,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                 name: peer.name().to_owned(),
                 barrier: coverage.barriers,
                 revision: coverage.revision(),
-                holding: holding(coverage),
+                holding: holding(coverage, distrust(peer.name()).is_none()),
             })
         });
         let views = futures_util::future::join_all(asked).await;
@@ -335,9 +347,11 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
 
     /// Logs what keeps this counter from being complete, when that changes.
     fn report(&mut self, complete: bool, unfillable: &Requirement) {
-        match complete {
-            true => self.own.set_catch_up(None),
-            false => self.tell("waits for a complete counter"),
+        let mut peers = (self.cluster.peers)().into_iter();
+        match (complete, peers.find_map(|it| (self.distrust)(it.name()))) {
+            (true, _) => self.own.set_catch_up(None),
+            (false, None) => self.tell("waits for a complete counter"),
+            (false, Some(why)) => self.tell(format!("waits for a complete older replica: {why}")),
         }
         let state = (complete, unfillable.count());
         self.unfillable.set(unfillable.count() as f64);
@@ -383,10 +397,10 @@ fn has_complete(peers: &[PeerInfo]) -> bool {
 }
 
 /// What a counter holds, according to an answer for which no batch was required.
-fn holding(coverage: Coverage) -> Holding {
+fn holding(coverage: Coverage, is_trusted: bool) -> Holding {
     Holding {
         // So a partition that is not covered is not complete.
-        complete: coverage.has_batches(),
+        complete: is_trusted && coverage.has_batches(),
         position: coverage.covered,
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::barriers::NoBarrier;
 use super::peer::stream;
 use crate::task::control::{Command, ControlError, CounterControl};
-use crate::{LocalCounter, Peers};
+use crate::{Distrust, LocalCounter, Peers};
 use headcount_model::{BatchId, Requirement};
 use headcount_rpc::{
     BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica, SnapshotStream,
@@ -45,6 +45,7 @@ pub struct Backups<R> {
     copy: CopyFiles,
     pass_barriers: PassBarriers,
     peers: Peers,
+    distrust: Distrust,
     one: Arc<Semaphore>,
 }
 
@@ -59,6 +60,7 @@ impl<R: StoreReader> Backups<R> {
             copy,
             pass_barriers: Arc::new(|| async { Ok(Vec::new()) }.boxed()),
             peers: Arc::new(Vec::new),
+            distrust: Arc::new(|_| None),
             one: Arc::new(Semaphore::new(1)),
         }
     }
@@ -68,6 +70,12 @@ impl<R: StoreReader> Backups<R> {
     pub fn in_cluster(mut self, pass_barriers: PassBarriers, peers: Peers) -> Self {
         (self.pass_barriers, self.peers) = (pass_barriers, peers);
         self
+    }
+
+    /// Sets which counters prove nothing. If this is one, it needs a peer that does.
+    #[must_use]
+    pub fn distrusting(self, distrust: Distrust) -> Self {
+        Self { distrust, ..self }
     }
 
     /// Waits until the files of the store have everything that was acknowledged before.
@@ -124,13 +132,19 @@ impl<R: StoreReader> Backups<R> {
                 .compare_with(&**peer, after.clone(), PEER_TIMEOUT)
         });
         let mut batches = Requirement::default();
-        for compared in join_all(asked).await {
+        let mut doubt = (self.distrust)(self.counter.name());
+        for (peer, compared) in peers.iter().zip(join_all(asked).await) {
             let compared = compared.map_err(|error| {
                 BackupRefused::NotComplete(format!(
                     "the comparison with another counter failed: {error}; run the command again"
                 ))
             })?;
-            batches.union_with(&compared.unwrap_or_default().covered);
+            let compared = compared.unwrap_or_default();
+            doubt.take_if(|_| compared.is_full() && (self.distrust)(peer.name()).is_none());
+            batches.union_with(&compared.covered);
+        }
+        if let Some(why) = doubt {
+            return Err(BackupRefused::NotComplete(why));
         }
         let all = ReadRequirement {
             batches,

@@ -298,10 +298,10 @@ mod tests {
             [CounterName::new("c").expect("valid")],
         );
         assert!(matches!(
-            handover.check(&names, false).await,
+            handover.verify(&names).await,
             Err(NotHandedOver::Lacks(_))
         ));
         append(&log, id(LAST, 2)).await;
-        assert_eq!(handover.check(&names, false).await, Ok(()));
+        assert_eq!(handover.verify(&names).await, Ok(()));
     }
 }

@@ -33,6 +33,12 @@ pub enum NotHandedOver {
     /// It may not have applied everything that is in its queue.
     #[error("its queue may have batches that it has not applied: {0}")]
     Behind(#[from] NoBarrier),
+    /// It takes nothing from its queue, because its disk is full or a batch does not decode.
+    #[error(
+        "it can't read its queue, which may have the only copy of a batch; headcount status tells \
+         why"
+    )]
+    Halted,
     /// A successor does not answer.
     #[error("{name}, which holds the partition now, does not answer: {error}")]
     Silent {
@@ -64,21 +70,25 @@ impl<R: StoreReader> Handover<R> {
         Self { timeout, ..self }
     }
 
+    /// Does the same as [`verify`](Self::verify). The flag is ignored.
+    ///
+    /// # Errors
+    /// The same.
+    #[deprecated(note = "use `verify`")]
+    pub async fn check(&self, successors: &[CounterName], _: bool) -> Result<(), NotHandedOver> {
+        self.verify(successors).await
+    }
+
     /// Checks that `successors` have everything that the replica has, and everything that was in
-    /// its queue when this was called. They get some time for it. A replica that takes nothing from
-    /// its queue any more, because its disk is full, is not the only one that got what is there if
-    /// `others_had_its_queue`.
+    /// its queue when this was called. They get some time for it.
     ///
     /// # Errors
     /// [`NotHandedOver`]. Check again later.
-    pub async fn check(
-        &self,
-        successors: &[CounterName],
-        others_had_its_queue: bool,
-    ) -> Result<(), NotHandedOver> {
-        if !(self.own.is_halted() && others_had_its_queue) {
-            (self.pass_barriers)().await?;
+    pub async fn verify(&self, successors: &[CounterName]) -> Result<(), NotHandedOver> {
+        if self.own.is_halted() {
+            return Err(NotHandedOver::Halted);
         }
+        (self.pass_barriers)().await?;
         let position = self.own.position();
         let peers = (self.peers)();
         let asked = successors.iter().map(async |name| {

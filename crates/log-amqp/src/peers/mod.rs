@@ -4,10 +4,12 @@
 
 pub(crate) mod announcement;
 pub(crate) mod conflicts;
+mod seniority;
 pub(crate) mod service;
 mod witnesses;
 
 pub use announcement::{Announcement, Nodes, Role, ServiceClaim, Sighting, not_reached};
 pub use conflicts::ConflictDetector;
+pub use seniority::{cannot_complete, may_be_bypassed};
 pub use service::{AcrossPartitions, claims};
 pub use witnesses::Witnesses;

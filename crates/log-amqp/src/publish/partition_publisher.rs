@@ -193,6 +193,7 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
     let mut failure_log = FailureLog::default();
     loop {
         let channel = publisher.channel().await;
+        publisher.publishing.attended().await;
         if publisher.targets.has_changed().unwrap_or(false) {
             publisher.adopt();
         }

@@ -53,6 +53,7 @@ impl AmqpLog {
             connection,
             status,
             declared: watch::channel(false).0,
+            attended_at: watch::channel(tokio::time::Instant::now()).0,
             targets: watch::channel(first_targets(&role, options.layout.as_ref())).0,
             reached: Mutex::default(),
             reconnect: Notify::new(),

@@ -29,10 +29,6 @@ use crate::peers::announcement::known_counters;
 use crate::peers::{Nodes, Role};
 use headcount_model::CounterName;
 
-/// How long a coordinator may be without a connection in which no partition moves away: its former
-/// counter waits for a minute in which it hears no coordinator with earlier settings.
-const AWAY_MAX: Duration = Duration::from_secs(40);
-
 /// Interval at which a coordinator with names that are not due checks whether another one has
 /// stored them. Each check in vain costs a channel and a line in the broker's log.
 const STORED_INTERVAL: Duration = Duration::from_secs(10);
@@ -48,8 +44,6 @@ pub(super) struct QueueMonitor {
     declarations: mpsc::Receiver<oneshot::Sender<()>>,
     /// The counters without a queue that the log has named.
     logged_missing: Mutex<Vec<CounterName>>,
-    /// Since when there is no connection; `None` while there is one.
-    lost_at: Option<Instant>,
     /// With the layout of the names in `role`.
     options: Arc<AmqpOptions>,
     renaming: Renaming,
@@ -73,7 +67,6 @@ impl QueueMonitor {
             role,
             declarations,
             logged_missing: Mutex::default(),
-            lost_at: None,
         }
     }
 
@@ -105,11 +98,22 @@ impl QueueMonitor {
         back.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Whether a partition may have moved while this coordinator could not be heard. It would
-    /// publish to the former counters alone until it hears the others.
-    fn may_have_missed_a_move(&self) -> bool {
-        let was_away = self.lost_at.is_some_and(|at| at.elapsed() > AWAY_MAX);
-        was_away && matches!(self.role, AmqpRole::Coordinator { .. })
+    /// Notes that the coordinator is in touch with the broker. One that was cut off or paused for
+    /// so long that a partition may have moved must know all changes: it would publish to queues
+    /// that are about to be deleted.
+    async fn attend(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
+        let was_away = self
+            .publishing
+            .was_away(*self.publishing.attended_at.borrow());
+        if was_away {
+            self.catch_up(broker).await?;
+            if let Some(why) = layout::check_all(broker).await? {
+                self.refuse(why);
+                return Ok(());
+            }
+        }
+        self.publishing.attended_at.send_replace(Instant::now());
+        Ok(())
     }
 
     fn is_declared(&self) -> bool {
@@ -319,7 +323,6 @@ pub(super) async fn run(mut monitor: QueueMonitor) {
             }
             Err(error) => dialer.note_failure(&error),
         }
-        monitor.lost_at.get_or_insert_with(Instant::now);
         link.close().await;
     }
 }
@@ -334,19 +337,12 @@ async fn work(
         true => {
             cluster_probe::check(broker, OnSilence::Refuse).await?;
             // The broker may have been replaced, and others may have bootstrapped it.
-            let why = match monitor.may_have_missed_a_move() {
-                true => {
-                    monitor.catch_up(broker).await?;
-                    layout::check_all(broker).await?
-                }
-                false => layout::check(broker).await?,
-            };
-            if let Some(why) = why {
+            monitor.attend(broker).await?;
+            if let Some(why) = layout::check(broker).await? {
                 monitor.refuse(why);
             }
         }
     }
-    monitor.lost_at = None;
     let removed = monitor.publishing.status.borrow().removed.clone();
     let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;
     recheck_removed(monitor, broker, queues.existing()).await?;
@@ -367,6 +363,7 @@ async fn work(
                 }
             }
             _ = ticks.tick() => {
+                monitor.attend(broker).await?;
                 let back = monitor.removed_that_announced();
                 recheck_removed(monitor, broker, back).await?;
                 watch_queues(monitor, broker, Declaring::WhenMissing).await?;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lapin::Connection;
 use parking_lot::Mutex;
@@ -15,6 +16,10 @@ use crate::peers::Nodes;
 use headcount_log::{Agreement, AppendError};
 use headcount_model::{Batch, CounterName, Partition};
 use headcount_telemetry as telemetry;
+
+/// How long a coordinator may be out of touch with the broker while no partition moves away: a
+/// former counter waits for a minute in which it hears no coordinator with earlier settings.
+const AWAY_MAX: Duration = Duration::from_secs(55);
 
 /// The role of the node that appends.
 #[derive(Clone)]
@@ -89,6 +94,8 @@ pub(super) struct Publishing {
     pub status: watch::Sender<LogStatus>,
     /// Whether everything was declared since the start.
     pub declared: watch::Sender<bool>,
+    /// When the monitor of the queues was last in touch with the broker.
+    pub attended_at: watch::Sender<Instant>,
     /// The counters to whose queues batches are published.
     pub targets: watch::Sender<BTreeSet<CounterName>>,
     /// The counters that each partition's batches are published to.
@@ -130,6 +137,18 @@ impl Publishing {
             by_all.retain(|counter| by_it.is_some_and(|it| it.contains(counter)));
         }
         set(&self.status, |status| &mut status.reached, by_all);
+    }
+
+    /// Whether a partition may have moved away from the counters of this node since `attended_at`.
+    pub(super) fn was_away(&self, attended_at: Instant) -> bool {
+        self.is_coordinator && self.options.layout.is_some() && attended_at.elapsed() > AWAY_MAX
+    }
+
+    /// Waits until a coordinator that was away has checked its settings.
+    pub(super) async fn attended(&self) {
+        // Does not fail: the sender lives as long as the publishers.
+        let mut attended_at = self.attended_at.subscribe();
+        let _ = attended_at.wait_for(|at| !self.was_away(*at)).await;
     }
 
     pub(crate) fn is_blocked(&self) -> bool {

@@ -176,21 +176,21 @@ async fn a_counter_leaves_only_when_the_others_have_what_it_has() {
     let handover = Handover::new(own, pass_barriers, peers).within(TEST_TIMEOUT / 60);
     let [c1, unknown] = ["c1", "c2"].map(|name| CounterName::new(name).expect("valid"));
     let successors = [c1.clone()];
-    assert_eq!(handover.check(&successors, false).await, Ok(()));
-    let of_another = handover.check(&[unknown], false).await;
+    assert_eq!(handover.verify(&successors).await, Ok(()));
+    let of_another = handover.verify(&[unknown]).await;
     assert!(matches!(of_another, Err(NotHandedOver::Silent { .. })));
 
     world.cut.store(true, Ordering::SeqCst);
     world.log.0[0].hold(true);
     deliver(&world, 0, 1, 1);
-    let behind = handover.check(&successors, false).await;
+    let behind = handover.verify(&successors).await;
     assert!(matches!(behind, Err(NotHandedOver::Behind(_))));
     world.log.0[0].hold(false);
-    let lacks = handover.check(&successors, false).await;
+    let lacks = handover.verify(&successors).await;
     assert_eq!(lacks, Err(NotHandedOver::Lacks(c1)));
     world.cut.store(false, Ordering::SeqCst);
     world.wait(1, 1).await;
-    assert_eq!(handover.check(&successors, false).await, Ok(()));
+    assert_eq!(handover.verify(&successors).await, Ok(()));
 }
 
 /// Its peer applies every barrier later than a round asks for it.

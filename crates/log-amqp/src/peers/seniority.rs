@@ -1,0 +1,112 @@
+//! Which replicas are known to have received every batch while their partition moves.
+//!
+//! Invariant: a coordinator publishes to every replica that is as old as its settings and has a
+//! queue, but may not know of younger ones. A move proves that they have caught up only when it
+//! removes the former replicas. Until then, a younger replica is no witness for the older ones.
+
+use tokio::time::Instant;
+
+use super::announcement::{Announcement, Nodes, coordinators_alive};
+use headcount_model::is_younger_replica;
+
+/// Why `replica` may lack batches of a coordinator that missed a change of the counters, although
+/// it is complete; `None` if no coordinator that is alive at `now` tells of a move.
+#[must_use]
+pub fn may_be_bypassed(nodes: &Nodes, replica: &str, now: Instant) -> Option<String> {
+    coordinators_alive(nodes, now).find_map(|it| bypassed_at(&it.announcement, replica))
+}
+
+/// Why a snapshot of `peer` can't make counter `own` complete; `None` if it can.
+#[must_use]
+pub fn cannot_complete(nodes: &Nodes, own: &str, peer: &str, now: Instant) -> Option<String> {
+    if !is_younger_replica(peer, own) {
+        return None;
+    }
+    match coordinators_alive(nodes, now).next() {
+        None => Some(format!(
+            "no coordinator tells whether the move to {peer} has ended"
+        )),
+        Some(_) => may_be_bypassed(nodes, peer, now),
+    }
+}
+
+fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
+    // Releases that do not tell published to every queue.
+    let reaches = coordinator.reaches.as_ref()?;
+    let is_older = |other: &&String| is_younger_replica(replica, other);
+    if let Some(former) = reaches
+        .iter()
+        .filter(is_older)
+        .find(|it| coordinator.former.contains(it))
+    {
+        return Some(format!(
+            "the queue of {former}, which is leaving, may have batches that {replica} never got. \
+             Let {former} read it, or give it up with headcount remove-counter"
+        ));
+    }
+    let has_it = |names: &[String]| names.iter().any(|name| name == replica);
+    let is_joining =
+        !has_it(reaches) || !has_it(&coordinator.named) && !has_it(&coordinator.former);
+    let older = coordinator
+        .named
+        .iter()
+        .chain(&coordinator.former)
+        .find(is_older);
+    older
+        .filter(|_| is_joining)
+        .map(|_| format!("{replica} is still joining, and may not have got all batches"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::peers::{Role, Sighting};
+
+    /// A coordinator with these named counters, former ones, and queues that it reaches.
+    fn coordinator([named, former, reaches]: [&str; 3], seen_at: Instant) -> Nodes {
+        let names = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
+        let announcement = Arc::new(Announcement {
+            role: Role::Coordinator,
+            named: names(named),
+            former: names(former),
+            reaches: Some(names(reaches)),
+            ..Announcement::default()
+        });
+        let sighting = Sighting {
+            announcement,
+            seen_at,
+        };
+        [("k".to_owned(), sighting)].into()
+    }
+
+    #[test]
+    fn a_younger_replica_completes_an_older_one_only_after_its_move() {
+        let now = Instant::now();
+        for (stage, told, completes) in [
+            ("copying", ["a-p0 b-p0", "", "a-p0 b-p0 n-p0-1"], false),
+            (
+                "retiring",
+                ["b-p0 n-p0-1", "a-p0", "a-p0 b-p0 n-p0-1"],
+                false,
+            ),
+            ("a start", ["b-p0 n-p0-1", "a-p0", ""], false),
+            ("the end", ["b-p0 n-p0-1", "a-p0", "b-p0 n-p0-1"], true),
+            (
+                "its own move",
+                ["b-p0 m-p0-2", "a-p0 n-p0-1", "b-p0 m-p0-2 n-p0-1"],
+                true,
+            ),
+        ] {
+            let nodes = coordinator(told, now);
+            let why = cannot_complete(&nodes, "b-p0", "n-p0-1", now);
+            assert_eq!(why.is_none(), completes, "{stage}: {why:?}");
+            for (own, peer) in [("b-p0", "a-p0"), ("n-p0-1", "b-p0"), ("m-p0-2", "n-p0-1")] {
+                assert_eq!(cannot_complete(&nodes, own, peer, now), None, "{stage}");
+            }
+            assert_eq!(may_be_bypassed(&nodes, "b-p0", now), None, "{stage}");
+        }
+        assert!(cannot_complete(&Nodes::new(), "b-p0", "n-p0-1", now).is_some());
+    }
+}
