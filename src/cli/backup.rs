@@ -111,7 +111,8 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
     }
     Ok(print(&format!(
         "Restored {} to {}, as of {}. Items that were acknowledged later are missing: post them \
-         again, no item counts twice.\n{}\n",
+         again, no item counts twice. Later voids, erasures and reopenings are undone, unless a \
+         counter that has them is left: repeat them first.\n{}\n",
         content(&copied),
         args.store.dir.data_dir.display(),
         date(copied.total().taken_at_ms),

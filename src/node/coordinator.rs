@@ -82,6 +82,7 @@ pub async fn coordinator(
         tokio::select! {
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
+            never = coordinator.keep_completing_erasures() => match never {},
             never = follow_changes(&nodes, &parts, changes, &amqp) => match never {},
         }
     };

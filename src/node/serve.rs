@@ -21,6 +21,7 @@ use crate::config::{Reload, ServeArgs};
 use headcount_coordinator::Coordinator;
 use headcount_http::{self as http, App, BackupStores};
 use headcount_model::Origin;
+use headcount_rpc::messages::BackupPlan;
 use headcount_runtime::supervisor::Task;
 
 /// Timeout of the startup read.
@@ -52,7 +53,8 @@ pub async fn serve(
     } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
-    let (coordinators, counters, stores) = apart(start_all(&config, partitioning, &supervisor)?);
+    let (coordinators, counters, stores, origins) =
+        apart(start_all(&config, partitioning, &supervisor)?);
     let started = Instant::now();
     let starts = coordinators.iter().map(|part| part.start(START_TIMEOUT));
     tokio::select! {
@@ -69,7 +71,11 @@ pub async fn serve(
     let took_ms = started.elapsed().as_millis() as u64;
     tracing::info!(took_ms, "coordinator started");
 
-    let secret = config.secret.cluster_secret_file;
+    let (secret, described) = (config.secret.cluster_secret_file, coordinator.clone());
+    stores.describe(move || BackupPlan {
+        reopenings: Some(described.reopenings()),
+        ..plan_of(&origins, None)
+    });
     let backups = serve_backups(stores, secret, &config.store.dir.data_dir)?;
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
@@ -95,10 +101,13 @@ pub async fn serve(
     end(&supervisor, failure)
 }
 
-/// The coordinators, the counters and the stores of the partitions.
+/// The origin of each store, with the name of its counter.
+type Origins = Vec<(String, Origin)>;
+
+/// The coordinators, the counters, the stores and the origins of the partitions.
 fn apart(
     parts: Vec<(LocalPartition, Origin)>,
-) -> (Vec<Coordinator>, Vec<RunningCounter>, BackupStores) {
+) -> (Vec<Coordinator>, Vec<RunningCounter>, BackupStores, Origins) {
     let (mut coordinators, mut counters) = (Vec::new(), Vec::new());
     let (mut stores, mut origins) = (Vec::new(), Vec::new());
     for (part, origin) in parts {
@@ -107,7 +116,5 @@ fn apart(
         counters.push(part.counter);
         stores.push(part.backups);
     }
-    let stores = BackupStores::from(stores);
-    stores.describe(move || plan_of(&origins, None));
-    (coordinators, counters, stores)
+    (coordinators, counters, stores.into(), origins)
 }

@@ -35,7 +35,7 @@ use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use headcount_model::Growth;
+use headcount_model::{ErasedTenants, Growth};
 
 /// A counter that answers queries of the type `Q`.
 pub trait Answers<Q: Query>: Send + Sync {
@@ -79,6 +79,22 @@ where
     /// Carries out a request about erased tenants. A counter that knows no erasure has none.
     fn erasure(&self, _request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         std::future::ready(Ok(ErasureReply::default())).boxed()
+    }
+}
+
+/// All erased tenants of a counter.
+///
+/// # Errors
+/// It does not answer.
+pub async fn erased_tenants(replica: &dyn Replica) -> Result<ErasedTenants, QueryError> {
+    let (mut listed, mut after) = (ErasedTenants::default(), None);
+    loop {
+        let page = replica.erasure(ErasureRequest::List(after)).await?;
+        after = page.tenants.get(ERASED_PAGE_MAX - 1).cloned();
+        listed.extend(page.tenants);
+        if after.is_none() {
+            return Ok(listed);
+        }
     }
 }
 

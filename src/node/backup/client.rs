@@ -1,22 +1,27 @@
 //! Takes a backup: of one store, or of each partition from one of its complete replicas.
 //!
 //! Invariant: a backup is replaced only by one of the same partition of the same service, with at
-//! least as many items.
+//! least as many items. After a success, the partitions fit together.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::cut::{Cut, REPEATS_MAX, to_repeat};
 use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::node::data_dir::consistency::{Place, is_identified};
 use crate::node::data_dir::origins::{new_history, union};
 use crate::node::data_dir::stored_scheme;
 use crate::node::data_dir::stores::refuse_file;
+use crate::node::system::raise_files_limit;
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_cluster::partitions::place;
@@ -28,6 +33,10 @@ use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
 use headcount_store::{StoreError, origin};
+
+const KEEPS_REOPENING: &str = "tenants were reopened during every attempt, so the partitions of \
+                               the backup do not fit together; run the command again, and reopen \
+                               none meanwhile";
 
 /// Requests a backup, and receives at most `bytes_per_s`: the node reads its files no faster than
 /// that.
@@ -54,7 +63,11 @@ async fn receive(
 struct Run<'a> {
     url: &'a str,
     secret: Option<&'a ClusterSecret>,
+    /// The rate of all stores that are received at once, and their number.
     bytes_per_s: usize,
+    at_once: AtomicUsize,
+    /// Held during a recount, which takes the memory of a store.
+    recounting: tokio::sync::Mutex<()>,
     /// Without partitions if the node is of an earlier release.
     plan: BackupPlan,
     division: Option<Division>,
@@ -68,7 +81,7 @@ struct Source<'a> {
 }
 
 /// Gets the number of bytes of each part that is received.
-type Progress<'a> = &'a mut dyn FnMut(usize);
+type Progress<'a> = &'a dyn Fn(usize);
 
 impl<'a> Run<'a> {
     /// Asks the node, and the counters that it names, what they have.
@@ -98,6 +111,8 @@ impl<'a> Run<'a> {
             url,
             secret,
             bytes_per_s,
+            at_once: AtomicUsize::new(1),
+            recounting: tokio::sync::Mutex::default(),
             plan,
             division,
         })
@@ -144,7 +159,19 @@ impl<'a> Run<'a> {
             has,
             counter: source.counter.clone(),
         };
-        receive(source.url, self.secret, &request, self.bytes_per_s).await
+        let bytes_per_s = self
+            .bytes_per_s
+            .div_ceil(self.at_once.load(Ordering::Relaxed));
+        receive(source.url, self.secret, &request, bytes_per_s).await
+    }
+
+    /// The number of reopenings of a service that has any, and more than one store.
+    async fn reopenings(&self) -> Result<Option<u64>, ClientError> {
+        if self.plan.reopenings.is_none() || self.plan.partitions < 2 {
+            return Ok(None);
+        }
+        let plan = request_backup_plan(self.url, self.secret).await?;
+        Ok(plan.and_then(|it| it.reopenings))
     }
 
     /// Continues the backup of one store in `to`.
@@ -153,21 +180,37 @@ impl<'a> Run<'a> {
         source: &Source<'_>,
         to: &Path,
         progress: Progress<'_>,
-    ) -> Result<BackupSummary, CopyError> {
+    ) -> Result<Cut, CopyError> {
         let mut dir = BackupDir::open(to)?.with_origin(source.origin.clone());
-        let mut parts = self.request(source, dir.has()?).await?;
+        let (has, before) = (dir.has()?, self.reopenings().await?);
+        let mut parts = self.request(source, has).await?;
+        let reopenings = [before, self.reopenings().await?];
         while let Some(part) = parts.next().await {
             let part = part?;
             dir.push(&part)?;
             progress(part.len());
         }
-        let mut summary = dir.finish(DiskOptions::default())?;
+        let mut summary = self.finish(dir).await?;
         if let Some(counter) = &source.counter {
             summary.counter = counter.to_string();
             let written = std::fs::write(to.join(COUNTER_FILE_NAME), &summary.counter);
             written.map_err(|error| CopyError::Stream("the file .counter of the backup", error))?;
         }
-        Ok(summary)
+        Ok(Cut {
+            summary,
+            reopenings,
+        })
+    }
+
+    /// Recounts a backup, while those of other partitions are received.
+    async fn finish(&self, dir: BackupDir) -> Result<BackupSummary, CopyError> {
+        let _turn = self.recounting.lock().await;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "one recount, which is awaited here with its panic"
+        )]
+        let finished = tokio::task::spawn_blocking(|| dir.finish(DiskOptions::default())).await;
+        Ok(finished.map_err(|error| unusable("the recount", error))??)
     }
 
     /// Backs up each partition that can be.
@@ -187,26 +230,47 @@ impl<'a> Run<'a> {
             return Err(unusable(self.url, why));
         }
         let _lock = set::open(set, of)?;
-        let mut labels = Vec::new();
         for partition in of.all() {
             let dir = set::dir_to_read(set, (partition, of));
-            let label = BackupDir::label(&dir)?;
-            self.refuse_other_service(&dir, label.as_ref())?;
-            labels.push(label);
+            self.refuse_other_service(&dir, BackupDir::label(&dir)?.as_ref())?;
         }
         if let Some(division) = &self.division {
             stored_scheme::write(set, division)?;
         }
-        let (mut made, mut failed) = (Vec::new(), Vec::new());
-        for (partition, before) in of.all().zip(labels) {
-            match self.partition(set, (partition, of), before, progress).await {
-                Ok(summary) => made.push(summary),
-                Err(why) => failed.push(format!("{}: {why}", place(partition, of))),
-            }
+        let mut cuts = Vec::new();
+        for partition in of.all() {
+            cuts.push(self.partition(set, (partition, of), progress).await);
         }
-        match failed.is_empty() {
-            true => Ok(made),
-            false => Err(CopyError::Partly(failed)),
+        let cuts = self.mend(all_made(cuts)?, (set, of), progress).await?;
+        Ok(cuts.into_iter().map(|cut| cut.summary).collect())
+    }
+
+    /// Repeats partitions until they fit together. They are requested at once, so that the next
+    /// reopening hardly comes between them.
+    async fn mend(
+        &self,
+        mut cuts: Vec<Cut>,
+        (set, of): (&Path, Partitioning),
+        progress: Progress<'_>,
+    ) -> Result<Vec<Cut>, CopyError> {
+        let mut repeats = 0;
+        loop {
+            let next = to_repeat(&cuts, self.reopenings().await?, repeats);
+            set::set_torn(set, next.is_torn).map_err(|error| unusable(set.display(), error))?;
+            if next.partitions.is_empty() {
+                return Ok(cuts);
+            } else if repeats == REPEATS_MAX {
+                return Err(unusable(self.url, KEEPS_REOPENING));
+            }
+            repeats += 1;
+            raise_files_limit();
+            self.at_once.store(next.partitions.len(), Ordering::Relaxed);
+            let again = |at: &usize| self.partition(set, (Partition(*at as u16), of), progress);
+            let again = all_made(join_all(next.partitions.iter().map(again)).await)?;
+            for (at, mut cut) in next.partitions.into_iter().zip(again) {
+                cut.summary.received_bytes += cuts[at].summary.received_bytes;
+                cuts[at] = cut;
+            }
         }
     }
 
@@ -245,13 +309,16 @@ impl<'a> Run<'a> {
         &self,
         set: &Path,
         part: Place,
-        before: Option<BackupLabel>,
         progress: Progress<'_>,
-    ) -> Result<BackupSummary, String> {
+    ) -> Result<Cut, String> {
+        let failed = |why: &dyn Display| format!("{}: {why}", place(part.0, part.1));
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
-            return Err("no replica is complete; headcount status tells why".to_owned());
+            return Err(failed(
+                &"no replica is complete; headcount status tells why",
+            ));
         }
+        let before = BackupDir::label(&set::dir_to_read(set, part)).map_err(|it| failed(&it))?;
         replicas.sort_by_key(|it| {
             before
                 .as_ref()
@@ -260,11 +327,11 @@ impl<'a> Run<'a> {
         let keys_min = before.map_or(0, |label| label.keys);
         for replica in replicas {
             match self.replica(replica, (set, part), keys_min, progress).await {
-                Ok(summary) => return Ok(summary),
+                Ok(cut) => return Ok(cut),
                 Err(error) => errors.push(format!("{}: {error}", replica.counter)),
             }
         }
-        Err(errors.join("; "))
+        Err(failed(&errors.join("; ")))
     }
 
     async fn replica(
@@ -273,7 +340,7 @@ impl<'a> Run<'a> {
         (set, part): (&Path, Place),
         keys_min: u64,
         progress: Progress<'_>,
-    ) -> Result<BackupSummary, CopyError> {
+    ) -> Result<Cut, CopyError> {
         let failed = |error| unusable(set.display(), error);
         let dir = set::dir_to_write(set, part).map_err(failed)?;
         let source = self.source(replica)?;
@@ -283,7 +350,7 @@ impl<'a> Run<'a> {
         }
         // The files of two stores have the same names, and nothing else in common.
         let next = set::next_dir(&dir);
-        let summary = self.store(&source, &next, progress).await?;
+        let cut = self.store(&source, &next, progress).await?;
         let keys = BackupDir::label(&next)?.map_or(0, |label| label.keys);
         if keys < keys_min && !BackupDir::has_shrunk_from(&next, &dir)? {
             let why = format!(
@@ -295,7 +362,16 @@ impl<'a> Run<'a> {
             return Err(unusable(dir.display(), why));
         }
         set::replace(set, &dir).map_err(failed)?;
-        Ok(summary)
+        Ok(cut)
+    }
+}
+
+/// The backups of partitions, if none has failed.
+fn all_made(outcomes: Vec<Result<Cut, String>>) -> Result<Vec<Cut>, CopyError> {
+    let failed = Vec::from_iter(outcomes.iter().filter_map(|it| it.as_ref().err().cloned()));
+    match failed.is_empty() {
+        true => Ok(outcomes.into_iter().flatten().collect()),
+        false => Err(CopyError::Partly(failed)),
     }
 }
 
@@ -309,20 +385,21 @@ pub async fn back_up_all(
     secret: Option<&ClusterSecret>,
     bytes_per_s: usize,
     to: &Path,
-    mut progress: impl FnMut(u64),
+    progress: impl FnMut(u64),
 ) -> Result<Copied, CopyError> {
     refuse_file(to, "--to, or write one file with --to - > FILE")?;
-    let (run, mut received) = (Run::plan(url, secret, bytes_per_s).await?, 0);
-    let progress = &mut |bytes| {
-        received += bytes as u64;
-        progress(received);
+    let run = Run::plan(url, secret, bytes_per_s).await?;
+    let (progress, received) = (RefCell::new(progress), Cell::new(0));
+    let progress = &|bytes| {
+        received.set(received.get() + bytes as u64);
+        progress.borrow_mut()(received.get());
     };
     let is_elsewhere = run.plan.stores.iter().any(|it| it.url.is_some());
     let stores = match Partitioning::new(run.plan.partitions) {
         Some(of) if counter.is_none() && (is_elsewhere || of.only().is_none()) => {
             run.all(to, of, progress).await?
         }
-        _ => vec![run.store(&run.only(counter)?, to, progress).await?],
+        _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };
     Ok(Copied {
         stores,

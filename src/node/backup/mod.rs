@@ -4,6 +4,7 @@
 //! everything in it was recounted.
 
 pub(crate) mod client;
+mod cut;
 pub(crate) mod restore;
 pub(crate) mod set;
 
@@ -56,6 +57,12 @@ impl Copied {
             tenants: each(|it| it.tenants).max().unwrap_or_default(),
             items: each(|it| it.items).sum(),
             sightings: each(|it| it.sightings).sum(),
+            erased: self
+                .stores
+                .iter()
+                .map(|it| it.erased)
+                .max()
+                .unwrap_or_default(),
             bytes: each(|it| it.bytes).sum(),
             received_bytes: each(|it| it.received_bytes).sum(),
         }
@@ -172,5 +179,6 @@ pub(super) fn plan_of(stores: &[(String, Origin)], division: Option<&Division>) 
         service: union(stores.iter().map(|(_, it)| &it.service)),
         division: division.and_then(|it| String::from_utf8(division_to_keep(it)).ok()),
         stores: stores.iter().map(planned).collect(),
+        reopenings: None,
     }
 }

@@ -33,6 +33,8 @@ const INPUT_BYTES: usize = 256 * 1024;
 
 const UNIDENTIFIED: &str = "this is of an earlier release, and does not name its service: check \
                             yourself that it is of the right one";
+const TORN: &str = "the last backup did not end, and a tenant was reopened while it ran. That one \
+                    may have items from before and from after: reopen it, and load it again";
 const IS_USED: &str = "is a data directory already; name an empty one. Keep this one: it may have \
                        acknowledged items that the backup lacks";
 
@@ -143,6 +145,9 @@ fn restore_all(
     copied
         .warnings
         .extend(consistency::different_backups(&pieces));
+    if set::is_torn(from) {
+        copied.warnings.push(TORN.to_owned());
+    }
     copied.service = union(stores.iter().map(|(.., at)| &pieces[*at].origin.service));
     let (owner, mut made) = (Owner::of(data_dir), Made::default());
     made.watch(data_dir);
@@ -361,7 +366,9 @@ fn copy(
     let bytes = files
         .filter_map(|file| Some(file.metadata().ok()?.len()))
         .sum();
+    let erased = from.reader.committed().erased().clone();
     Ok(BackupSummary {
+        erased: (erased.len(), erased.digest()),
         taken_at_ms: label.taken_at_ms,
         counter: label.counter,
         tenants: before.tenants,

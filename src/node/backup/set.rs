@@ -16,6 +16,9 @@ use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{StoreError, make_dir};
 
+/// An empty file, while partitions have to be repeated because of a reopening.
+const TORN: &str = ".torn";
+
 /// Where the backup of another replica is received.
 pub(crate) fn next_dir(dir: &Path) -> PathBuf {
     dir.with_extension("next")
@@ -56,6 +59,21 @@ fn remove(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
+}
+
+/// Whether the partitions may be from before and from after a reopening.
+pub(crate) fn is_torn(set: &Path) -> bool {
+    set.join(TORN).exists()
+}
+
+/// Records that, or that they are not.
+pub(crate) fn set_torn(set: &Path, is_now: bool) -> io::Result<()> {
+    match (is_torn(set), is_now) {
+        (false, true) => drop(File::create(set.join(TORN))?),
+        (true, false) => fs::remove_file(set.join(TORN))?,
+        _ => return Ok(()),
+    }
+    File::open(set)?.sync_all()
 }
 
 /// The number of partitions that the directories in `set` are called after.

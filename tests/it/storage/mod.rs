@@ -10,4 +10,5 @@ pub(crate) mod full_disk;
 pub(crate) mod partitions;
 pub(crate) mod repartition;
 pub(crate) mod taking_back;
+pub(crate) mod torn_backup;
 pub(crate) mod verify;

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
 use super::member::Member;
 use headcount_model::{ErasedTenants, TenantName};
-use headcount_rpc::{ERASED_PAGE_MAX, ErasureRequest, QueryError};
+use headcount_rpc::{QueryError, erased_tenants};
 
 /// The most digests that are remembered. A set whose digest is forgotten is only listed again.
 const DIGESTS_MAX: usize = 1_024;
@@ -30,6 +30,8 @@ pub(crate) struct KnownErased {
     listing: tokio::sync::Mutex<()>,
     /// The names that are being reopened, or whose marks are being completed.
     pub reopening: Mutex<BTreeSet<TenantName>>,
+    /// Grows before a reopening drops its first mark, and after it has dropped its last.
+    pub reopenings: AtomicU64,
 }
 
 impl KnownErased {
@@ -44,6 +46,16 @@ impl KnownErased {
     pub(crate) fn is_certain(&self, name: &str) -> bool {
         let tenants = self.tenants.read();
         tenants.contains(name) && !self.doubtful.lock().contains(name)
+    }
+
+    /// The tenants whose marks are known to be durable.
+    pub(crate) fn certain(&self) -> Arc<ErasedTenants> {
+        let tenants = self.tenants.read();
+        let mut certain = Arc::clone(&tenants);
+        for name in &*self.doubtful.lock() {
+            Arc::make_mut(&mut certain).remove(name);
+        }
+        certain
     }
 
     /// Adds a tenant whose mark may be durable, or may never have been sent.
@@ -99,17 +111,10 @@ impl KnownErased {
             return Ok(());
         }
         let _asked = Asked(member, member.erased_digest.load(Ordering::Relaxed));
-        let (mut listed, mut after) = (ErasedTenants::default(), None);
-        loop {
-            let page = member.replica.erasure(ErasureRequest::List(after)).await?;
-            after = page.tenants.get(ERASED_PAGE_MAX - 1).cloned();
-            listed.extend(page.tenants.iter().cloned());
-            self.add(page.tenants);
-            if after.is_none() {
-                self.note_included(listed.digest());
-                return Ok(());
-            }
-        }
+        let listed = erased_tenants(&*member.replica).await?;
+        self.add(listed.iter().cloned().collect());
+        self.note_included(listed.digest());
+        Ok(())
     }
 }
 

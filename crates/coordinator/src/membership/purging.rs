@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 
 use super::member::Member;
 use super::members::Members;
-use headcount_model::{BatchId, PurgeProgress, TenantName};
-use headcount_rpc::{ColdEpochs, ErasureRequest, QueryError, ReadRequirement};
+use headcount_model::{BatchId, ErasedTenants, PurgeProgress, TenantName};
+use headcount_rpc::{ColdEpochs, ErasureRequest, QueryError, ReadRequirement, erased_tenants};
 
 /// How long a counter may take to list its erased tenants.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +45,18 @@ impl Members {
             }
         }
         digests
+    }
+
+    /// The tenants whose mark any counter lists.
+    pub(crate) async fn marks(&self) -> ErasedTenants {
+        let (members, mut marks) = (self.member_set(), ErasedTenants::default());
+        for member in members.iter() {
+            let listed = tokio::time::timeout(LIST_TIMEOUT, erased_tenants(&*member.replica));
+            if let Ok(Ok(listed)) = listed.await {
+                marks.extend(listed.iter().cloned());
+            }
+        }
+        marks
     }
 
     /// Whether a counter has the mark of a tenant, or does not tell.

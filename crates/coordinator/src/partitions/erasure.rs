@@ -3,7 +3,9 @@
 //! Invariant: an erasure is acknowledged once the log of every partition has its mark. A name is
 //! open again only when no partition has the mark, so no acknowledged item meets a former one.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,6 +22,11 @@ use headcount_rpc::ErasureRequest;
 
 /// How often a reopening checks whether its purge has ended.
 const REOPEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often a coordinator of a cluster looks for erasures that some partition lacks, and its
+/// pause after it has found one: counters that are behind show the marks late.
+const COMPLETION_INTERVAL: Duration = Duration::from_secs(1);
+const COMPLETION_PAUSE: Duration = Duration::from_secs(5);
 
 /// The most marks of one post that completes erasures.
 const MARKS_AT_ONCE: usize = 256;
@@ -114,6 +121,15 @@ impl PartitionedCoordinator {
         self.part(Partition(0)).inner.writer.tells_new
     }
 
+    /// A number that changes with each reopening and each start. Copies of partitions that are made
+    /// while it stays the same have no tenant from before and from after its reopening, unless one
+    /// of them has its mark.
+    #[must_use]
+    pub fn reopenings(&self) -> u64 {
+        let start = self.part(Partition(0)).inner.writer.epoch.0 as u64;
+        start.wrapping_add(self.erased.reopenings.load(Ordering::SeqCst))
+    }
+
     /// Erases a tenant durably. That can be repeated.
     ///
     /// # Errors
@@ -141,26 +157,54 @@ impl PartitionedCoordinator {
         self.write(vec![mark].into()).await
     }
 
-    /// Writes the marks again if a partition may lack one, because an erasure or a reopening was
+    /// Completes erasures for as long as it is polled. In a cluster, a coordinator may die between
+    /// two partitions, and a restored partition may come at any time.
+    pub async fn keep_completing_erasures(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(COMPLETION_INTERVAL).await;
+            if self.erased().is_none() {
+                continue;
+            }
+            let missing = self.missing_marks().await;
+            if let Err(error) = self.write_marks(&missing).await {
+                tracing::warn!(%error, "an erasure holds in some partitions only; trying again");
+            }
+            if !missing.is_empty() {
+                tokio::time::sleep(COMPLETION_PAUSE).await;
+            }
+        }
+    }
+
+    /// Writes the marks again that a partition lacks, because an erasure or a reopening was
     /// interrupted. Such a tenant is refused, and would keep a part of its count.
     ///
     /// # Errors
     /// If the marks are not acknowledged.
     pub async fn complete_erasures(&self) -> Result<(), WriteError> {
+        self.write_marks(&self.missing_marks().await).await
+    }
+
+    /// The erased tenants whose mark no counter of some partition shows.
+    async fn missing_marks(&self) -> ErasedTenants {
+        let mut missing = ErasedTenants::default();
         if !self.several() {
-            return Ok(());
+            return missing;
         }
-        let digests = self
-            .parts
-            .iter()
-            .map(|it| it.inner.members.erased_digests());
-        let digests = join_all(digests).await.concat();
-        let known = self.learn_erased().await;
-        let Some(known) = known.filter(|known| digests.iter().any(|it| *it != known.digest()))
-        else {
-            return Ok(());
-        };
-        for names in Vec::from_iter(known.iter()).chunks(MARKS_AT_ONCE) {
+        let each = Vec::from_iter(self.parts.iter().map(|it| &it.inner.members));
+        let digests = join_all(each.iter().map(|it| it.erased_digests())).await;
+        self.learn_erased().await;
+        let erased = self.erased.certain();
+        for (members, digests) in each.into_iter().zip(digests) {
+            if !digests.is_empty() && !digests.contains(&erased.digest()) {
+                let marks = members.marks().await;
+                missing.extend(erased.iter().filter(|it| !marks.hides(it)).cloned());
+            }
+        }
+        missing
+    }
+
+    async fn write_marks(&self, tenants: &ErasedTenants) -> Result<(), WriteError> {
+        for names in Vec::from_iter(tenants.iter()).chunks(MARKS_AT_ONCE) {
             // With its turn, a name cannot be reopened between the check and its mark.
             let turns = Vec::from_iter(names.iter().filter_map(|it| Turn::take(&self.erased, it)));
             let erased = turns.iter().filter(|turn| self.is_erased(turn.1.as_str()));
@@ -186,6 +230,8 @@ impl PartitionedCoordinator {
         }
         // A crash may have left the mark in some partitions only.
         self.write_mark(tenant).await?;
+        // Now every partition has the mark, and none has dropped it.
+        self.erased.reopenings.fetch_add(1, Ordering::SeqCst);
         let (mut request, mut problem) = (ErasureRequest::Reopen(tenant.clone()), None);
         loop {
             let counters = self.ask_all(&request).await;
@@ -207,6 +253,7 @@ impl PartitionedCoordinator {
                 return Err(EraseError::Purge(why));
             }
         }
+        self.erased.reopenings.fetch_add(1, Ordering::SeqCst);
         self.erased.remove(tenant).await;
         Ok(true)
     }

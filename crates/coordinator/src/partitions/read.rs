@@ -1,15 +1,21 @@
 //! Reads from several partitions.
 //!
-//! Invariant: an answer is exact only if that of each partition that it concerns is.
+//! Invariant: an answer is exact only if that of each partition that it concerns is, and it shows
+//! nothing of a tenant that is known to be erased: that would be a part of its count.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use tokio::time::Instant;
 
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{Growth, Partition, Partitioning, TenantGrowth, TenantName};
 use headcount_rpc::{Answers, ContainsQuery, CountsQuery, ListQuery, Replica, Scanned, UsageQuery};
+
+/// The pause before a read is repeated whose answer had a tenant that is erased in part.
+const ERASURE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A query that can be divided among partitions.
 pub trait Divide: Combine {
@@ -21,6 +27,11 @@ pub trait Divide: Combine {
     /// Combines the answers of the partitions that it concerns.
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output;
 
+    /// Whether an answer counts anything for one of the tenants that are `meant`.
+    fn counts_any(&self, _answer: &Self::Output, _meant: impl Fn(&TenantName) -> bool) -> bool {
+        false
+    }
+
     /// The query, if it is one for counts, and the answer to it as its own.
     fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Self::Output>)> {
         None
@@ -30,6 +41,11 @@ pub trait Divide: Combine {
 type FromCounts<T> = fn(Vec<u64>) -> T;
 
 impl Divide for CountsQuery {
+    fn counts_any(&self, counts: &Vec<u64>, meant: impl Fn(&TenantName) -> bool) -> bool {
+        let mut each = self.0.iter().zip(counts);
+        each.any(|(tenant, count)| *count > 0 && meant(tenant))
+    }
+
     fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Vec<u64>>)> {
         Some((self, std::convert::identity))
     }
@@ -46,6 +62,10 @@ impl Divide for CountsQuery {
 }
 
 impl Divide for ContainsQuery {
+    fn counts_any(&self, is_counted: &bool, meant: impl Fn(&TenantName) -> bool) -> bool {
+        *is_counted && meant(&self.tenant)
+    }
+
     fn concerns(&self, partitioning: Partitioning, partition: Partition) -> bool {
         partitioning.of_tenant(self.tenant.as_str()).of(&self.hash) == partition
     }
@@ -56,6 +76,14 @@ impl Divide for ContainsQuery {
 }
 
 impl Divide for UsageQuery {
+    fn counts_any(&self, scanned: &Scanned, meant: impl Fn(&TenantName) -> bool) -> bool {
+        let Scanned::Usage(each) = scanned else {
+            return false;
+        };
+        let mut each = self.tenants().iter().zip(each);
+        each.any(|(tenant, usage)| usage.total > 0 && meant(tenant))
+    }
+
     fn sum(&self, answers: Vec<Scanned>) -> Scanned {
         let add = |sum, part| match (sum, part) {
             (Scanned::Usage(mut sums), Scanned::Usage(each)) => {
@@ -70,6 +98,10 @@ impl Divide for UsageQuery {
 }
 
 impl Divide for ListQuery {
+    fn counts_any(&self, (page, _): &Self::Output, meant: impl Fn(&TenantName) -> bool) -> bool {
+        page.iter().any(|(tenant, _)| meant(tenant))
+    }
+
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output {
         // A truncated page shows nothing about names after its last one.
         let truncated = answers.iter().filter(|(_, more)| *more);
@@ -123,7 +155,38 @@ impl PartitionedCoordinator {
         read
     }
 
+    /// Reads until no erasure that is on its way to some partitions shows in the answer.
     async fn read_several<Q: Divide>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+    ) -> Result<Read<Q::Output>, ReadError>
+    where
+        dyn Replica: Answers<Q>,
+    {
+        let deadline = Instant::now() + options.timeout;
+        let mut read = self.read_once(query, options).await?;
+        let is_erased = |tenant: &TenantName| self.is_erased(tenant.as_str());
+        while read.exact && self.erased().is_some() && query.counts_any(&read.value, is_erased) {
+            if Instant::now() + ERASURE_PAUSE >= deadline {
+                if options.consistency == Consistency::Strong {
+                    return Err(ReadError::NotCovered);
+                }
+                read.exact = false;
+                break;
+            }
+            tokio::time::sleep(ERASURE_PAUSE).await;
+            let rest = ReadOptions {
+                timeout: deadline.saturating_duration_since(Instant::now()),
+                ..options.clone()
+            };
+            // Boxed, because it is rare.
+            read = Box::pin(self.read_once(query, &rest)).await?;
+        }
+        Ok(read)
+    }
+
+    async fn read_once<Q: Divide>(
         &self,
         query: &Q,
         options: &ReadOptions,

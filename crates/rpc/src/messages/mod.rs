@@ -141,6 +141,9 @@ pub struct BackupPlan {
     pub division: Option<String>,
     /// The stores.
     pub stores: Vec<PlannedStore>,
+    /// Of a service that runs alone, a number that changes with each reopening and each start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reopenings: Option<u64>,
 }
 
 /// A store that can be backed up.

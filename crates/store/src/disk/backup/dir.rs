@@ -238,7 +238,9 @@ pub(super) fn check(
     if !reader.committed().complete() {
         return Err(BackupError::NotComplete);
     }
+    let erased = Arc::clone(reader.committed().erased());
     Ok(BackupSummary {
+        erased: (erased.len(), erased.digest()),
         taken_at_ms: index.taken_at_ms,
         counter: index.identity.counter.clone(),
         tenants: found.tenants,

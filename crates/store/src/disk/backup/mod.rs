@@ -122,6 +122,8 @@ pub struct BackupSummary {
     pub items: u64,
     /// Sightings, which are not items.
     pub sightings: u64,
+    /// The number of its erased tenants, and their digest.
+    pub erased: (usize, u64),
     /// Bytes of its files.
     pub bytes: u64,
     /// Bytes of those files that were received for it.
