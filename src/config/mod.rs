@@ -144,7 +144,7 @@ pub struct CounterArgs {
     #[command(flatten)]
     pub division: DivisionArgs,
     /// Use this data directory as the cluster's history (from serve, or from before a broker
-    /// replacement).
+    /// replacement), or merge a backup that is refused without it.
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub adopt: bool,

@@ -8,8 +8,10 @@ mod coordinator;
 mod counter;
 pub mod partitions;
 mod remotes;
+mod unadmitted;
 
 pub use coordinator::{CoordinatorNode, CoordinatorSettings};
 pub use counter::{CounterNode, CounterSettings};
 pub use partitions::PartitionMove;
 pub use remotes::Connect;
+pub use unadmitted::Unadmitted;

@@ -56,7 +56,7 @@ impl Remotes {
             .values()
             .map(|sighting| &*sighting.announcement)
             .filter(|node| node.role == Role::Counter && !node.is_unmet)
-            .filter(|node| !node.services.iter().any(|claim| claim.arriving))
+            .filter(|node| !node.is_arriving())
             .map(|node| (node.name.as_str(), node))
             .collect();
         known.retain(|name, _| {

@@ -14,7 +14,7 @@
 //! | `discovery` | [`Presence`]: sending, receiving and verifying announcements |
 //! | `consume` | [`AmqpDeliveries`] and the startup protocol of a counter |
 //! | `publish` | [`AmqpLog`] |
-//! | `admin` | operations that only an operator starts |
+//! | `admin` | operations that an operator starts, or a retirement or a restore |
 //! | `management` | a client of RabbitMQ's management API |
 
 mod admin;
@@ -35,6 +35,7 @@ pub use admin::operator::{
 };
 pub use admin::remake::{QueueFault, remake_queue};
 pub use admin::seal::{SealOptions, seal_cluster};
+pub use admin::survey::survey_counters;
 pub use broker::connection::SMALL_FRAME_BYTES;
 pub use consume::consumer::AmqpDeliveries;
 pub use consume::session::ConsumerStatus;
@@ -43,8 +44,8 @@ pub use discovery::scheme_watch::{
     Heard, announce_division, division_to_keep, hear_divisions, kept_division,
 };
 pub use options::{
-    AccessSource, AmqpOptions, AmqpUrl, AmqpUrlError, BrokerAccess, BrokerHealth, Layout,
-    NamedCounters, PlacedReplica, QueueType,
+    AccessSource, AmqpOptions, AmqpUrl, AmqpUrlError, BrokerAccess, BrokerHealth, HistoryCheck,
+    HistoryVerdict, Layout, NamedCounters, PlacedReplica, QueueType,
 };
 pub use peers::{
     AcrossPartitions, Announcement, ConflictDetector, Nodes, Role, ServiceClaim, Sighting,

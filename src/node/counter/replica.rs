@@ -17,17 +17,17 @@ use crate::node::data_dir::stores::{
     RunningCounter, copy_files, is_data_dir, open_store, run_counter,
 };
 use crate::node::system::{barrier_epochs, new_life};
-use headcount_cluster::partitions::{OwnReplica, Tenure};
-use headcount_cluster::{Connect, CounterNode, CounterSettings};
+use headcount_cluster::partitions::{Arrivals, Arriving, OwnReplica, Tenure};
+use headcount_cluster::{Connect, CounterNode, CounterSettings, Unadmitted};
 use headcount_counter::{CounterControl, CounterError, Handover};
 use headcount_http::BackupStore;
 use headcount_log_amqp::{AmqpOptions, Announcement, Presence, Role};
 use headcount_model::{Origin, Partitioning};
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
-use headcount_store::Store;
 use headcount_store::data_dir::ExpectedOwner;
 use headcount_store::disk::{DiskReader, DiskStore};
+use headcount_store::{Store, StoreReader};
 
 /// What the replicas of a node have in common.
 pub(crate) struct Surroundings {
@@ -57,12 +57,12 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Starts the counter of a replica. `amqp` is of its partition.
+    /// Starts the counter of a replica. `arrivals` judges it if it is restored.
     pub(crate) fn start(
         config: &CounterArgs,
         own: &OwnReplica<'_>,
         store: DiskStore,
-        mut amqp: AmqpOptions,
+        arrivals: &Arc<Arrivals>,
         surroundings: &Surroundings,
     ) -> Result<Self, NodeError> {
         let (reader, url) = (store.reader(), surroundings.url.clone());
@@ -73,7 +73,16 @@ impl Replica {
         };
         let (learned, origin) = watch::channel(settle_replica(&own.dir, &reader)?);
         let keeping = keep_changes(reader.clone(), origin.clone());
-        amqp.origin = Some(learned);
+        let amqp = AmqpOptions {
+            origin: Some(learned),
+            history_check: Some(arrivals.check()),
+            ..own.amqp(&surroundings.amqp)
+        };
+        // A store that was admitted has a generation.
+        let arriving = origin
+            .borrow()
+            .restored
+            .filter(|_| reader.generation().is_none());
         let node = CounterNode::start(CounterSettings {
             amqp,
             name: own.name.clone(),
@@ -88,13 +97,23 @@ impl Replica {
             is_part: own.part.is_one_of_several(),
             source: Arc::new(node.backups(copy_files(reader.clone()))),
         };
+        if let Some(restored) = arriving.filter(|_| !adopts(config, own)) {
+            arrivals.add(Arriving {
+                part: own.part.number(),
+                taken_at_ms: restored.taken_at_ms,
+                counter: Arc::new(node.counter.clone()),
+            });
+        }
         Ok(Self {
+            counter: match arriving {
+                Some(_) => Arc::new(Unadmitted::new(node.counter.clone(), reader.clone())),
+                None => Arc::new(node.counter.clone()),
+            },
             backups,
             dir: own.dir.clone(),
             reader,
             origin,
             handover: node.handover(),
-            counter: Arc::new(node.counter),
             control: node.control,
             task: run_counter(&surroundings.amqp.supervisor, node.task, keeping),
             conflicts: Some(node.conflicts),

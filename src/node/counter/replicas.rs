@@ -21,7 +21,7 @@ use crate::node::data_dir::replica_dirs::own_replicas;
 use crate::node::data_dir::{consistency, origins, stored_scheme};
 use crate::node::reload::scheme_watch::Changes;
 use headcount_cluster::partitions::{
-    ClusterPart, FormerReplica, OwnReplica, Parts, Retirements, Tenure, partitions,
+    Arrivals, ClusterPart, FormerReplica, OwnReplica, Parts, Retirements, Tenure, partitions,
 };
 use headcount_counter::CounterError;
 use headcount_http::{BackupStores, ServedCounters};
@@ -37,6 +37,7 @@ pub(crate) struct Replicas<'c> {
     /// The partitions by the present settings.
     parts: watch::Sender<Parts>,
     present: Vec<Replica>,
+    arrivals: Arc<Arrivals>,
     former: Retirements<Replica>,
     /// The number of stores among which the memory was shared last.
     sharing: usize,
@@ -53,10 +54,13 @@ pub(crate) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
 impl<'c> Replicas<'c> {
     /// A node without replicas.
     pub(crate) fn new(config: &'c CounterArgs, surroundings: Surroundings) -> Self {
+        let parts = watch::Sender::new(Parts::default());
+        let (amqp, connect) = (surroundings.amqp.clone(), Arc::clone(&surroundings.connect));
         Self {
             config,
+            arrivals: Arrivals::new(amqp, parts.subscribe(), connect),
             surroundings,
-            parts: watch::Sender::new(Parts::default()),
+            parts,
             present: Vec::new(),
             former: Retirements::default(),
             sharing: 0,
@@ -122,8 +126,8 @@ impl<'c> Replicas<'c> {
     }
 
     fn run(&mut self, own: &OwnReplica<'_>, store: DiskStore) -> Result<(), NodeError> {
-        let amqp = own.amqp(&self.surroundings.amqp);
-        let mut replica = Replica::start(self.config, own, store, amqp, &self.surroundings)?;
+        let mut replica =
+            Replica::start(self.config, own, store, &self.arrivals, &self.surroundings)?;
         self.conflicts.extend(replica.conflicts.take());
         self.keep(replica, own);
         Ok(())

@@ -4,11 +4,13 @@
 
 mod credentials;
 mod health;
+mod history_check;
 mod layout;
 mod url;
 
 pub use credentials::{AccessSource, BrokerAccess};
 pub use health::BrokerHealth;
+pub use history_check::{HistoryCheck, HistoryVerdict};
 pub use layout::{Layout, NamedCounters, PlacedReplica};
 pub use url::{AmqpUrl, AmqpUrlError};
 
@@ -85,6 +87,8 @@ pub struct AmqpOptions {
     /// What the store of a counter is part of. Its service changes as the counter hears others; the
     /// owner of the store keeps that.
     pub origin: Option<tokio::sync::watch::Sender<Origin>>,
+    /// Asked before the history of a restored counter joins the cluster.
+    pub history_check: Option<HistoryCheck>,
     /// Shared by the copies of these options for the partitions of one node.
     pub across_partitions: AcrossPartitions,
     /// Records the errors of the broker's operations.
@@ -139,6 +143,7 @@ impl AmqpOptions {
             witnesses: Witnesses::default(),
             presence_interval: Duration::from_secs(1),
             origin: None,
+            history_check: None,
             across_partitions: AcrossPartitions::default(),
             health: BrokerHealth::default(),
             supervisor: Supervisor::default(),

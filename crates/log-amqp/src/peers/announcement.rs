@@ -113,6 +113,14 @@ pub struct Announcement {
     pub is_unmet: bool,
 }
 
+impl Announcement {
+    /// Whether it is a counter with restored history that is not admitted yet.
+    #[must_use]
+    pub fn is_arriving(&self) -> bool {
+        self.role == Role::Counter && self.services.iter().any(|claim| claim.arriving)
+    }
+}
+
 /// What a counter announces about its service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]

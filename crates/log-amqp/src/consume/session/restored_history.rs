@@ -18,6 +18,7 @@ use crate::broker::{Broker, BrokerError, Dialer, Marker, Names, timed};
 use crate::consume::peer_wait;
 use crate::consume::startup::Facts;
 use crate::identity::generation_queue;
+use crate::options::{HistoryCheck, HistoryVerdict};
 use crate::peers::ServiceClaim;
 use crate::peers::service::{
     Relation, claims, has_complete, has_heard_cluster, other_backups, relate,
@@ -132,6 +133,9 @@ impl ConsumerSession {
         if let Some(why) = refusal(own, &relation, may_join) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
+        if !is_forced {
+            self.refuse_harm(broker).await?;
+        }
         let lacks_history = match relation {
             Relation::Precedes => true,
             // A backup without a service may be this cluster's own, for one lost partition.
@@ -152,6 +156,30 @@ impl ConsumerSession {
             );
         }
         Ok(true)
+    }
+
+    /// Refuses history that would take items away, or bring back what was reopened.
+    async fn refuse_harm(&self, broker: &mut Broker) -> Result<(), End> {
+        let Some(HistoryCheck(check)) = &self.options.history_check else {
+            return Ok(());
+        };
+        match check().await {
+            HistoryVerdict::Harmless => Ok(()),
+            HistoryVerdict::Unknown(why) => Err(BrokerError::undone(format!(
+                "this restored counter waits for its cluster, to check what the backup would \
+                 change: {why}. Start the other nodes, or this one with --adopt to skip the check"
+            ))
+            .into()),
+            HistoryVerdict::Harmful(what) => {
+                let why = format!(
+                    "counter {}: its backup would {what}. Nothing was merged. While a peer is \
+                     complete, an empty data directory is enough. If these changes are right, \
+                     start with --adopt: they can't be undone",
+                    self.name
+                );
+                Err(refused(broker, why).await)
+            }
+        }
     }
 }
 

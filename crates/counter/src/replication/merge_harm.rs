@@ -1,0 +1,373 @@
+//! What a merge with restored history would take from a counter, or bring back to it.
+//!
+//! Invariant: it only reads, and memory is bounded. A merge is a union, but voids and marks hide
+//! keys, and a reopening is the one change that a union undoes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+
+use futures_util::StreamExt;
+
+use super::anti_entropy::AntiEntropyOptions;
+use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
+use headcount_model::{
+    ErasedTenants, GroupKind, GroupName, ItemHash, Partition, Position, RESTORED_EPOCH, TenantName,
+};
+use headcount_rpc::{Peer, QueryError, SnapshotStream};
+
+/// The most tenants that are named for one kind of harm.
+const NAMED_MAX: usize = 10;
+
+/// The most voids that are looked for among the ids of a counter; each takes 40 bytes.
+const VOIDS_MAX: usize = 1_000_000;
+
+/// A kind of harm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Harm {
+    /// A mark erases items.
+    Erases,
+    /// Voids take items back.
+    Voids,
+    /// So many voids that they were not compared.
+    MayVoid,
+    /// Items from before a reopening count again.
+    RevivesItems,
+    /// The same for events.
+    RevivesEvents,
+}
+
+/// How many keys of which tenants each kind of harm concerns. As text, what the merge "would" do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MergeHarm(BTreeMap<Harm, Tally>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Tally {
+    named: BTreeMap<TenantName, u64>,
+    others: u64,
+}
+
+impl MergeHarm {
+    /// Whether the merge only adds what is new.
+    #[must_use]
+    pub fn is_none(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes a harm to so many keys of a tenant.
+    pub fn add(&mut self, harm: Harm, tenant: TenantName, keys: u64) {
+        let tally = self.0.entry(harm).or_default();
+        match tally.named.len() < NAMED_MAX || tally.named.contains_key(&tenant) {
+            true => *tally.named.entry(tenant).or_default() += keys,
+            false => tally.others += keys,
+        }
+    }
+
+    /// Adds the harm to another partition.
+    pub fn add_all(&mut self, other: Self) {
+        for (harm, Tally { named, others }) in other.0 {
+            named
+                .into_iter()
+                .for_each(|(tenant, keys)| self.add(harm, tenant, keys));
+            self.0.entry(harm).or_default().others += others;
+        }
+    }
+
+    /// Compares the snapshots of a `restored` store and of a `live` one of its partition. What the
+    /// marks would erase is left to the caller, because that may be in any partition.
+    ///
+    /// # Errors
+    /// A snapshot fails.
+    pub async fn of(restored: &dyn Peer, live: &dyn Peer) -> Result<Self, QueryError> {
+        let (ours, mut own) = Keys::open(restored).await?;
+        let (theirs, mut live) = Keys::open(live).await?;
+        // Only a service that runs alone reopens, so the cluster must have come from one.
+        let was_alone = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
+        match was_alone && theirs.covers(&ours.requirement(), Partition(0)) {
+            true => Self::of_the_past(&mut own, &mut live).await,
+            false => Self::of_voids(&mut own, &mut live).await,
+        }
+    }
+
+    /// The counter has applied every batch of the history. So each key that it lacks, and does not
+    /// hide, has gone by a reopening.
+    async fn of_the_past(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
+        let mut found = Self::default();
+        while let Some((group, hashes)) = own.next().await? {
+            let gone = live.lacking(&group, hashes).await?.len() as u64;
+            let (harm, keys) = match group.kind() {
+                GroupKind::Mark => (Harm::Erases, 0),
+                GroupKind::Voids => (Harm::Voids, gone),
+                GroupKind::Sightings => (Harm::RevivesEvents, gone),
+                GroupKind::Ids => (Harm::RevivesItems, gone),
+            };
+            if gone > 0 && !live.erased.contains(group.tenant().as_str()) {
+                found.add(harm, group.tenant().into(), keys);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The ids of the counter that only the history has voided.
+    async fn of_voids(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
+        let (mut found, mut new) = (Self::default(), Vec::new());
+        while let Some((group, hashes)) = own.next().await? {
+            match group.kind() {
+                GroupKind::Mark => continue,
+                GroupKind::Voids => {}
+                GroupKind::Sightings | GroupKind::Ids => break,
+            }
+            let (tenant, lacking) = (group.tenant(), live.lacking(&group, hashes).await?);
+            if new.len() + lacking.len() > VOIDS_MAX {
+                found.add(Harm::MayVoid, tenant.into(), lacking.len() as u64);
+            } else {
+                new.extend(lacking.into_iter().map(|it| (GroupName::from(tenant), it)));
+            }
+        }
+        for of_tenant in new.chunk_by(|one, next| one.0 == next.0) {
+            let (ids, hashes) = (&of_tenant[0].0, of_tenant.iter().map(|it| it.1).collect());
+            let counted = of_tenant.len() - live.lacking(ids, hashes).await?.len();
+            if counted > 0 {
+                found.add(Harm::Voids, ids.tenant().into(), counted as u64);
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl fmt::Display for MergeHarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sentences = self.0.iter().map(|(harm, tally)| {
+            let (verb, unit) = match harm {
+                Harm::Erases => ("erase for good", "items"),
+                Harm::Voids => ("void", "items"),
+                Harm::MayVoid => ("void, if they count,", "more items"),
+                Harm::RevivesItems => ("bring back from before a reopening", "items"),
+                Harm::RevivesEvents => ("bring back from before a reopening", "events"),
+            };
+            let named = tally.named.iter();
+            let named = named.map(|(it, keys)| format!("{keys} {unit} of {:?}", it.as_str()));
+            let others = (tally.others > 0).then(|| format!("{} of other tenants", tally.others));
+            format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
+        });
+        f.write_str(&Vec::from_iter(sentences).join("; "))
+    }
+}
+
+/// The keys of a snapshot, ascending.
+struct Keys {
+    stream: SnapshotStream,
+    decoder: SnapshotDecoder,
+    /// The keys that were read and not yet passed.
+    rest: Option<(GroupName, VecDeque<ItemHash>)>,
+    /// The marks so far. They come first.
+    erased: ErasedTenants,
+    has_ended: bool,
+}
+
+fn broken(error: SnapshotError) -> QueryError {
+    QueryError::Unreachable(error.to_string())
+}
+
+impl Keys {
+    async fn open(peer: &dyn Peer) -> Result<(Position, Self), QueryError> {
+        let mut keys = Self {
+            stream: peer.snapshot().await?,
+            decoder: SnapshotDecoder::default(),
+            rest: None,
+            erased: ErasedTenants::default(),
+            has_ended: false,
+        };
+        match keys.part().await? {
+            Part::Head { position, .. } => Ok((position, keys)),
+            _ => Err(broken(SnapshotError::Malformed("it has no head"))),
+        }
+    }
+
+    async fn part(&mut self) -> Result<Part, QueryError> {
+        loop {
+            if let Some(part) = self.decoder.next().map_err(broken)? {
+                return Ok(part);
+            }
+            let idle = AntiEntropyOptions::default().snapshot_idle_timeout;
+            let bytes = tokio::time::timeout(idle, self.stream.next()).await;
+            let bytes = bytes
+                .ok()
+                .flatten()
+                .ok_or(broken(SnapshotError::Truncated))?;
+            self.decoder.push(&bytes?).map_err(broken)?;
+        }
+    }
+
+    /// The next keys of one group.
+    async fn next(&mut self) -> Result<Option<(GroupName, VecDeque<ItemHash>)>, QueryError> {
+        if self.rest.is_some() || self.has_ended {
+            return Ok(self.rest.take());
+        }
+        let Part::Keys { tenant, hashes } = self.part().await? else {
+            self.has_ended = true;
+            return Ok(None);
+        };
+        self.erased.extend(tenant.erased());
+        Ok(Some((tenant, hashes.into())))
+    }
+
+    /// Those of `hashes` that `group` does not have. Each call must ask for later keys.
+    async fn lacking(
+        &mut self,
+        group: &GroupName,
+        mut hashes: VecDeque<ItemHash>,
+    ) -> Result<Vec<ItemHash>, QueryError> {
+        let mut lacking = Vec::new();
+        while let Some((own, mut held)) = self.next().await? {
+            if own < *group {
+                continue;
+            }
+            while own == *group
+                && let (Some(hash), Some(has)) = (hashes.front().copied(), held.front().copied())
+            {
+                if has <= hash {
+                    held.pop_front();
+                }
+                if has >= hash {
+                    lacking.extend(hashes.pop_front().filter(|_| has != hash));
+                }
+            }
+            if !held.is_empty() {
+                self.rest = Some((own, held));
+                break;
+            }
+        }
+        lacking.extend(hashes);
+        Ok(lacking)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::ops::Range;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::CounterTask;
+    use headcount_model::{BatchId, Epoch, Partitioning, Quarter, TenantItems};
+    use headcount_store::memory::MemoryStore;
+    use headcount_store::{Store, StoreShape};
+
+    fn name(text: &str) -> TenantName {
+        TenantName::new(text).expect("valid")
+    }
+
+    fn keys(tenant: GroupName, ids: impl IntoIterator<Item = u32>) -> TenantItems {
+        let hashes = ids.into_iter().map(|id| ItemHash::of_id(&id.to_string()));
+        TenantItems {
+            tenant,
+            hashes: hashes.collect(),
+        }
+    }
+
+    fn ids(tenant: &str, range: Range<u32>) -> TenantItems {
+        keys(name(tenant).into(), range)
+    }
+
+    fn mark(tenant: &str) -> TenantItems {
+        TenantItems::mark(&name(tenant), Partitioning::SINGLE)
+    }
+
+    /// A counter with these keys, and with the first batch of each of these epochs.
+    fn counter(epochs: &[Epoch], items: &[TenantItems]) -> impl Peer + use<> {
+        let partitioning = Partitioning::SINGLE;
+        let (mut store, partition) = (MemoryStore::new(StoreShape { partitioning }), Partition(0));
+        store.insert_all(partition, items, None).expect("inserted");
+        for &epoch in epochs {
+            let id = BatchId {
+                partition,
+                epoch,
+                sequence: 1,
+            };
+            store.record(id, 0);
+        }
+        store.commit().expect("commits");
+        CounterTask::new("c".into(), 1, store, headcount_log::local().1).1
+    }
+
+    async fn harm(restored: &impl Peer, live: &impl Peer) -> String {
+        let harm = MergeHarm::of(restored, live).await;
+        harm.expect("both are read").to_string()
+    }
+
+    #[tokio::test]
+    async fn keys_that_a_successor_lacks_and_does_not_hide_are_from_before_a_reopening() {
+        let events = |range| keys(name("dated").sightings(Quarter::FIRST), range);
+        let before = [
+            mark("back"),
+            ids("dated", 0..9),
+            events(0..9),
+            ids("gone", 0..7),
+            ids("kept", 0..20_000),
+            ids("wrong", 0..30_000),
+        ];
+        let after = [
+            mark("gone"),
+            ids("dated", 0..9),
+            events(0..5),
+            ids("kept", 0..25_000),
+            ids("wrong", 29_000..31_000),
+        ];
+        let (old, epochs) = (counter(&[Epoch(1)], &before), [RESTORED_EPOCH, Epoch(1)]);
+        assert_eq!(
+            harm(&old, &counter(&epochs, &after)).await,
+            "erase for good 0 items of \"back\"; bring back from before a reopening 29000 items \
+             of \"wrong\"; bring back from before a reopening 4 events of \"dated\""
+        );
+        assert_eq!(harm(&old, &counter(&epochs, &before)).await, "");
+        // One lacks a batch of the history, and the other has never run alone.
+        for epochs in [[RESTORED_EPOCH], [Epoch(1)]] {
+            assert_eq!(harm(&old, &counter(&epochs, &after)).await, "");
+        }
+    }
+
+    #[test]
+    fn the_text_names_only_some_tenants_and_escapes_them() {
+        let mut harm = MergeHarm::default();
+        for number in 0..NAMED_MAX + 2 {
+            harm.add(Harm::Voids, name(&format!("\u{202e}{number}")), 2);
+        }
+        harm.add_all(harm.clone());
+        let text = harm.to_string();
+        assert!(
+            text.starts_with(r#"void 4 items of "\u{202e}0", "#),
+            "{text}"
+        );
+        assert!(text.ends_with(", 8 of other tenants"), "{text}");
+    }
+
+    type Ids = BTreeSet<u32>;
+
+    fn tenant() -> impl Strategy<Value = [Ids; 3]> {
+        [(); 3].map(|()| prop::collection::btree_set(0..12_u32, 0..8))
+    }
+
+    proptest! {
+        #[test]
+        fn voids_harm_exactly_the_ids_that_count(tenants in [tenant(), tenant(), tenant()]) {
+            let (mut own, mut live, mut expected) = (Vec::new(), Vec::new(), MergeHarm::default());
+            let names = ["a", "ab", "b"].map(name);
+            for (tenant, [voids, posted, voided]) in names.into_iter().zip(tenants) {
+                let counted = &(&voids & &posted) - &voided;
+                if !counted.is_empty() {
+                    expected.add(Harm::Voids, tenant.clone(), counted.len() as u64);
+                }
+                let (of_voids, of_ids) = (tenant.voids(), GroupName::from(tenant));
+                own.extend([&of_voids, &of_ids].map(|it| keys(it.clone(), voids.clone())));
+                live.extend([keys(of_ids, &posted | &voided), keys(of_voids, voided)]);
+            }
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            let found = runtime.expect("a runtime").block_on(async {
+                harm(&counter(&[Epoch(1)], &own), &counter(&[], &live)).await
+            });
+            prop_assert_eq!(found, expected.to_string());
+        }
+    }
+}

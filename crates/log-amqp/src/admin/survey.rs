@@ -1,0 +1,66 @@
+//! The counters of a partition, for a node that need not hold it.
+//!
+//! Invariant: silence is not taken for emptiness. The result has a complete counter, or every named
+//! one that has ever consumed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::time::{sleep, timeout};
+
+use super::operator::{OperatorError, connect};
+use crate::broker::{Broker, Marker};
+use crate::discovery::presence::{LISTEN_INTERVALS, Presence};
+use crate::options::AmqpOptions;
+use crate::peers::{Announcement, Role};
+use headcount_model::CounterName;
+
+/// The announcements of the counters that run.
+///
+/// # Errors
+/// [`OperatorError::Refused`] if a silent counter may have items that these lack.
+pub async fn survey_counters(
+    options: AmqpOptions,
+) -> Result<Vec<Arc<Announcement>>, OperatorError> {
+    let options = Arc::new(options);
+    let presence = Presence::listen_only(Arc::clone(&options));
+    let listening = timeout(options.connect_timeout, presence.listening()).await;
+    listening.map_err(|_| OperatorError::Broker("no announcements are received".to_owned()))?;
+    sleep(options.presence_interval * LISTEN_INTERVALS).await;
+    let nodes = Arc::clone(&presence.nodes().borrow());
+    let heard = nodes.values().map(|it| Arc::clone(&it.announcement));
+    let (counters, others): (Vec<_>, Vec<_>) = heard.partition(|it| it.role == Role::Counter);
+    if counters.iter().any(|it| it.complete && !it.is_arriving()) {
+        return Ok(counters);
+    }
+    let placed = options.layout.iter().flat_map(|it| it.replicas_now.iter());
+    let placed = placed.filter(|it| it.prefix == options.prefix);
+    let named = others.iter().flat_map(|it| &it.named);
+    let mut silent = BTreeSet::from_iter(named.filter_map(|name| CounterName::new(name)));
+    silent.extend(placed.map(|it| it.name.clone()));
+    if silent.is_empty() {
+        let why = "no coordinator tells which counters there are";
+        return Err(OperatorError::Refused(why.to_owned()));
+    }
+    silent.retain(|name| counters.iter().all(|it| it.name != name.as_str()));
+    if !silent.is_empty() {
+        let (link, mut broker) = connect(&options, "survey").await?;
+        let checked = refuse_started(&mut broker, silent).await;
+        link.close().await;
+        checked?;
+    }
+    Ok(counters)
+}
+
+async fn refuse_started(
+    broker: &mut Broker,
+    silent: BTreeSet<CounterName>,
+) -> Result<(), OperatorError> {
+    for name in silent {
+        if broker.has(&Marker::Started(name.clone())).await? {
+            let why = format!("counter {name} has run before, and is not heard");
+            return Err(OperatorError::Refused(why));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! Restores that meet voids, erasures and reopenings.
+//!
+//! Invariant: without `--adopt`, a restored counter takes no live item away and brings back no
+//! former life of a tenant. No exact answer has a part of an erased tenant.
+
+use std::path::Path;
+
+use reqwest::Method;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, Setup};
+use crate::node::{ApiResponse, Node, items, run};
+use crate::wait;
+
+const STRONG: &str = "consistency=strong";
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+fn succeeds(args: &[&str]) {
+    let ran = run(args);
+    assert!(ran.status.success(), "{args:?}: {}", ran.stderr);
+}
+
+fn backup(url: &str, flags: &[&str]) -> TempDir {
+    let dir = TempDir::new().expect("a directory");
+    succeeds(&[&["backup", "--url", url, "--to", text(dir.path())], flags].concat());
+    dir
+}
+
+fn erase(url: &str, words: &[&str]) {
+    succeeds(&[&["erase", "--yes", "--url", url], words].concat());
+}
+
+async fn void(url: &str, http: &reqwest::Client, voids: &Value) {
+    let request = http.request(Method::POST, format!("{url}/voids"));
+    let answer = ApiResponse::of(request.json(voids)).await;
+    assert_eq!(answer.status, 200, "{}", answer.text);
+}
+
+/// Makes the directory of a counter, in a cluster of `counters` with two replicas.
+fn restore(cluster: &Cluster, from: &Path, name: &str, counters: &str) {
+    let dir = cluster.data_dir(name);
+    let args = ["restore", "--from", text(from), "--data-dir", text(&dir)];
+    let flags = ["--name", name, "--counters", counters, "--replicas", "2"];
+    succeeds(&[&args[..], &flags].concat());
+}
+
+/// Waits for the end of a counter, whose log must have all of `parts`.
+#[track_caller]
+fn is_refused(cluster: &mut Cluster, name: &str, parts: &[&str]) {
+    let process = &mut cluster.counter(name).process;
+    assert_eq!(process.wait().code(), Some(1));
+    let log = process.log().replace("\\\"", "\"");
+    for part in parts.iter().chain(&["Nothing was merged", "--adopt"]) {
+        assert!(log.contains(part), "{part}: {}", process.log_tail());
+    }
+}
+
+fn pair() -> Setup {
+    Setup::new().counters(&["c1", "c2"]).partitions(2, 2)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_before_a_reopening_is_refused() {
+    let mut node = Node::start(&["--partitions", "2"]);
+    node.post(&items("wrong", 5_000, 500)).await;
+    let without_marks = backup(node.url(), &[]);
+    erase(node.url(), &["back"]);
+    let with_mark = backup(node.url(), &[]);
+    erase(node.url(), &["wrong", "back", "--reopen"]);
+    for tenant in ["wrong", "back"] {
+        node.post(&items(tenant, 0, 100)).await;
+    }
+    node.terminate();
+    let mut cluster = Cluster::prepare(pair());
+    restore(&cluster, node.data_dir(), "c1", "c1,c2");
+    // The two arrive together, and the older one yields.
+    restore(&cluster, without_marks.path(), "c2", "c1,c2");
+    cluster.start_counters();
+    cluster.start_coordinators();
+    let revived = r#"bring back from before a reopening 500 items of "wrong""#;
+    is_refused(&mut cluster, "c2", &[revived]);
+    cluster.wait_for_state("c1", "complete").await;
+
+    cluster.destroy_disk("c2");
+    restore(&cluster, with_mark.path(), "c2", "c1,c2");
+    cluster.counter("c2").process.restart();
+    is_refused(
+        &mut cluster,
+        "c2",
+        &[r#"erase for good 100 items of "back""#],
+    );
+    cluster.destroy_disk("c2");
+    cluster.counter("c2").process.restart();
+    for tenant in ["wrong", "back"] {
+        cluster.shows(0, tenant, 100, STRONG).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
+    // Each has one item, so some are only in the partition that the restored counter lacks.
+    let small = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let setup = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
+    let mut cluster = Cluster::prepare(setup.partitions(2, 2));
+    let other = Node::start(&["--partitions", "2"]);
+    erase(other.url(), &[&small[..], &["unused"]].concat());
+    void(other.url(), &cluster.http, &items("asd", 50, 1_000)).await;
+    let backup = backup(other.url(), &[]);
+    cluster.start_coordinators();
+    cluster.start_counters();
+    cluster.post_surely(0, &items("asd", 0, 100)).await;
+    for tenant in small {
+        cluster.post_surely(0, &items(tenant, 0, 1)).await;
+    }
+    let listed = cluster.replicas_hold(108).await;
+    let own = listed.keys().find_map(|it| it.strip_prefix("c1"));
+    let elsewhere = listed
+        .keys()
+        .filter(|it| !it.ends_with(own.expect("a replica")));
+    let elsewhere = Vec::from_iter(elsewhere.map(|it| &it[..2]));
+
+    cluster.destroy_disk("c1");
+    restore(&cluster, backup.path(), "c1", "c1,c2,c3,c4");
+    // Silence must not pass for emptiness.
+    elsewhere
+        .iter()
+        .for_each(|it| cluster.counter(it).process.kill());
+    let process = &mut cluster.counter("c1").process;
+    process.restart();
+    wait::until_blocking("a counter that waits", || {
+        let log = process.log();
+        log.contains("has run before").then_some(()).ok_or(log)
+    });
+    elsewhere
+        .iter()
+        .for_each(|it| cluster.counter(it).process.restart());
+    let erased = Vec::from_iter(small.map(|it| format!("1 items of {it:?}"))).join(", ");
+    let erased = format!("erase for good {erased}; void ");
+    is_refused(&mut cluster, "c1", &[&erased, r#" items of "asd". "#]);
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 100);
+    for tenant in small {
+        assert_eq!(cluster.exact_count(0, tenant, "").await, 1);
+    }
+
+    let process = &mut cluster.counter("c1").process;
+    process.command.arg("--adopt");
+    process.restart();
+    wait::until("erasures in both partitions", async || {
+        let listed = cluster.get(0, &format!("/tenants?{STRONG}")).await;
+        let tenants = listed.json["tenants"].as_array().map(Vec::len);
+        (tenants == Some(1)).then_some(()).ok_or(listed.text)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_the_cluster_joins_it_and_undoes_nothing() {
+    let mut cluster = Cluster::start(pair()).await;
+    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    for tenant in ["asd", "early", "late"] {
+        cluster.post_surely(0, &items(tenant, 0, 100)).await;
+    }
+    void(&url, &cluster.http, &items("asd", 80, 20)).await;
+    erase(&url, &["early"]);
+    let backup = backup(&url, &["--cluster-secret-file", &secret]);
+    void(&url, &cluster.http, &items("asd", 60, 20)).await;
+    erase(&url, &["late"]);
+    succeeds(&["purge", "--url", &url]);
+    cluster.destroy_disk("c1");
+    restore(&cluster, backup.path(), "c1", "c1,c2");
+    cluster.counter("c1").process.restart();
+    cluster.shows(0, "asd", 60, STRONG).await;
+    cluster.replicas_hold(60).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_completes_an_erasure_that_only_one_partition_has() {
+    let node = Node::start(&["--partitions", "2"]);
+    node.post(&items("left", 0, 1_000)).await;
+    node.post(&items("asd", 0, 100)).await;
+    let torn = backup(node.url(), &[]);
+    erase(node.url(), &["left"]);
+    let later = backup(node.url(), &[]);
+    Cluster::copy_dir(&later.path().join("p1of2"), &torn.path().join("p1of2"));
+    let mut cluster = Cluster::prepare(pair());
+    for name in ["c1", "c2"] {
+        restore(&cluster, torn.path(), name, "c1,c2");
+    }
+    cluster.start_counters();
+    cluster.start_coordinators();
+    // The first exact answer.
+    cluster.shows(0, "left", 0, "").await;
+    cluster.replicas_hold(100).await;
+}
