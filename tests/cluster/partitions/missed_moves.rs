@@ -82,7 +82,7 @@ async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
         cluster.counter(name).process.restart();
     }
     let why = format!("the queue of {leaving}, which is leaving, may have batches");
-    status(&mut cluster, &[&why, "answers exactly: no"], false);
+    status(&mut cluster, &[&why, "answers exactly: NO"], false);
     for _ in 0..5 {
         let answer = cluster.get(0, "/items/asd/count?timeout_ms=1000").await;
         assert_ne!(answer.json["exact"], true, "{}", answer.text);

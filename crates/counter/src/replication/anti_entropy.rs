@@ -220,7 +220,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         if !reached && (noticed.is_empty() || is_soon) {
             return Ok(false);
         }
-        self.tell("waits for a barrier to pass through its queue");
+        self.tell_waiting("waits for a barrier to pass through its queue");
         let barriers = self.barriers.pass().await?;
         let mut tried = Vec::new();
         loop {
@@ -289,6 +289,15 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         self.own.set_catch_up(Some(what.into()));
     }
 
+    /// The same, and why a peer that may be complete is of no help.
+    fn tell_waiting(&self, what: &str) {
+        let mut peers = (self.cluster.peers)().into_iter();
+        match peers.find_map(|peer| (self.distrust)(peer.name())) {
+            Some(why) => self.tell(format!("{what}, and needs an older replica: {why}")),
+            None => self.tell(what),
+        }
+    }
+
     /// What each reachable peer holds, once `barriers` have passed through its queue or the wait is
     /// over. With `None`, peers leave out what did not change since they were compared.
     async fn ask_peers(&self, barriers: Option<&[BatchId]>) -> Vec<PeerInfo> {
@@ -347,11 +356,9 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
 
     /// Logs what keeps this counter from being complete, when that changes.
     fn report(&mut self, complete: bool, unfillable: &Requirement) {
-        let mut peers = (self.cluster.peers)().into_iter();
-        match (complete, peers.find_map(|it| (self.distrust)(it.name()))) {
-            (true, _) => self.own.set_catch_up(None),
-            (false, None) => self.tell("waits for a complete counter"),
-            (false, Some(why)) => self.tell(format!("waits for a complete older replica: {why}")),
+        match complete {
+            true => self.own.set_catch_up(None),
+            false => self.tell_waiting("waits for a complete counter"),
         }
         let state = (complete, unfillable.count());
         self.unfillable.set(unfillable.count() as f64);
