@@ -11,4 +11,5 @@ pub(crate) mod partitions;
 pub(crate) mod repartition;
 pub(crate) mod taking_back;
 pub(crate) mod torn_backup;
+pub(crate) mod upgrade;
 pub(crate) mod verify;

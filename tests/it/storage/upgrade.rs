@@ -1,0 +1,257 @@
+//! Voids, erasures, purges, reopenings, backups and restores on what earlier releases wrote.
+//!
+//! Invariant: each keeps what the earlier release had acknowledged and taken back, also after a
+//! crash. `tests/fixtures/README.md` lists what the fixtures have.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use reqwest::Method;
+use tempfile::TempDir;
+
+use super::backup::{shell, tells};
+use crate::node::{ApiResponse, Node, items};
+
+const AUTO: [&str; 2] = ["--partitions", "auto"];
+
+/// What a service has. Its tenant `asd` has the ids 110 to 114, which are of 1 May if any id is.
+#[derive(Debug, Clone, Copy)]
+struct Contents {
+    count: u64,
+    first_of_may: u64,
+    /// An id of `asd` that is voided.
+    voided: Option<u64>,
+    erased: &'static [&'static str],
+}
+
+const FOLDER: Contents = Contents {
+    count: 290,
+    first_of_may: 190,
+    voided: Some(100),
+    erased: &["gone", "left"],
+};
+const BACKUP: Contents = Contents {
+    count: 280,
+    first_of_may: 200,
+    voided: Some(0),
+    erased: &["gone"],
+};
+const VOIDS: Contents = Contents {
+    count: 390,
+    first_of_may: 0,
+    voided: Some(495),
+    ..FOLDER
+};
+const EVENTS: Contents = Contents {
+    count: 515,
+    first_of_may: 400,
+    voided: None,
+    erased: &[],
+};
+const PLAIN: Contents = Contents {
+    count: 120,
+    first_of_may: 0,
+    ..EVENTS
+};
+
+/// The data directories and backups of each format.
+const SOURCES: [(&str, &str, Contents); 7] = [
+    ("a7b70edb", "folder", FOLDER),
+    ("a7b70edb", "backup", BACKUP),
+    ("voids", "folder", VOIDS),
+    ("voids", "whole.backup", VOIDS),
+    ("events", "folder", EVENTS),
+    ("events", "whole.backup", EVENTS),
+    ("66e5c767", "folder", PLAIN),
+];
+
+/// This release on a copy of a fixture.
+struct Upgraded {
+    node: Node,
+    dir: TempDir,
+}
+
+impl Upgraded {
+    /// Opens the data directory `folder`, or restores a backup.
+    fn from(release: &str, source: &str) -> Self {
+        println!("{release}/{source}");
+        let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+        let copy = format!("cp -r '{root}'/tests/fixtures/{release}/* .");
+        shell(dir.path(), &format!("{copy}; chmod -R go= .; rm -f */KEYS"));
+        let node = match source {
+            "folder" => Node::start_in(&dir.path().join(source), &AUTO),
+            backup => restored(dir.path(), backup),
+        };
+        Self { node, dir }
+    }
+
+    fn run(&self, command: &str) {
+        let command = format!("{command} --url {}", self.node.url());
+        tells(self.dir.path(), &command, 0, "");
+    }
+
+    /// Asserts the contents now, and after `kill -9`, and that a recount agrees.
+    async fn has(&mut self, contents: Contents) {
+        assert_has(&self.node, contents).await;
+        self.node.kill();
+        let verify = format!("verify --data-dir {}", self.node.data_dir().display());
+        tells(self.dir.path(), &verify, 0, "all counts agree");
+        self.node.kill_and_restart(&AUTO);
+        assert_has(&self.node, contents).await;
+    }
+
+    /// Voids five ids, and returns what is left.
+    fn void(&self, before: Contents) -> Contents {
+        self.run("void asd 110 111 112 113 114");
+        Contents {
+            count: before.count - 5,
+            first_of_may: before.first_of_may.saturating_sub(5),
+            ..before
+        }
+    }
+
+    fn runs(&self) -> BTreeSet<PathBuf> {
+        let list = |dir: &Path| dir.read_dir().into_iter().flatten().flatten();
+        let all = list(self.node.data_dir()).flat_map(|it| list(&it.path()).chain([it]));
+        let runs = all.filter(|it| it.file_name().to_string_lossy().starts_with("run-"));
+        runs.map(|it| it.path()).collect()
+    }
+}
+
+fn restored(dir: &Path, backup: &str) -> Node {
+    shell(dir, &format!("rm -rf of-{backup}"));
+    let restore = format!("restore --from {backup} --data-dir of-{backup}");
+    tells(dir, &restore, 0, "Restored");
+    Node::start_in(&dir.join(format!("of-{backup}")), &AUTO)
+}
+
+async fn assert_has(node: &Node, contents: Contents) {
+    if let Some(id) = contents.voided {
+        assert_eq!(node.post(&items("asd", id, 1)).await.json["new"], 0);
+        let item = node.get(&format!("/items/asd/ids/{id}")).await;
+        assert_eq!(item.json["voided"], true);
+    }
+    assert_eq!(node.count("asd").await, contents.count);
+    let usage = node.get("/items/asd/usage?from=2025-05-01&to=2025-05-02");
+    assert_eq!(usage.await.json["total"], contents.first_of_may);
+    for tenant in ["asd", "gone", "left"] {
+        let dry_run = node.request(Method::DELETE, &format!("/tenants/{tenant}?dry_run=true"));
+        let is_erased = contents.erased.contains(&tenant);
+        let told = ApiResponse::of(dry_run).await.json;
+        assert_eq!(told["erased"], is_erased, "{tenant}");
+    }
+    for tenant in contents.erased {
+        assert_eq!(node.count(tenant).await, 0);
+        assert_eq!(node.post(&items(tenant, 0, 1)).await.status, 422);
+    }
+}
+
+const EMPTY: Contents = Contents { count: 0, ..PLAIN };
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_open_and_backups_restore_with_their_events_voids_and_marks() {
+    for (release, source, contents) in SOURCES {
+        let mut service = Upgraded::from(release, source);
+        assert_eq!(
+            service.node.post(&items("asd", 110, 5)).await.json["new"],
+            0
+        );
+        service.has(contents).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_ids_are_voided() {
+    for (release, source, contents) in SOURCES {
+        let mut service = Upgraded::from(release, source);
+        let left = service.void(contents);
+        assert_eq!(
+            service.node.post(&items("asd", 110, 5)).await.json["new"],
+            0
+        );
+        service.has(left).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_tenants_are_erased_purged_and_reopened() {
+    for (release, source, contents) in SOURCES {
+        let mut service = Upgraded::from(release, source);
+        let old_runs = service.runs();
+        service.run("erase asd gone left --yes");
+        let erased = &["asd", "gone", "left"];
+        service.has(Contents { erased, ..EMPTY }).await;
+        service.run("purge");
+        service.has(Contents { erased, ..EMPTY }).await;
+        assert!(!old_runs.is_empty() && !service.runs().is_superset(&old_runs));
+        service.run("erase asd gone left --yes --reopen");
+        service.has(EMPTY).await;
+        // Also the ids that were voided.
+        let posted = service.node.post(&items("asd", 0, 600)).await;
+        assert_eq!(posted.json["new"], 600, "{contents:?}");
+        service
+            .has(Contents {
+                count: 600,
+                ..EMPTY
+            })
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_marks_are_purged_and_reopened_and_old_voids_stay() {
+    for (release, source, contents) in SOURCES.into_iter().filter(|it| it.2.voided.is_some()) {
+        let mut service = Upgraded::from(release, source);
+        service.run("purge");
+        service.has(contents).await;
+        service.run("erase gone --yes --reopen");
+        assert_eq!(service.node.post(&items("gone", 0, 7)).await.json["new"], 7);
+        let erased = &contents.erased[1..];
+        service.has(Contents { erased, ..contents }).await;
+        assert_eq!(service.node.count("gone").await, 7);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_backup_has_the_old_contents_and_later_voids() {
+    for (release, source, contents) in SOURCES {
+        let service = Upgraded::from(release, source);
+        service.run("backup --to new");
+        assert_has(&restored(service.dir.path(), "new"), contents).await;
+        let left = service.void(contents);
+        service.run("backup --to new");
+        assert_has(&restored(service.dir.path(), "new"), left).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_directory_of_a7b70edb_is_continued() {
+    let service = Upgraded::from("a7b70edb", "folder");
+    let back_up = || {
+        service.run("backup --to backup");
+        restored(service.dir.path(), "backup")
+    };
+    assert_has(&back_up(), FOLDER).await;
+    let left = service.void(FOLDER);
+    service.run("purge");
+    assert_has(&back_up(), left).await;
+    service.run("erase gone --yes --reopen");
+    service.node.post(&items("gone", 0, 7)).await;
+    let (node, erased) = (back_up(), &["left"]);
+    assert_has(&node, Contents { erased, ..left }).await;
+    assert_eq!(node.count("gone").await, 7);
+}
+
+/// Its first backup after the upgrade has fewer keys than the one that it replaces.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_directory_of_a7b70edb_is_continued_after_a_purge() {
+    let service = Upgraded::from("a7b70edb", "folder");
+    for command in ["erase asd --yes", "purge", "backup --to backup"] {
+        service.run(command);
+    }
+    let (node, erased) = (
+        restored(service.dir.path(), "backup"),
+        &["asd", "gone", "left"],
+    );
+    assert_has(&node, Contents { erased, ..EMPTY }).await;
+}
