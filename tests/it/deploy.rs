@@ -150,3 +150,22 @@ fn probes_of_the_compose_file_need_neither_root_nor_a_key() {
     let target = format!("[coordinator:{},", rest.lines().next().expect("a port"));
     assert!(include_str!("../../deploy/prometheus.yml").contains(&target));
 }
+
+/// Grafana takes passwords in its form and by basic authentication, and has a setting for each.
+#[test]
+fn everybody_may_look_at_grafana_and_nobody_can_sign_in() {
+    let (_, rest) = COMPOSE.split_once("\n  grafana:\n").expect("a service");
+    let service = rest.split("\n\n").next().expect("its lines");
+    let lines = Vec::from_iter(service.lines().map(str::trim));
+    let is_about_access = |line: &&&str| line.starts_with("GF_AUTH") || line.starts_with("GF_SEC");
+    let expected = [
+        r#"GF_AUTH_ANONYMOUS_ENABLED: "true""#,
+        "GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer",
+        r#"GF_AUTH_DISABLE_LOGIN_FORM: "true""#,
+        r#"GF_AUTH_BASIC_ENABLED: "false""#,
+        r#"GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true""#,
+    ];
+    let found = Vec::from_iter(lines.iter().filter(is_about_access).copied());
+    assert_eq!(found, expected);
+    assert!(service.contains("ports:\n      - 127.0.0.1:3001:3000\n    volumes:"));
+}
