@@ -3,6 +3,7 @@
 //! Invariant: no log line and no metric label contains a secret.
 
 mod logs;
+pub(crate) mod terminal;
 
 pub use headcount_telemetry::*;
 pub use logs::{LogFormat, LogLine, set_log_filter, start_logs};

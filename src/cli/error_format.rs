@@ -3,9 +3,7 @@
 //! Invariant: the format is determined before the command line and the settings are checked, so
 //! that errors in them have the same format as all later errors.
 
-use std::io::Write;
-
-use super::print::{print_error, print_json_error};
+use super::print::{print_aside, print_error, print_json_error};
 use crate::config::Sources;
 use crate::telemetry::LogLine;
 
@@ -38,9 +36,7 @@ impl ErrorFormat {
     pub fn error(self, text: &str) {
         match self {
             Self::Text => print_error(text),
-            Self::LogLine => {
-                let _ = writeln!(std::io::stderr().lock(), "{}", LogLine::error(text));
-            }
+            Self::LogLine => print_aside(&LogLine::error(text).to_string()),
             Self::Object => print_json_error(&serde_json::json!({ "error": text })),
         }
     }

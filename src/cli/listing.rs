@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use super::queries::exactness;
+use crate::telemetry::terminal::{escaped, turns_text};
 use headcount_client::TenantCount;
 
 /// What begins a formula. Spreadsheets in East Asian locales also take the full-width forms.
@@ -62,16 +63,7 @@ impl Layout {
 /// Escapes control characters as JSON does, so JSON keeps its meaning. Those that set the direction
 /// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
 pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
-    let turns = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let is_escaped = |it: char| it.is_control() || terminal && turns(it);
-    if !text.contains(is_escaped) {
-        return text.into();
-    }
-    let shown = text.chars().map(|it| match is_escaped(it) {
-        true => format!("\\u{:04x}", u32::from(it)),
-        false => it.to_string(),
-    });
-    shown.collect()
+    escaped(text, |it| it.is_control() || terminal && turns_text(it))
 }
 
 /// A name as a field of CSV. `csvField` of the dashboard's `csv.js` has the same rules.

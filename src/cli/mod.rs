@@ -125,6 +125,12 @@ fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
         }
     }
     if format == ErrorFormat::Text {
+        let text = error.render().to_string();
+        // The error repeats arguments, also in its tips, and clap would print them as they are.
+        if crate::telemetry::terminal::shown_on(&std::io::stderr(), &text) != text {
+            print::print_aside(text.trim_end());
+            std::process::exit(error.exit_code());
+        }
         error.exit();
     }
     let text = error.render().to_string();

@@ -174,8 +174,8 @@ pub async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
 /// Prints what is about to happen and asks for confirmation, which only a typed "yes" gives. With
 /// `yes` it only prints.
 pub(super) fn confirm(what: &str, yes: bool) -> bool {
+    super::print::print_aside(what);
     let mut stderr = std::io::stderr().lock();
-    let _ = writeln!(stderr, "{what}");
     if yes {
         return true;
     }

@@ -1,15 +1,31 @@
 //! Output of commands to standard output and standard error.
 //!
-//! Invariant: if the reader closes the pipe, only the writing stops.
+//! Invariant: if the reader closes the pipe, only the writing stops. A terminal obeys nothing that
+//! is in a text.
 
 use std::io::{self, ErrorKind, Write};
 
 use serde::Serialize;
 
+use crate::telemetry::terminal::shown_on;
+
+/// Moves the cursor to the top and clears the screen.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
 /// Writes a result to standard output. Returns whether it was written. A failure is reported on
 /// standard error, unless the reader closed the pipe, as `head` does.
 #[must_use]
 pub fn print(text: &str) -> bool {
+    write(&shown_on(&io::stdout(), text))
+}
+
+/// Does the same as [`print()`] on a cleared screen.
+#[must_use]
+pub(super) fn print_screen(text: &str) -> bool {
+    write(&format!("{CLEAR}{}", shown_on(&io::stdout(), text)))
+}
+
+fn write(text: &str) -> bool {
     let mut output = io::stdout().lock();
     let written = output
         .write_all(text.as_bytes())
@@ -35,12 +51,18 @@ pub(super) fn print_json(value: &impl Serialize) -> bool {
 
 /// Writes an error to standard error. If standard error is closed, the error is dropped.
 pub(super) fn print_error(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "headcount: {text}");
+    print_aside(&format!("headcount: {text}"));
+}
+
+/// Writes a line to standard error, unless that is closed.
+pub(super) fn print_aside(text: &str) {
+    let mut stderr = io::stderr().lock();
+    let _ = writeln!(stderr, "{}", shown_on(&io::stderr(), text));
 }
 
 /// Writes an event as JSON to standard error.
 pub(super) fn print_json_error(value: &impl Serialize) {
     if let Ok(text) = serde_json::to_string(value) {
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        print_aside(&text);
     }
 }

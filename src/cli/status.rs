@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::StatusArgs;
-use super::print::{print, print_json};
+use super::print::{print, print_json, print_screen};
 use super::table::table;
 use headcount_client::{ClientError, CounterStatus, Growth, HealthCheck, PublicClient};
 
@@ -26,8 +26,6 @@ const LAG_NOTED_MS: u64 = 5_000;
 const CATCH_UP_SHOWN_MS: u64 = 10 * 60 * 1_000;
 /// How the reason of a counter begins that waits for the history of a backup.
 const NOT_RESTORED: &str = "not restored";
-/// Clears the screen of a terminal, and begins at its top.
-const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// The state of a cluster, as one coordinator sees it.
 #[derive(Serialize)]
@@ -293,9 +291,9 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
         }
         let written = match (&status, args.json) {
             (Ok(status), true) => print_json(status),
-            (Ok(status), false) => print(&format!("{CLEAR}{}", status.text())),
+            (Ok(status), false) => print_screen(&status.text()),
             (Err(error), true) => print_json(&json!({ "error": error.to_string() })),
-            (Err(error), false) => print(&format!("{CLEAR}{}: {error}\n", args.node.url)),
+            (Err(error), false) => print_screen(&format!("{}: {error}\n", args.node.url)),
         };
         if !written {
             return Ok(false);

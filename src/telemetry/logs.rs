@@ -16,6 +16,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::reload::Handle;
 
+use super::terminal::LogStream;
+
 /// Replaces the filter of the log.
 type ReplaceFilter = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
@@ -134,7 +136,9 @@ pub fn start_logs(filter: EnvFilter, format: LogFormat) {
     let filter = without_client_noise(filter);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(move || LogStream {
+            is_terminal: terminal,
+        })
         // A line that can't be written is dropped: reporting that on standard error too would
         // panic.
         .log_internal_errors(false)

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::LoadArgs;
 use crate::cli::print::{print, print_error, print_json_error};
+use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.
 pub(super) const SHOWN_ROWS_MAX: u64 = 10;
@@ -110,6 +111,7 @@ impl Report {
     pub(super) fn retry(&self, error: &ClientError) {
         let text = format!("retrying: {error}");
         if !self.progress.is_hidden() {
+            let text = shown_on(&std::io::stderr(), &text).into_owned();
             return self.progress.set_message(text);
         }
         let mut noticed_at = self.noticed_at.lock();

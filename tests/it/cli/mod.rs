@@ -12,6 +12,7 @@ pub(crate) mod load_times;
 pub(crate) mod manuals;
 pub(crate) mod refusals;
 pub(crate) mod taking_back;
+pub(crate) mod terminal;
 pub(crate) mod usage;
 
 use std::fmt::Write;
