@@ -15,6 +15,7 @@ use crate::error::{Problem, to_json};
 use crate::history::Live;
 use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
+use crate::usage_reads::UsageReads;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
 use headcount_keys::Keys;
@@ -36,6 +37,7 @@ pub struct App {
     pub(crate) dates_items: bool,
     pub(crate) bodies: Bodies,
     pub(crate) decompressors: Decompressors,
+    pub(crate) usage_reads: UsageReads,
     /// Guards the endpoint with which operators accept losses, if there is one.
     pub(crate) loss: Option<Guard>,
     /// Answers requests for backups.
@@ -66,6 +68,7 @@ impl App {
             dates_items: false,
             bodies: Bodies::new(limits.bodies),
             decompressors: Decompressors::default(),
+            usage_reads: UsageReads::default(),
             keys: Keys::default(),
             refusal: Box::new(|| None),
             caveat: None,

@@ -11,7 +11,7 @@
 //! | `body` | receiving, decompressing and limiting bodies |
 //! | `request` | headers, parameters, origins and API keys |
 //! | `connection` | a client's connection: TLS, audit, authentication of nodes |
-//! | `backup`, `history`, `app` | the state that handlers share |
+//! | `backup`, `history`, `usage_reads`, `app` | the state that handlers share |
 //! | `api`, `dashboard` | the handlers of a coordinator |
 //! | `routing` | the fast path, the router and their middleware |
 //! | `internal` | the API of a counter |
@@ -40,6 +40,7 @@ mod request;
 mod response;
 mod routing;
 mod server;
+mod usage_reads;
 
 pub use app::{App, HttpLimits};
 pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, WriteSecret};

@@ -22,7 +22,7 @@ pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
     ReadRequirement, Revision,
 };
-pub use usage::{SCAN_TIME_MAX, Scanned, USAGE_CELLS_MAX, USAGE_TENANTS_MAX, UsageQuery};
+pub use usage::{SCAN_TIME_MAX, Scanned, Share, USAGE_CELLS_MAX, USAGE_TENANTS_MAX, UsageQuery};
 
 pub use headcount_model::TenantRange;
 

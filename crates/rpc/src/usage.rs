@@ -26,6 +26,20 @@ pub struct UsageQuery {
     tenants: Vec<TenantName>,
     period: Period,
     measure: Measure,
+    /// The name of the API key that asks. Releases that do not know the field ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+}
+
+/// Who competes with whom for reads of usage.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Share {
+    /// All reads with the API key of this name, whichever tenants they are of.
+    Key(String),
+    /// The reads of this tenant without a key.
+    Tenant(TenantName),
+    /// The reads of several tenants without a key.
+    Listing,
 }
 
 #[derive(Deserialize)]
@@ -33,13 +47,17 @@ struct Unchecked {
     tenants: Vec<TenantName>,
     period: Period,
     measure: Measure,
+    #[serde(default)]
+    key: Option<String>,
 }
 
 impl TryFrom<Unchecked> for UsageQuery {
     type Error = &'static str;
 
     fn try_from(it: Unchecked) -> Result<Self, Self::Error> {
-        Self::new(it.tenants, it.period, it.measure).ok_or("tenants are too many, or do not ascend")
+        let query = Self::new(it.tenants, it.period, it.measure);
+        let query = query.ok_or("tenants are too many, or do not ascend")?;
+        Ok(query.asked_by(it.key))
     }
 }
 
@@ -52,6 +70,7 @@ impl UsageQuery {
             tenants,
             period,
             measure,
+            key: None,
         })
     }
 
@@ -62,6 +81,23 @@ impl UsageQuery {
             tenants: vec![tenant],
             period,
             measure,
+            key: None,
+        }
+    }
+
+    /// Sets the name of the API key that asks.
+    #[must_use]
+    pub fn asked_by(self, key: Option<String>) -> Self {
+        Self { key, ..self }
+    }
+
+    /// Whose share of a counter's long scans it uses.
+    #[must_use]
+    pub fn share(&self) -> Share {
+        match (&self.key, &*self.tenants) {
+            (Some(key), _) => Share::Key(key.clone()),
+            (None, [tenant]) => Share::Tenant(tenant.clone()),
+            (None, _) => Share::Listing,
         }
     }
 

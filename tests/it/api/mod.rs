@@ -6,6 +6,7 @@
 pub(crate) mod bodies;
 pub(crate) mod edge;
 pub(crate) mod events;
+pub(crate) mod fair_usage;
 pub(crate) mod limits;
 pub(crate) mod reads;
 pub(crate) mod taking_back;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::answer::CommittedGuard;
 use super::erasure::BeginPurge;
 use super::progress::Watching;
-use super::usage::LONG_SCANS_MAX;
+use super::turns::Number;
 use super::waiting::Lack;
 use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
@@ -36,8 +36,8 @@ pub struct LocalCounter<R> {
     pub(crate) progress: Watching,
     pub(crate) is_alone: bool,
     disk_reads: Arc<Semaphore>,
-    /// Places for long scans.
-    pub(crate) scans: Arc<Semaphore>,
+    /// Under which its long scans have their places.
+    pub(crate) scans: Number,
     disconnected: Disconnected,
     pub(super) begin_purge: BeginPurge,
 }
@@ -66,7 +66,7 @@ impl<R: StoreReader> LocalCounter<R> {
             progress,
             is_alone: false,
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
-            scans: Arc::new(Semaphore::new(LONG_SCANS_MAX)),
+            scans: Number::unique(),
             disconnected: Arc::new(|| None),
             begin_purge,
         }

@@ -6,5 +6,6 @@ pub(crate) mod answer;
 pub(crate) mod erasure;
 pub(crate) mod local;
 pub(crate) mod progress;
+pub(crate) mod turns;
 pub(crate) mod usage;
 pub(crate) mod waiting;

@@ -3,14 +3,14 @@
 //! Invariant: a scan ends when its query is dropped. A query that waits for its turn keeps no
 //! memtable and no file of the store.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use futures_util::FutureExt;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::answer::CommittedGuard;
+use super::turns::{Place, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
     Answer, Answering, Answers, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned, UsageQuery,
@@ -22,13 +22,7 @@ use headcount_store::usage::{RunScan, Scan, UsageOf};
 /// if they are of few ids (docs/performance/profiles.md).
 const SIGHTINGS_MAX: u64 = 2_000_000_000;
 
-/// The most long scans that a process runs at a time, whatever its number of partitions.
-const RUNNING_MAX: usize = 2;
-
-/// The most long scans of one counter that run or wait for their turn. More are refused at once.
-pub(crate) const LONG_SCANS_MAX: usize = 16;
-
-static RUNNING: Semaphore = Semaphore::const_new(RUNNING_MAX);
+static TURNS: LazyLock<Turns> = LazyLock::new(Turns::default);
 
 /// Ends a scan when it is dropped.
 struct Cancellation(Arc<AtomicBool>);
@@ -73,7 +67,7 @@ impl<R: StoreReader> LocalCounter<R> {
             measure: query.measure(),
         };
         let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
-        let (mut admitted, mut turn) = (None, None);
+        let mut with_turn = None;
         loop {
             let Answer { coverage, value } = self.answer(requirement, begin).await?;
             let value = match value {
@@ -83,18 +77,16 @@ impl<R: StoreReader> LocalCounter<R> {
                     sightings_max: SIGHTINGS_MAX,
                 },
                 Scan::Long { run, .. } => {
-                    if admitted.is_none() {
-                        admitted = Some(self.scans.try_acquire().map_err(|_| QueryError::Busy)?);
+                    let enter = || TURNS.enter(self.scans, query.share());
+                    let mut place = with_turn.take().map_or_else(enter, Ok)?;
+                    if !place.has_turn() {
+                        drop(run);
+                        place.turn().await?;
+                        with_turn = Some(place);
+                        // An equal scan may have left its result meanwhile.
+                        continue;
                     }
-                    match turn.or_else(|| RUNNING.try_acquire().ok()) {
-                        Some(turn) => scan(run, turn).await?,
-                        None => {
-                            drop(run);
-                            turn = Some(RUNNING.acquire().await.map_err(|_| QueryError::Busy)?);
-                            // An equal scan may have left its result meanwhile.
-                            continue;
-                        }
-                    }
+                    scan(run, place).await?
                 }
             };
             return Ok(Answer { coverage, value });
@@ -103,7 +95,7 @@ impl<R: StoreReader> LocalCounter<R> {
 }
 
 /// Runs a scan, which keeps its turn until its threads have ended.
-async fn scan(run: RunScan, turn: SemaphorePermit<'static>) -> Result<Scanned, QueryError> {
+async fn scan(run: RunScan, turn: Place<'static>) -> Result<Scanned, QueryError> {
     let cancellation = Cancellation(Arc::default());
     let is_cancelled = Arc::clone(&cancellation.0);
     #[expect(

@@ -22,7 +22,7 @@ use crate::response::Whole;
 use headcount_calendar::{Asked, Schedule, Step, zone};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{Measure, Partition, Usage};
-use headcount_rpc::{Scanned, UsageQuery};
+use headcount_rpc::{Scanned, Share, UsageQuery};
 use headcount_runtime::clock::now_ms;
 
 /// The period of a read of usage.
@@ -32,7 +32,7 @@ use headcount_runtime::clock::now_ms;
     dead_code,
     reason = "used only for the OpenAPI description; `period` parses the parameters"
 )]
-struct PeriodParams {
+pub(super) struct PeriodParams {
     /// The beginning: a date in `tz`, or an instant. It must be on a quarter-hour.
     #[param(example = "2025-05-01")]
     from: String,
@@ -174,10 +174,13 @@ pub(crate) async fn get_usage(
     params: QueryParams,
 ) -> Result<Whole, Problem> {
     params.only(USAGE_PARAMS)?;
-    let options = params.read_options(app.coordinator.partitioning())?;
+    let mut options = params.read_options(app.coordinator.partitioning())?;
     let tenant = grant.tenant(&name)?;
     let (schedule, measure) = period(&params)?;
     let query = UsageQuery::of(tenant, schedule.period().clone(), measure);
+    let query = query.asked_by(key_name(&grant));
+    let admitted = app.usage_reads.admit(query.share(), &mut options);
+    let _permit = caller.unless_gone(admitted).await??;
     let mut read = read(&app, &caller, &query, options).await?;
     let usage = read
         .value
@@ -223,10 +226,14 @@ pub(crate) async fn get_all_usage(
     let (schedule, measure) = period(&params)?;
     let mut range = tenants::range(&params)?;
     range.limit = range.limit.min(UsageQuery::tenants_max(schedule.period()));
+    let share = key_name(&grant).map_or(Share::Listing, Share::Key);
+    let admitted = app.usage_reads.admit(share, &mut options);
+    let _permit = caller.unless_gone(admitted).await??;
     let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
     let query = UsageQuery::new(names, schedule.period().clone(), measure);
     let query = query.ok_or_else(|| Problem::no_counter("a counter listed tenants wrongly"))?;
+    let query = query.asked_by(key_name(&grant));
     let read = read(&app, &caller, &query, options).await?;
     page.missing_partitions.extend(read.missing);
     let boundaries = schedule.boundaries();
@@ -245,6 +252,10 @@ pub(crate) async fn get_all_usage(
         missing_partitions: page.missing_partitions,
     };
     app.large_answer(&grant, &answer)
+}
+
+fn key_name(grant: &Grant) -> Option<String> {
+    grant.key().map(|key| key.name.to_string())
 }
 
 /// Parses the parameters of [`PeriodParams`].

@@ -107,10 +107,12 @@ fn usage_query() -> impl Strategy<Value = UsageQuery> {
     let boundaries = prop::collection::vec(0..=Quarter::LAST.number(), 2..6);
     let measure = prop_oneof![Just(Measure::Distinct), Just(Measure::New)];
     let tenants = prop::collection::btree_set(tenant(), 0..4);
-    (tenants, boundaries, measure).prop_map(|(tenants, mut boundaries, measure)| {
+    let key = prop::option::of("[a-z]{1,8}");
+    (tenants, boundaries, measure, key).prop_map(|(tenants, mut boundaries, measure, key)| {
         boundaries.sort_unstable();
         let period = Period::new(boundaries.into_iter().filter_map(Quarter::new).collect());
-        UsageQuery::new(Vec::from_iter(tenants), period.expect("valid"), measure).expect("valid")
+        let query = UsageQuery::new(Vec::from_iter(tenants), period.expect("valid"), measure);
+        query.expect("valid").asked_by(key)
     })
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::*;
+use crate::query::turns::LONG_SCANS_MAX;
 use headcount_model::{KeptGeneration, Measure, Period, Quarter};
 use headcount_rpc::{Scanned, UsageQuery};
 use headcount_store::usage::{Scan, UsageOf};

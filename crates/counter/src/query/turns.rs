@@ -1,0 +1,191 @@
+//! Which long scan runs next, and which is refused when there are too many.
+//!
+//! Invariant: a share that is alone may use every place and every turn. It gives a place up to any
+//! share that has at least two fewer, and no share waits behind more than one scan of each other.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use headcount_rpc::{QueryError, Share};
+
+/// The most long scans that a process runs at a time, whatever its number of partitions.
+const RUNNING_MAX: usize = 2;
+
+/// The most long scans of one counter that run or wait for their turn.
+pub(crate) const LONG_SCANS_MAX: usize = 16;
+
+/// Tells the counters of a process apart, and the scans.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Number(u64);
+
+impl Number {
+    pub(crate) fn unique() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+struct Entry {
+    number: Number,
+    counter: Number,
+    share: Share,
+    /// Tells the scan of its turn; `None` once it has it. Dropped, it refuses the scan.
+    waiting: Option<oneshot::Sender<()>>,
+}
+
+/// The long scans of a process. Those that wait are in the order of their turns.
+#[derive(Default)]
+pub(crate) struct Turns(Mutex<Vec<Entry>>);
+
+/// The place of a scan, and then its turn, until it is dropped.
+pub(crate) struct Place<'t> {
+    turns: &'t Turns,
+    number: Number,
+    /// `None` once it has its turn.
+    told: Option<oneshot::Receiver<()>>,
+}
+
+impl Turns {
+    /// Gives a scan of `counter` a place, if necessary that of a scan of a larger share.
+    pub(crate) fn enter(&self, counter: Number, share: Share) -> Result<Place<'_>, QueryError> {
+        let entries = &mut *self.0.lock();
+        if entries.iter().filter(|it| it.counter == counter).count() >= LONG_SCANS_MAX {
+            let at = displaced(entries, counter, &share).ok_or(QueryError::Busy)?;
+            entries.remove(at);
+        }
+        let (number, (tell, told)) = (Number::unique(), oneshot::channel());
+        entries.push(Entry {
+            number,
+            counter,
+            share,
+            waiting: Some(tell),
+        });
+        give_turn(entries);
+        Ok(Place {
+            turns: self,
+            number,
+            told: Some(told),
+        })
+    }
+}
+
+impl Place<'_> {
+    pub(crate) fn has_turn(&mut self) -> bool {
+        self.told.take_if(|told| told.try_recv().is_ok());
+        self.told.is_none()
+    }
+
+    /// Waits for the turn. Fails if a scan of another share takes the place meanwhile.
+    pub(crate) async fn turn(&mut self) -> Result<(), QueryError> {
+        match self.told.take() {
+            // `has_turn` may have seen the refusal already, and a receiver must not be asked twice.
+            Some(told) if told.is_terminated() => Err(QueryError::Busy),
+            Some(told) => told.await.map_err(|_| QueryError::Busy),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let entries = &mut *self.turns.0.lock();
+        entries.retain(|it| it.number != self.number);
+        give_turn(entries);
+    }
+}
+
+/// The scan that gives up its place at a full counter: the last that waits of the largest share.
+/// With a difference of one, two shares would only displace each other in turn.
+fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usize> {
+    let here = || (entries.iter().enumerate()).filter(|(_, it)| it.counter == counter);
+    let places = |share: &Share| here().filter(|(_, it)| it.share == *share).count();
+    let waiting = here().filter(|(_, it)| it.waiting.is_some());
+    let (at, last) = waiting.max_by_key(|(_, it)| places(&it.share))?;
+    (places(&last.share) >= places(newcomer) + 2).then_some(at)
+}
+
+/// The scan that may begin now: the first that waits of a share with the fewest that run. A read of
+/// several partitions thereby keeps a turn, however long the scans of another share are.
+fn next(entries: &[Entry]) -> Option<usize> {
+    let running = Vec::from_iter(entries.iter().filter(|it| it.waiting.is_none()));
+    let turns = |share: &Share| running.iter().filter(|it| it.share == *share).count();
+    let waiting = (entries.iter().enumerate()).filter(|(_, it)| it.waiting.is_some());
+    let (at, _) = waiting.min_by_key(|(_, it)| turns(&it.share))?;
+    (running.len() < RUNNING_MAX).then_some(at)
+}
+
+/// Lets the next scan begin, if one may. The other scans of its share go to the end of the line.
+fn give_turn(entries: &mut [Entry]) {
+    let Some(entry) = next(entries).and_then(|at| entries.get_mut(at)) else {
+        return;
+    };
+    // If its query is gone, its place is dropped next, which passes the turn on.
+    let _ = entry.waiting.take().map(|tell| tell.send(()));
+    let share = entry.share.clone();
+    entries.sort_by_key(|it| it.share == share);
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn enter<'t>(turns: &'t Turns, counter: Number, key: &str) -> Option<Place<'t>> {
+        turns.enter(counter, Share::Key(key.to_owned())).ok()
+    }
+
+    /// Takes as many places as the key gets.
+    fn fill<'t>(turns: &'t Turns, counter: Number, key: &str) -> Vec<Place<'t>> {
+        std::iter::from_fn(|| enter(turns, counter, key)).collect()
+    }
+
+    fn running(places: &mut [Place<'_>]) -> usize {
+        let each = places.iter_mut().map(Place::has_turn);
+        each.filter(|has_turn| *has_turn).count()
+    }
+
+    #[test]
+    fn shares_that_want_all_places_end_with_equal_parts() {
+        let (turns, counter) = (Turns::default(), Number::unique());
+        let mut all = ["a", "b", "c", "d"].map(|key| fill(&turns, counter, key));
+        assert_eq!(all.each_ref().map(Vec::len), [16, 8, 5, 4]);
+        assert_eq!(running(&mut all[0][..2]), 2, "none that runs is displaced");
+        let kept = all.each_mut().map(|places| {
+            let each = places.iter_mut().map(|it| it.turn().now_or_never());
+            each.filter(|it| *it != Some(Err(QueryError::Busy))).count()
+        });
+        assert_eq!(kept, [4; 4]);
+        assert_eq!(fill(&turns, Number::unique(), "a").len(), LONG_SCANS_MAX);
+    }
+
+    #[test]
+    fn a_read_of_several_partitions_keeps_one_turn() {
+        let turns = Turns::default();
+        let counters = [(); 3].map(|()| Number::unique());
+        let mut heavy = Vec::from_iter(counters.iter().flat_map(|it| fill(&turns, *it, "a")));
+        let light = counters.map(|it| enter(&turns, it, "b").expect("a place"));
+        heavy.remove(0);
+        for mut place in light {
+            assert!(place.has_turn());
+            assert_eq!(running(&mut heavy), 1);
+        }
+        assert_eq!(running(&mut heavy), 2);
+    }
+
+    #[test]
+    fn more_shares_than_turns_go_round() {
+        let (turns, counter) = (Turns::default(), Number::unique());
+        let keys = "aaaaabbbcc".split_inclusive(|_| true);
+        let place = |key| (key, enter(&turns, counter, key).expect("a place"));
+        let mut places = Vec::from_iter(keys.map(place));
+        let _endless = places.remove(0);
+        let mut order = String::new();
+        while let Some(at) = places.iter_mut().position(|(_, it)| it.has_turn()) {
+            order += places.remove(at).0;
+        }
+        assert_eq!(order, "abcbcbaaa");
+    }
+}

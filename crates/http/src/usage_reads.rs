@@ -1,0 +1,95 @@
+//! How many reads of usage one share may have in progress at a coordinator.
+//!
+//! Invariant: a read waits here only for reads of its own share.
+//!
+//! On its way to a scan, a read needs permits that all reads share: for a barrier, for a request to
+//! a counter, for a wait there, for the disk. This limit is at most half of each of theirs. The
+//! scans themselves are shared out by the counters, which alone know whether one is long.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use crate::error::Problem;
+use crate::request::params::TIMEOUT_MS_MAX;
+use headcount_coordinator::{ReadError, ReadOptions};
+use headcount_rpc::Share;
+
+/// The most reads of usage of one share that are in progress. Each further one has a connection,
+/// and waits.
+const SHARE_READS_MAX: usize = 32;
+
+/// The longest such wait.
+const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
+
+/// The permits of the shares that have reads in progress.
+#[derive(Default)]
+pub(crate) struct UsageReads(Mutex<HashMap<Share, Weak<Semaphore>>>);
+
+impl UsageReads {
+    /// Waits for a permit of `share`, and takes that time off the timeout of the read.
+    pub(crate) async fn admit(
+        &self,
+        share: Share,
+        options: &mut ReadOptions,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        let permits = self.of(share);
+        if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
+            return Ok(permit);
+        }
+        let began = Instant::now();
+        let permit = timeout(WAIT_MAX, permits.acquire_owned()).await;
+        options.timeout = options.timeout.saturating_sub(began.elapsed());
+        let permit = permit.ok().and_then(Result::ok);
+        permit.ok_or_else(|| ReadError::TooManyScans.into())
+    }
+
+    fn of(&self, share: Share) -> Arc<Semaphore> {
+        let mut shares = self.0.lock();
+        if let Some(permits) = shares.get(&share).and_then(Weak::upgrade) {
+            return permits;
+        }
+        shares.retain(|_, permits| permits.strong_count() > 0);
+        let permits = Arc::new(Semaphore::new(SHARE_READS_MAX));
+        shares.insert(share, Arc::downgrade(&permits));
+        permits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_coordinator::Consistency;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_waits_only_for_its_own_share_and_within_its_timeout() {
+        let (reads, second) = (UsageReads::default(), Duration::from_secs(1));
+        let admit = async |key: &str| {
+            let mut options = ReadOptions {
+                consistency: Consistency::Session,
+                after: None,
+                timeout: 5 * second,
+            };
+            let permit = reads.admit(Share::Key(key.to_owned()), &mut options).await;
+            permit.ok().map(|permit| (options.timeout, permit))
+        };
+        let mut held = Vec::new();
+        for _ in 0..SHARE_READS_MAX {
+            held.push(admit("a").await.expect("a permit"));
+        }
+        assert_eq!(admit("b").await.map(|it| it.0), Some(5 * second));
+        assert!(admit("a").await.is_none());
+        let end = async {
+            tokio::time::sleep(second).await;
+            held.clear();
+        };
+        let (admitted, ()) = tokio::join!(admit("a"), end);
+        assert_eq!(admitted.map(|it| it.0), Some(4 * second));
+        admit("c").await;
+        assert_eq!(reads.0.lock().len(), 1, "idle shares are forgotten");
+    }
+}
