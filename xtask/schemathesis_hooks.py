@@ -1,6 +1,7 @@
 """Extends schemathesis by what it cannot derive from the API's description: NDJSON, rules of events, and erasure."""
 
 import json
+import urllib.parse
 import urllib.request
 
 import schemathesis
@@ -33,7 +34,9 @@ def after_call(ctx: schemathesis.HookContext, case: schemathesis.Case, response:
     sent = response.request
     if sent.method != "DELETE" or response.status_code != 200 or not response.json().get("erased"):
         return
-    url = sent.url.partition("?")[0] + "/reopen"
+    service = urllib.parse.urlsplit(sent.url)
+    query = urllib.parse.urlencode({"tenant": response.json()["tenant"]})
+    url = f"{service.scheme}://{service.netloc}/tenant/reopen?{query}"
     request = urllib.request.Request(url, method="POST", headers={"Authorization": sent.headers["Authorization"]})
     with urllib.request.urlopen(request, timeout=60) as answer:
         assert json.load(answer)["reopened"], url

@@ -102,6 +102,7 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         query = dict(parse_qsl(urlsplit(self.path).query))
         seen = SimpleNamespace(body=body, query=query, at=time.monotonic(), peer=self.client_address, response=None)
+        seen.path = urlsplit(self.path).path
         fault = proxy.faults.pop(0) if proxy.faults else lambda forward: forward()
         proxy.seen.append(seen)
         headers = {name: self.headers[name] for name in ("Authorization", "Content-Type") if name in self.headers}

@@ -27,9 +27,9 @@ def voids(page: Page) -> None:
     submit(page, "Count an id", "x/1", "x/1 is voided, and never counts.")
 
 
-def erases_and_reopens(page: Page) -> None:
+def erases_and_reopens(page: Page, tenant: str = TENANT) -> None:
     submit(page, "Type its name to confirm", "other", "Nothing was erased.")
-    submit(page, "Type its name to confirm", TENANT, "The erasure is done.")
+    submit(page, "Type its name to confirm", tenant, "The erasure is done.")
     expect(page.get_by_text("This tenant is erased")).to_be_visible()
     expect(page.locator(".big")).to_have_text("0")
     expect(page.get_by_label("Count an id")).to_be_hidden()
@@ -39,6 +39,22 @@ def erases_and_reopens(page: Page) -> None:
     expect(page.get_by_text("This tenant is erased")).to_be_hidden()
     expect(page.locator(".total")).to_have_text("0")
     submit(page, "Count an id", "x/1", "x/1 is new, and counted.")
+
+
+def run_proxied(browser: Browser, url: str, tenant: str) -> None:
+    """The tenant has the events x/1, x/2 and x//1. A proxy at `url` would change these names in a path."""
+    messages: list[str] = []
+    page = new_page(browser, messages)
+    page.goto(f"{url}/#/tenants/{quote(tenant, safe='')}?from=2025-05-01&to=2025-05-02")
+    expect(page.locator(".big")).to_have_text("3")
+    expect(page.locator(".total")).to_have_text("3")
+    page.get_by_text(UNFOLD).click()
+    voids(page)
+    submit(page, "Is an id counted?", "x//1", "x//1 is counted.")
+    page.once("dialog", lambda dialog: dialog.accept())
+    submit(page, "Id to void", "x" * 513, "Nothing was voided: the id")
+    erases_and_reopens(page, tenant)
+    assert messages == [], messages
 
 
 def run_taking_back(browser: Browser, url: str) -> None:

@@ -3,6 +3,7 @@
 //!
 //! Invariant: each of them gets the node's answer, even if the node rejects a body before its end.
 
+use std::path::Path;
 use std::process::Command;
 
 use crate::node::{ApiResponse, Node, free_address};
@@ -111,10 +112,11 @@ fn curl_and_wget_get_refusals_of_large_bodies() {
 }
 
 /// An nginx as a proxy, with a directory of its own.
-struct Nginx(std::process::Child);
+pub(crate) struct Nginx(std::process::Child);
 
 impl Nginx {
-    fn before(node: &Node, dir: &std::path::Path, more: &str) -> (Self, String) {
+    /// With a `uri` after the upstream's name, nginx decodes and normalizes paths.
+    pub(crate) fn before(node: &Node, dir: &Path, uri: &str, more: &str) -> (Self, String) {
         let address = free_address();
         let upstream = node.url().trim_start_matches("http://");
         let at = dir.display();
@@ -126,7 +128,7 @@ impl Nginx {
              fastcgi_temp_path {at}/f; uwsgi_temp_path {at}/u; scgi_temp_path {at}/s;\n\
              upstream headcount {{ server {upstream}; keepalive 8; }}\n\
              server {{ listen {address}; location / {{\n\
-             proxy_pass http://headcount; proxy_http_version 1.1;\n\
+             proxy_pass http://headcount{uri}; proxy_http_version 1.1;\n\
              proxy_set_header Connection \"\"; {more} }} }} }}\n"
         );
         let path = dir.join("nginx.conf");
@@ -159,7 +161,7 @@ async fn refusals_pass_through_nginx_however_it_buffers() {
         (&at_a_path, ""),
     ] {
         let dir = tempfile::tempdir().expect("a directory");
-        let (_nginx, url) = Nginx::before(node, dir.path(), more);
+        let (_nginx, url) = Nginx::before(node, dir.path(), "", more);
         let http = reqwest::Client::new();
         wait::until("an answer of nginx", async || {
             ApiResponse::try_of(http.get(format!("{url}/healthz"))).await

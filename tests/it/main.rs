@@ -22,6 +22,7 @@ mod deploy;
 mod lifecycle;
 mod log_lines;
 mod memory;
+mod proxied_names;
 mod readme;
 mod risks;
 mod security;

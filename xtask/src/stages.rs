@@ -159,7 +159,7 @@ const STAGES: [Stage; 23] = [
     ),
     (
         "clients",
-        &["cc", "clients", "web"],
+        &["cc", "clients", "web", "http-clients"],
         r#"cargo build --locked --workspace --bin headcount \
             --example client_driver --example client_readme
         "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider clients/tests"#,

@@ -3,6 +3,7 @@
 import { deliver } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { Queue } from "./queue.js";
+import { route } from "./routes.js";
 import { Transport } from "./transport.js";
 import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } from "./types.js";
 
@@ -87,7 +88,7 @@ export class Client {
 
   /** Sends what is queued, then erases a tenant durably. Its items are invalid from then on. */
   async erase(tenant: string): Promise<void> {
-    const { erased, token } = await this.#change("DELETE", `/tenants/${segment(tenant)}`);
+    const { erased, token } = await this.#change("DELETE", tenant);
     if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200 });
     this.#transport.session.record(token);
   }
@@ -98,15 +99,16 @@ export class Client {
    * @returns false if the last attempt found it not erased.
    */
   async reopen(tenant: string): Promise<boolean> {
-    const { reopened } = await this.#change("POST", `/tenants/${segment(tenant)}/reopen`, PURGE_TIMEOUT_MS);
+    const { reopened } = await this.#change("POST", tenant, "/reopen", PURGE_TIMEOUT_MS);
     if (reopened === undefined) throw new RequestError("the response is not from Headcount", { status: 200 });
     return reopened;
   }
 
   /** Returns the number of distinct ids of a tenant. */
   async count(tenant: string): Promise<number> {
-    const answer = await this.#read<TenantCount>(`/items/${segment(tenant)}/count`);
-    return exact(answer, answer.count);
+    const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
+    const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query);
+    return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
 
   /** Returns the counts of up to 1,000 tenants at one moment. */
@@ -119,13 +121,16 @@ export class Client {
 
   /** Looks up an id. */
   async lookup(tenant: string, id: Id): Promise<Lookup> {
-    const answer = await this.#read<Lookup>(`/items/${segment(tenant)}/ids/${segment(id)}`);
+    const names = { tenant: encodable(tenant), id: encodable(id) };
+    const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
+    const answer = await this.#read<Lookup>(path, query);
     return exact(answer, answer);
   }
 
   /** Returns the usage of a tenant in a period. */
   async usage(tenant: string, period: Period): Promise<Usage> {
-    const answer = await this.#read<Usage>(`/items/${segment(tenant)}/usage`, toQuery({ ...period }));
+    const { path, query } = route("/items/{tenant}/usage", "/tenant/usage", { tenant: encodable(tenant) });
+    const answer = await this.#read<Usage>(path, new URLSearchParams([...query, ...toQuery({ ...period })]));
     return exact(answer, answer);
   }
 
@@ -172,10 +177,12 @@ export class Client {
     }
   }
 
-  async #change(method: string, path: string, extraTimeMs = 0): Promise<Change> {
+  async #change(method: string, tenant: string, action = "", extraTimeMs = 0): Promise<Change> {
+    const { path, query } = route(`/tenants/{tenant}${action}`, `/tenant${action}`, { tenant: encodable(tenant) });
+    const target = query.has("tenant") ? `${path}?${query.toString()}` : path;
     this.#checkOpen();
     await this.#queue.drain();
-    return this.#transport.request(method, path, undefined, extraTimeMs);
+    return this.#transport.request(method, target, undefined, extraTimeMs);
   }
 
   #checkOpen(): void {
@@ -204,13 +211,6 @@ function encodable(name: Id): string {
   const result = text(name);
   if (/\p{Surrogate}/u.test(result)) throw new RequestError("no tenant or id has a lone surrogate", { status: 400 });
   return result;
-}
-
-function segment(name: Id): string {
-  const encoded = encodeURIComponent(encodable(name));
-  // With these, a URL would lead to another path.
-  if (/^\.{0,2}$/.test(encoded)) throw new RequestError(`"${encoded}" cannot be a tenant or an id`, { status: 400 });
-  return encoded;
 }
 
 function toQuery(params: Record<string, string | number | Date | undefined>): URLSearchParams {

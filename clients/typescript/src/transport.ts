@@ -1,4 +1,5 @@
 import { RequestError } from "./errors.js";
+import { explain } from "./routes.js";
 import { Session } from "./session.js";
 import type { ClientOptions } from "./types.js";
 
@@ -55,7 +56,7 @@ export class Transport {
       const outcome = await this.#attempt(node.url + path, { method, headers, body }, this.#timeoutMs + extraTimeMs);
       if ("answer" in outcome) return outcome.answer;
       const { error, retryAfterMs } = outcome;
-      if (!error.retryable) throw error;
+      if (!error.retryable) throw explain(path, error);
       const backoff = Math.min(BACKOFF_MIN_MS * 2 ** attempts, BACKOFF_MAX_MS) * (0.5 + Math.random() / 2);
       const pause = { error, readyAt: performance.now() + Math.max(backoff, retryAfterMs) };
       // A rate limit is meant for the key, so failing over would evade it.

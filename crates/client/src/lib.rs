@@ -8,6 +8,7 @@ mod error;
 mod node_url;
 mod post;
 mod public;
+mod route;
 mod taking_back;
 mod tenants;
 mod usage;

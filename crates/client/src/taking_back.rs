@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::error::ClientError;
 use super::post::{FailedPost, PostOutcome};
 use super::public::{PublicClient, endpoint};
-use super::usage::segment;
+use super::route::{Route, explain};
 
 /// Timeout of a reopening, which may rewrite a whole store.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
@@ -85,8 +85,8 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn preview_erasure(&self, tenant: &str) -> Result<ErasurePreview, ClientError> {
-        let url = self.tenant_url(tenant, "?dry_run=true")?;
-        self.take_back(self.http.delete(url)).await
+        let preview = |url| self.http.delete(url).query(&[("dry_run", true)]);
+        self.change(Route::erase(tenant)?, preview).await
     }
 
     /// Erases a tenant durably.
@@ -94,8 +94,8 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
-        let url = self.tenant_url(tenant, "")?;
-        let Erased { erased } = self.take_back(self.http.delete(url)).await?;
+        let erase = |url| self.http.delete(url);
+        let Erased { erased } = self.change(Route::erase(tenant)?, erase).await?;
         match erased {
             true => Ok(()),
             false => Err(ClientError::Unexpected("it erased nothing".to_owned())),
@@ -108,8 +108,8 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
-        let request = self.http.post(self.tenant_url(tenant, "/reopen")?);
-        let Reopened { reopened } = self.take_back(request.timeout(REOPEN_TIMEOUT)).await?;
+        let reopen = |url| self.http.post(url).timeout(REOPEN_TIMEOUT);
+        let Reopened { reopened } = self.change(Route::reopen(tenant)?, reopen).await?;
         Ok(reopened)
     }
 
@@ -132,8 +132,14 @@ impl PublicClient {
         self.take_back(self.http.get(url)).await
     }
 
-    fn tenant_url(&self, tenant: &str, rest: &str) -> Result<Url, ClientError> {
-        endpoint(&self.base, &format!("tenants/{}{rest}", segment(tenant)))
+    async fn change<T: DeserializeOwned>(
+        &self,
+        route: Route,
+        build: impl FnOnce(Url) -> RequestBuilder,
+    ) -> Result<T, ClientError> {
+        let request = build(endpoint(&self.base, &route.target)?);
+        let answer = self.take_back(request).await;
+        answer.map_err(|error| explain(&route.target, error))
     }
 
     async fn take_back<T: DeserializeOwned>(

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
 use super::public::{PublicClient, endpoint};
+use super::route::{Route, explain};
 use super::tenants::check_cursor;
 
 /// Timeout of a read of usage. A scan may take a minute, after the wait of any other read.
@@ -119,10 +119,12 @@ impl PublicClient {
         tenant: &str,
         request: &UsageRequest,
     ) -> Result<TenantUsage, ClientError> {
-        let url = endpoint(&self.base, &format!("items/{}/usage", segment(tenant)))?;
+        let route = Route::usage(tenant)?;
+        let url = endpoint(&self.base, &route.target)?;
         let request = self.http.get(url).query(request).timeout(USAGE_TIMEOUT);
         let asked = self.ask(request).await;
-        asked.map_err(|error| error.needing_events("GET /items/{tenant}/usage"))
+        let asked = asked.map_err(|error| error.needing_events("GET /items/{tenant}/usage"));
+        asked.map_err(|error| explain(&route.target, error))
     }
 
     /// Returns a page of the usage of all tenants. Give each page the same `to`: its default moves
@@ -162,9 +164,4 @@ impl From<Listed> for UsagePage {
             missing_partitions: listed.missing_partitions,
         }
     }
-}
-
-/// A name as one segment of a path. `Url` would drop its tabs, and so ask for another tenant.
-pub(super) fn segment(name: &str) -> String {
-    utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }

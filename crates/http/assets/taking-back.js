@@ -18,17 +18,17 @@ const asking = (input, label, action) => [
 function reason(error) {
   if (!(error instanceof Failure)) throw error;
   if (error.status === 0) return "No answer. It is safe to try again.";
-  if (error.status === 422) return "The tenant is erased, with all its ids.";
   return [error.message, error.detail].filter(Boolean).join(". ");
 }
 
 /** @type {(tenant: string, input: HTMLInputElement) => Promise<string>} */
 async function voidId(tenant, { value: id }) {
-  // A browser would resolve them as parts of the path.
   if (id === "." || id === "..") return "An id can't be . or .. alone.";
   if (!confirm(`Void the id ${id} of ${tenant} for ever?`)) return "Nothing was voided.";
-  await request(`items/${encodeURIComponent(tenant)}/ids/${encodeURIComponent(id)}`, { method: "DELETE" });
-  return `${id} is voided.`;
+  const [headers, body] = [{ "Content-Type": "application/json" }, JSON.stringify({ id, tenant })];
+  const answer = await request("voids?partial=true", { method: "POST", headers, body });
+  const [refusal] = /** @type {{errors?: {detail: string}[]}} */ (answer).errors ?? [];
+  return refusal ? `Nothing was voided: the ${refusal.detail}.` : `${id} is voided.`;
 }
 
 /**
@@ -38,8 +38,9 @@ async function voidId(tenant, { value: id }) {
  * @param {() => Promise<void>} changed Reads the tenant's numbers again.
  */
 export async function takingBack(element, tenant, changed) {
-  const path = `tenants/${encodeURIComponent(tenant)}`;
-  const state = /** @type {{erased: boolean, can_reopen: boolean}} */ (await request(`${path}?dry_run=true`, { method: "DELETE" }));
+  // Not in a path, where a proxy could change it.
+  const named = `tenant=${encodeURIComponent(tenant)}`;
+  const state = /** @type {{erased: boolean, can_reopen: boolean}} */ (await request(`tenant?${named}&dry_run=true`, { method: "DELETE" }));
   const status = h("p", { role: "status", class: "name", tabindex: "-1" });
   let isBusy = false;
 
@@ -62,14 +63,14 @@ export async function takingBack(element, tenant, changed) {
   const [id, name] = [field("void-id"), field("erase-name")];
   const erase = async () => {
     if (name.value !== tenant) return "That is not this tenant's name. Nothing was erased.";
-    await request(path, { method: "DELETE" });
+    await request(`tenant?${named}`, { method: "DELETE" });
     name.value = "";
     show(true);
     return "The erasure is done.";
   };
   const reopen = async () => {
     const options = { method: "POST", signal: AbortSignal.timeout(REOPEN_MS) };
-    const { reopened } = /** @type {{reopened: boolean}} */ (await request(`${path}/reopen`, options));
+    const { reopened } = /** @type {{reopened: boolean}} */ (await request(`tenant/reopen?${named}`, options));
     show(false);
     return reopened ? "The name is open again, and empty." : "The name was open already.";
   };

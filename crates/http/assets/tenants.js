@@ -169,7 +169,7 @@ export function tenants(parameters) {
 /** A form with one field for an id, whose answer is shown below it. */
 function idForm(label, action, work) {
   const id = `id-${action.toLowerCase().replaceAll(" ", "-")}`;
-  const field = h("input", { id, required: true, maxlength: "512", autocomplete: "off", spellcheck: "false" });
+  const field = h("input", { id, required: true, autocomplete: "off", spellcheck: "false" });
   const answer = h("p", { role: "status" });
   const submit = async (event) => {
     event.preventDefault();
@@ -203,7 +203,8 @@ function takeBack(tenant, changed) {
 }
 
 export function tenant(tenant, parameters, session) {
-  const path = `items/${encodeURIComponent(tenant)}`;
+  // Not in a path, where a proxy could change it.
+  const named = `tenant=${encodeURIComponent(tenant)}`;
   const value = h("p", { class: "big" }, "–");
   const detail = h("p", { class: "quiet" }, "Loading…");
   let before = null;
@@ -212,7 +213,8 @@ export function tenant(tenant, parameters, session) {
   const refresh = async () => {
     try {
       const turn = ++asked;
-      const answer = await request(`${path}/count`);
+      const { counts, exact } = await request(`counts?${named}`);
+      const answer = { ...counts[0], exact };
       if (turn < shown) return;
       shown = turn;
       if (open.hidden && !answer.erased) used?.reload();
@@ -231,7 +233,7 @@ export function tenant(tenant, parameters, session) {
       setText(detail, [failure.message, failure.detail].filter(Boolean).join(". "));
     }
   };
-  const find = (id) => request(`${path}/ids/${encodeURIComponent(id)}`);
+  const find = (id) => request(`tenant/item?${named}&id=${encodeURIComponent(id)}`);
   const voided = (id) => `${id} is voided, and never counts.`;
   const look = async (id) => {
     const answer = await find(id);

@@ -77,7 +77,7 @@ export function usage(tenant, address, session) {
   /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<Usage>} */
   const read = async (query, signal) => {
     const options = { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
-    const answer = await request(`items/${encodeURIComponent(tenant)}/usage?${query}`, options);
+    const answer = await request(`tenant/usage?tenant=${encodeURIComponent(tenant)}&${query}`, options);
     signal.throwIfAborted();
     if (!answer) throw new Failure(0, "The answer broke off", "This page tries again.");
     return /** @type {Usage} */ (answer);

@@ -38,7 +38,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 33] = [
+const ANSWERS: [(&str, &str, &str); 37] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -54,6 +54,14 @@ const ANSWERS: [(&str, &str, &str); 33] = [
     ("DELETE", "/tenants/eu-1?dry_run=true", "kkkksss.ss"),
     ("DELETE", "/tenants/growing", "kkkksss.ss"),
     ("POST", "/tenants/eu-1/reopen", "kkkksss.ss"),
+    ("GET", "/tenant/item?tenant=eu-1&id=5", "kkkks.s..s"),
+    (
+        "GET",
+        "/tenant/usage?tenant=eu-1&from=2025-05-01",
+        "kkkks.s..s",
+    ),
+    ("DELETE", "/tenant?tenant=eu-1&dry_run=true", "kkkksss.ss"),
+    ("POST", "/tenant/reopen?tenant=eu-1", "kkkksss.ss"),
     ("POST", "/purge", "kkkksss.ss"),
     ("GET", "/purge", "kkkksss.ss"),
     ("GET", "/counters", "kkkkss..ss"),

@@ -13,6 +13,7 @@ import httpx
 from . import _reads
 from ._delivery import Row, deliver, fail
 from ._queue import Queue
+from ._routes import Route
 from ._transport import Json, Transport
 from ._types import DeliveryError, Lookup, Measure, RequestError, Step, TenantCount, Usage
 
@@ -73,9 +74,9 @@ class _Base:
         if failures := deliver(self._transport, rows, self._batch_size, void=True):
             raise DeliveryError(failures)
 
-    def _tenant_path(self, tenant: str) -> str:
+    def _tenant_route(self, tenant: str, action: str = "") -> Route:
         self._queue.check_open()
-        return f"/tenants/{_reads.segment(tenant)}"
+        return _reads.route("/tenants/{tenant}" + action, "/tenant" + action, tenant=tenant)
 
     def _accept_erasure(self, answer: Json) -> None:
         if answer.get("erased") is not True or not answer.get("token"):
@@ -151,19 +152,19 @@ class Client(_Base):
 
     def erase(self, tenant: str) -> None:
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
-        path = self._tenant_path(tenant)
+        path, names = self._tenant_route(tenant)
         self._queue.drain()
-        self._accept_erasure(self._transport.request("DELETE", path))
+        self._accept_erasure(self._transport.request("DELETE", path, params=names))
 
     def reopen(self, tenant: str) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
 
         Returns False if the last attempt found it not erased.
         """
-        path = self._tenant_path(tenant) + "/reopen"
+        path, names = self._tenant_route(tenant, "/reopen")
         self._queue.drain()
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
-        return _reopened(self._transport.request("POST", path, timeout=timeout))
+        return _reopened(self._transport.request("POST", path, params=names, timeout=timeout))
 
     def count(self, tenant: str) -> int:
         """Return the number of distinct ids of a tenant."""
@@ -262,19 +263,19 @@ class AsyncClient(_Base):
 
     async def erase(self, tenant: str) -> None:
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
-        path = self._tenant_path(tenant)
+        path, names = self._tenant_route(tenant)
         await self._queue.adrain()
-        self._accept_erasure(await self._transport.arequest("DELETE", path))
+        self._accept_erasure(await self._transport.arequest("DELETE", path, params=names))
 
     async def reopen(self, tenant: str) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
 
         Returns False if the last attempt found it not erased.
         """
-        path = self._tenant_path(tenant) + "/reopen"
+        path, names = self._tenant_route(tenant, "/reopen")
         await self._queue.adrain()
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
-        return _reopened(await self._transport.arequest("POST", path, timeout=timeout))
+        return _reopened(await self._transport.arequest("POST", path, params=names, timeout=timeout))
 
     async def count(self, tenant: str) -> int:
         """Return the number of distinct ids of a tenant."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from typing import Generic, TypeVar
-from urllib.parse import quote
 
+from ._routes import Route, choose
 from ._transport import Json
 from ._types import Bucket, InexactError, Lookup, Measure, RequestError, Step, TenantCount, Usage
 
@@ -25,7 +25,7 @@ class Read(Generic[T]):
         """Return the result if it is exact, and move to the next page."""
         try:
             result = self.decode(answer)
-        except (KeyError, TypeError, ValueError) as error:
+        except (LookupError, TypeError, ValueError) as error:
             raise RequestError("the response is not from Headcount", 200) from error
         if answer.get("exact") is not True:
             raise InexactError(result)
@@ -42,7 +42,8 @@ class Read(Generic[T]):
 
 
 def count(tenant: str) -> Read[int]:
-    return Read(f"/items/{segment(tenant)}/count", lambda answer: answer["count"])
+    path, names = route("/items/{tenant}/count", "/counts", tenant=tenant)
+    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names})
 
 
 def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
@@ -53,11 +54,13 @@ def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
 
 
 def lookup(tenant: str, id: str | int) -> Read[Lookup]:
-    return Read(f"/items/{segment(tenant)}/ids/{segment(id)}", _lookup)
+    path, names = route("/items/{tenant}/ids/{id}", "/tenant/item", tenant=tenant, id=id)
+    return Read(path, _lookup, {**names})
 
 
 def usage(tenant: str, period: Json) -> Read[Usage]:
-    return Read(f"/items/{segment(tenant)}/usage", _usage, period)
+    path, names = route("/items/{tenant}/usage", "/tenant/usage", tenant=tenant)
+    return Read(path, _usage, {**names, **period})
 
 
 def tenants(prefix: str, limit: int | None) -> Read[list[TenantCount]]:
@@ -91,11 +94,8 @@ def _encodable(name: str | int) -> str:
         raise RequestError(f"{name!r} has a lone surrogate, which no tenant or id has", 400) from None
 
 
-def segment(name: str | int) -> str:
-    # With these, a URL would lead to another path.
-    if name in ("", ".", ".."):
-        raise RequestError(f"{name!r} cannot be a tenant or an id", 400)
-    return quote(_encodable(name), safe="")
+def route(by_path: str, by_query: str, **names: str | int) -> Route:
+    return choose(by_path, by_query, **{key: _encodable(name) for key, name in names.items()})
 
 
 def _lookup(answer: Json) -> Lookup:

@@ -14,6 +14,7 @@ from typing import Any
 
 import httpx
 
+from ._routes import explain
 from ._session import Session
 from ._types import RequestError
 
@@ -63,7 +64,7 @@ class Transport:
                 outcome = http.request(method, self.urls[node] + path, **request)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if answer := self._judge(node, backoff, outcome):
+            if answer := self._judge(node, backoff, path, outcome):
                 return answer
 
     async def arequest(self, method: str, path: str, **request: Any) -> Json:
@@ -80,7 +81,7 @@ class Transport:
                 outcome = await http.request(method, self.urls[node] + path, **request)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if answer := self._judge(node, backoff, outcome):
+            if answer := self._judge(node, backoff, path, outcome):
                 return answer
 
     def prefer_next(self) -> None:
@@ -110,7 +111,7 @@ class Transport:
             yield node, waits[node], backoff * random.SystemRandom().uniform(0.5, 1)
             attempts, backoff = attempts + 1, min(2 * backoff, BACKOFF_MAX_S)
 
-    def _judge(self, node: int, backoff: float, outcome: httpx.Response | Exception) -> Json | None:
+    def _judge(self, node: int, backoff: float, path: str, outcome: httpx.Response | Exception) -> Json | None:
         """Return the answer, or None for a retry. Raise a refusal."""
         if isinstance(outcome, httpx.InvalidURL):
             raise RequestError(f"{outcome}; ask for fewer or shorter names", 414)
@@ -122,7 +123,7 @@ class Transport:
             if outcome.is_success and body:
                 return body
             detail = body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount")
-            error = RequestError(detail, outcome.status_code, body.get("type"))
+            error = RequestError(explain(path, outcome.status_code, detail), outcome.status_code, body.get("type"))
             if not error.retryable:
                 raise error
             backoff = max(backoff, _retry_after(outcome.headers.get("Retry-After", "")))

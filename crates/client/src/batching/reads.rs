@@ -12,8 +12,9 @@ use super::Client;
 use super::types::ReadError;
 use crate::error::ClientError;
 use crate::public::TenantCount;
+use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
-use crate::usage::{self, TenantUsage, UsagePage, UsageRequest, segment};
+use crate::usage::{self, TenantUsage, UsagePage, UsageRequest};
 
 /// How long the service may scan for a read of usage.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,10 +55,12 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
-        let path = format!("items/{}/count", name(tenant)?);
-        exact(&self.read(&path, Query::new()).await?, |it| {
-            decode(&it["count"])
-        })
+        let route = Route::count(tenant)?;
+        let count: Decode<u64> = match route.is_by_query {
+            true => |it| decode(&it["counts"][0]["count"]),
+            false => |it| decode(&it["count"]),
+        };
+        exact(&self.read(&route.target, Query::new()).await?, count)
     }
 
     /// Returns the counts of up to 1,000 tenants at one moment.
@@ -85,8 +88,8 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn lookup(&self, tenant: &str, id: &str) -> Result<Lookup, ReadError<Lookup>> {
-        let path = format!("items/{}/ids/{}", name(tenant)?, name(id)?);
-        exact(&self.read(&path, Query::new()).await?, decode)
+        let route = Route::item(tenant, id)?;
+        exact(&self.read(&route.target, Query::new()).await?, decode)
     }
 
     /// Returns the usage of a tenant in a period.
@@ -98,8 +101,8 @@ impl Client {
         tenant: &str,
         period: &UsageRequest,
     ) -> Result<TenantUsage, ReadError<TenantUsage>> {
-        let path = format!("items/{}/usage", name(tenant)?);
-        exact(&self.read(&path, query(period)).await?, decode)
+        let route = Route::usage(tenant)?;
+        exact(&self.read(&route.target, query(period)).await?, decode)
     }
 
     /// Lists the tenants that begin with `prefix`, with their counts.
@@ -240,18 +243,6 @@ fn query(period: &UsageRequest) -> Query {
     .into_iter()
     .filter_map(|(name, value)| Some((name, value?)))
     .collect()
-}
-
-/// Refuses the names with which a URL would lead to another path.
-pub(super) fn name(text: &str) -> Result<String, ClientError> {
-    match text {
-        "" | "." | ".." => Err(ClientError::Refused {
-            status: 400,
-            detail: format!("{text:?} can't be a tenant or an id"),
-            item_errors: Vec::new(),
-        }),
-        _ => Ok(segment(text)),
-    }
 }
 
 fn counts(answer: &Value) -> Result<Vec<TenantCount>, ClientError> {

@@ -9,9 +9,9 @@ use serde::Deserialize;
 
 use super::Client;
 use super::delivery::{Action, deliver};
-use super::reads::name;
 use super::types::{DeliveryError, Item};
 use crate::error::ClientError;
+use crate::route::Route;
 
 /// How long the service may purge for a reopening.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -58,11 +58,11 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
-        let path = format!("tenants/{}", name(tenant)?);
+        let route = Route::erase(tenant)?;
         self.queue.drain().await;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout;
-        let asked = transport.request(&path, |http, url| http.delete(url).timeout(timeout));
+        let asked = transport.request(&route.target, |http, url| http.delete(url).timeout(timeout));
         let Erased { erased, token } = asked.await?;
         if !erased {
             return Err(ClientError::Unexpected("it erased nothing".to_owned()));
@@ -77,11 +77,11 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
-        let path = format!("tenants/{}/reopen", name(tenant)?);
+        let route = Route::reopen(tenant)?;
         self.queue.drain().await;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout.saturating_add(PURGE_TIMEOUT);
-        let asked = transport.request(&path, |http, url| http.post(url).timeout(timeout));
+        let asked = transport.request(&route.target, |http, url| http.post(url).timeout(timeout));
         let Reopened { reopened } = asked.await?;
         Ok(reopened)
     }

@@ -14,6 +14,7 @@ use super::session::Session;
 use super::types::Options;
 use crate::error::ClientError;
 use crate::public::{PublicClient, endpoint};
+use crate::route::explain;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -137,7 +138,7 @@ impl Transport {
                 Err(error) if error.is_retryable() => {
                     self.route.lock().pause(index, backoff, error)
                 }
-                outcome => return outcome.map_err(without_remedy),
+                outcome => return outcome.map_err(|it| explain(path, without_remedy(it))),
             }
             attempts += 1;
             backoff = BACKOFF_MAX.min(backoff * 2);

@@ -133,7 +133,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 17);
+        assert_eq!(paths.len(), 21);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -160,6 +160,10 @@ mod tests {
             let taken = match path.as_str() {
                 "/items" | "/events" | "/voids" => POST_PARAMS,
                 "/items/{tenant}/usage" => USAGE_PARAMS,
+                "/tenant/usage" => &[&["tenant"], USAGE_PARAMS].concat(),
+                "/tenant/item" => &[&["tenant", "id"], ITEM_PARAMS].concat(),
+                "/tenant" => &[&["tenant"], ERASE_PARAMS].concat(),
+                "/tenant/reopen" => &["tenant"],
                 "/usage" => ALL_USAGE_PARAMS,
                 "/items/{tenant}/count" => COUNT_PARAMS,
                 "/items/{tenant}/ids/{id}" if method == "get" => ITEM_PARAMS,

@@ -27,7 +27,7 @@ static REOPENINGS: Semaphore = Semaphore::const_new(REOPENINGS_MAX);
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct EraseParams {
+pub(super) struct EraseParams {
     /// If `true`, nothing changes: the answer says whether the tenant is erased already, and
     /// whether its name could be reopened.
     #[param(nullable = false)]
@@ -39,7 +39,14 @@ struct EraseParams {
 #[derive(IntoResponses)]
 #[response(status = 409, content_type = PROBLEM_JSON)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct EraseConflict(Problem);
+pub(super) struct EraseConflict(Problem);
+
+/// The service is a cluster (`in-cluster`), or an earlier request for this tenant has not ended
+/// (`reopening`).
+#[derive(IntoResponses)]
+#[response(status = 409, content_type = PROBLEM_JSON)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(super) struct ReopenConflict(Problem);
 
 /// The response to an erasure, or to its dry run.
 #[derive(Debug, Serialize, ToSchema)]
@@ -152,13 +159,7 @@ pub(crate) async fn erase_growing(
     params(super::TenantParam),
     responses(
         (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
-        (
-            status = 409,
-            description = "The service is a cluster (`in-cluster`), or an earlier request for this \
-                tenant has not ended (`reopening`).",
-            body = Problem,
-            content_type = PROBLEM_JSON,
-        ),
+        ReopenConflict,
         super::ChangeProblems,
         super::KeyProblems,
     ),

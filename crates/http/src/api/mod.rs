@@ -2,6 +2,7 @@
 //!
 //! Invariant: the description of a route is where its handler is.
 
+mod by_query;
 pub(crate) mod counters;
 pub(crate) mod counts;
 pub(crate) mod docs;
@@ -155,6 +156,10 @@ pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
         .routes(routes!(growth::get_growing, erasure::erase_growing))
         .routes(routes!(erasure::erase_tenant))
         .routes(routes!(erasure::reopen_tenant))
+        .routes(routes!(by_query::get_item_by_query))
+        .routes(routes!(by_query::get_usage_by_query))
+        .routes(routes!(by_query::erase_by_query))
+        .routes(routes!(by_query::reopen_by_query))
         .routes(routes!(purge::post_purge, purge::get_purge))
         .routes(routes!(counters::get_counters))
         .routes(routes!(health::healthz))

@@ -34,7 +34,7 @@ enum Needed {
 
 /// What the routes require, by method and path. A path that ends in `*` stands for all that begin
 /// like it. Nodes and operators show the cluster's secret to the internal routes.
-const ROUTES: [(&str, &str, Needed); 28] = [
+const ROUTES: [(&str, &str, Needed); 31] = [
     ("POST", "/items", Needed::One(Scope::Write)),
     ("POST", "/events", Needed::One(Scope::Write)),
     ("GET", "/items/*", Needed::One(Scope::Read)),
@@ -42,6 +42,9 @@ const ROUTES: [(&str, &str, Needed); 28] = [
     ("GET", "/usage", Needed::One(Scope::Read)),
     ("GET", "/tenants", Needed::One(Scope::Read)),
     ("GET", "/tenants/growing", Needed::One(Scope::Read)),
+    ("GET", "/tenant/*", Needed::One(Scope::Read)),
+    ("DELETE", "/tenant", Needed::One(Scope::Delete)),
+    ("POST", "/tenant/reopen", Needed::One(Scope::Delete)),
     ("POST", "/voids", Needed::One(Scope::Delete)),
     ("DELETE", "/items/*", Needed::One(Scope::Delete)),
     ("DELETE", "/tenants/*", Needed::One(Scope::Delete)),

@@ -139,6 +139,18 @@ impl QueryParams {
         Ok(first)
     }
 
+    /// Removes a single-valued parameter that must be there, and returns its value.
+    pub(crate) fn take(&mut self, name: &str) -> Result<String, Problem> {
+        let missing = || {
+            Problem::invalid_parameter(format!(
+                "{name} is missing: add it to the query, and check that no proxy drops that."
+            ))
+        };
+        let value = self.one(name)?.ok_or_else(missing)?.to_owned();
+        self.0.retain(|(given, _)| given != name);
+        Ok(value)
+    }
+
     /// Returns a text of at most `chars_max` characters.
     pub(crate) fn text(&self, name: &str, chars_max: usize) -> Result<Option<&str>, Problem> {
         let text = self.one(name)?;

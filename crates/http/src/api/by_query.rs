@@ -1,0 +1,138 @@
+//! The routes below `/tenant`, which take their names from the query.
+//!
+//! Invariant: each answers as its twin with the names in the path does.
+//!
+//! A proxy may decode and normalize a path, so that `%2Facme` arrives as `acme`. It leaves a query
+//! as it is, and if it drops one, these routes refuse the request. Counts and voids have such
+//! routes anyway: `GET /counts` and `POST /voids`.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use utoipa::IntoParams;
+
+use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict};
+use super::items::{self, ItemAnswer};
+use super::usage::{self, PeriodParams, UsageAnswer};
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::{PathParams, QueryParams};
+use crate::response::Whole;
+
+/// The tenant in a query.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct TenantQuery {
+    /// The tenant.
+    #[param(inline, example = "asd")]
+    tenant: super::counts::TenantText,
+}
+
+/// The id in a query.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct IdQuery {
+    /// The item's id.
+    #[param(
+        min_length = 1,
+        max_length = 512,
+        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+        example = "5"
+    )]
+    id: String,
+}
+
+/// Returns whether an item is counted, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/ids/{id}`.
+#[utoipa::path(
+    get,
+    path = "/tenant/item",
+    tag = "items",
+    params(TenantQuery, IdQuery, super::ReadParams),
+    responses(
+        (status = 200, description = "Whether the item is counted.", body = ItemAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_item_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    let names = (query.take("tenant")?, query.take("id")?);
+    items::get_item(app, by, PathParams(names), query).await
+}
+
+/// Returns the usage of a tenant, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/usage`.
+#[utoipa::path(
+    get,
+    path = "/tenant/usage",
+    tag = "counts",
+    params(TenantQuery, PeriodParams, super::ReadParams),
+    responses(
+        (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_usage_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    usage::get_usage(app, by, PathParams(query.take("tenant")?), query).await
+}
+
+/// Erases a tenant, for names that a proxy would change in a path.
+///
+/// This is `DELETE /tenants/{tenant}`.
+#[utoipa::path(
+    delete,
+    path = "/tenant",
+    tag = "taking back",
+    params(TenantQuery, EraseParams),
+    responses(
+        (status = 200, description = "The tenant's state.", body = EraseAnswer),
+        EraseConflict,
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn erase_by_query(
+    app: State<Arc<App>>,
+    grant: Grant,
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    erasure::erase_tenant(app, grant, PathParams(query.take("tenant")?), query).await
+}
+
+/// Gives the name of an erased tenant back, for names that a proxy would change in a path.
+///
+/// This is `POST /tenants/{tenant}/reopen`.
+#[utoipa::path(
+    post,
+    path = "/tenant/reopen",
+    tag = "taking back",
+    params(TenantQuery),
+    responses(
+        (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
+        ReopenConflict,
+        super::ChangeProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn reopen_by_query(
+    app: State<Arc<App>>,
+    grant: Grant,
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    erasure::reopen_tenant(app, grant, PathParams(query.take("tenant")?), query).await
+}
