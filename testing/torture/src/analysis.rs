@@ -12,6 +12,10 @@ use headcount_checker::{Consistency, Shown};
 use crate::faults::Kind;
 use crate::history::{Entry, Line, Start, read};
 
+/// The longest time from the end of the last fault to the exact answer of a strong read that began
+/// after it, in milliseconds. The recorded runs need at most 16 s, their faults included.
+pub(crate) const STRONG_READ_AFTER_FAULTS_MAX_MS: u64 = 30_000;
+
 /// A fault that happened, with its times in milliseconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
@@ -79,6 +83,10 @@ pub(crate) struct Analysis {
     pub verified: Option<u64>,
     /// The strong reads without an answer so far.
     pub strong_reads: BTreeSet<u64>,
+    /// Those of them that began after the latest fault had ended; `None` while it lasts.
+    pub strong_reads_after_fault: Option<BTreeSet<u64>>,
+    /// The time from the end of the latest fault to the first exact answer to one of those.
+    pub recovery_ms: Option<u64>,
     /// When something last succeeded.
     pub last: Times,
 }
@@ -99,9 +107,17 @@ pub(crate) fn analyse(path: &Path) -> Analysis {
 }
 
 impl Analysis {
-    /// Whether every promise was kept, no process ended by itself, and the run reached its end.
+    /// Whether every promise was kept, no process ended by itself, strong reads came back in time,
+    /// and the run reached its end.
     pub(crate) fn holds(&self) -> bool {
-        self.findings.is_empty() && self.ended.is_empty() && self.verified == Some(self.items)
+        let is_right = self.findings.is_empty() && self.verified == Some(self.items);
+        is_right && self.ended.is_empty() && self.has_recovered()
+    }
+
+    /// Whether a strong read was exact in time after the last fault.
+    pub(crate) fn has_recovered(&self) -> bool {
+        let is_in_time = |ms| ms <= STRONG_READ_AFTER_FAULTS_MAX_MS;
+        self.faults.is_empty() || self.recovery_ms.is_some_and(is_in_time)
     }
 
     /// The faults by kind: how often each happened, and its longest interruptions.
@@ -132,6 +148,7 @@ impl Analysis {
             }
             Entry::FaultBegins { kind, .. } => {
                 self.note_pause(ms);
+                (self.strong_reads_after_fault, self.recovery_ms) = (None, None);
                 self.faults.push(Fault {
                     kind,
                     begin_ms: ms,
@@ -140,7 +157,10 @@ impl Analysis {
                     unavailable: 0,
                 });
             }
-            Entry::FaultEnds => self.faults.last_mut().expect("it began").end_ms = ms,
+            Entry::FaultEnds => {
+                self.faults.last_mut().expect("it began").end_ms = ms;
+                self.strong_reads_after_fault = Some(BTreeSet::new());
+            }
             Entry::FaultsAreOver => {
                 self.note_pause(ms);
                 self.over_ms = ms;
@@ -172,12 +192,20 @@ impl Analysis {
             }
             Event::Begun { number, read } if read.consistency == Consistency::Strong => {
                 self.strong_reads.insert(*number);
+                if let Some(after) = &mut self.strong_reads_after_fault {
+                    after.insert(*number);
+                }
             }
             Event::Judged { number, answer, .. } if answer.exact => {
                 self.note_pause(ms);
                 self.last.read_ms = ms;
                 if self.strong_reads.remove(number) {
                     self.last.strong_read_ms = ms;
+                }
+                let after = self.strong_reads_after_fault.as_mut();
+                if after.is_some_and(|after| after.remove(number)) {
+                    let since_end = self.faults.last().map(|fault| ms - fault.end_ms);
+                    self.recovery_ms = self.recovery_ms.or(since_end);
                 }
                 self.exact_reads += 1;
                 self.exact_usage_reads += u64::from(matches!(answer.shown, Shown::Usage { .. }));
@@ -208,7 +236,7 @@ impl Analysis {
 #[cfg(test)]
 mod tests {
     use headcount_checker::Ledger;
-    use headcount_checker::samples::{count, count_of};
+    use headcount_checker::samples::{self, count, count_of};
 
     use super::*;
 
@@ -297,6 +325,38 @@ mod tests {
         assert_eq!(kinds[&Kind::CounterKilled], killed);
         assert_eq!(kinds[&Kind::QueuePurged], (1, times(800, 800, 800)));
         assert_eq!(script.analysis.posts, 4);
+    }
+
+    #[test]
+    fn a_strong_read_must_be_exact_in_time_after_the_last_fault() {
+        let strong = |script: &mut Script, ms| {
+            let mut read = samples::read(count_of("t"));
+            read.consistency = Consistency::Strong;
+            script.act(ms, |ledger| drop(ledger.reads_as(read, count(0))));
+        };
+        let limit = STRONG_READ_AFTER_FAULTS_MAX_MS;
+        for (after_ms, holds) in [(limit, true), (limit + 1, false)] {
+            let mut script = Script::new();
+            script.note(0, Entry::Verified { items: 0 });
+            for begin_ms in [1_000, 3_000] {
+                script.fault(begin_ms, Kind::CounterKilled);
+                strong(&mut script, begin_ms + 500);
+                script.note(begin_ms + 1_000, Entry::FaultEnds);
+                script.read(begin_ms + 1_100, count(0));
+                assert!(!script.analysis.holds(), "no strong read since its end");
+                strong(
+                    &mut script,
+                    if begin_ms == 1_000 {
+                        2_200
+                    } else {
+                        4_000 + after_ms
+                    },
+                );
+            }
+            strong(&mut script, 90_000);
+            assert_eq!(script.analysis.recovery_ms, Some(after_ms));
+            assert_eq!(script.analysis.holds(), holds);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Breaks every part of a running cluster while clients post and read, and checks what they see.
 //!
 //! Invariant: the exit status is 0 only if nothing was lost or doubled, every exact answer was
-//! right, and the run reached its end.
+//! right, strong reads came back in time after the last fault, and the run reached its end.
 
 #![allow(
     clippy::disallowed_methods,
@@ -14,6 +14,7 @@
 
 mod analysis;
 mod clocks;
+mod evidence;
 mod faults;
 mod history;
 mod nemesis;
@@ -71,6 +72,10 @@ fn main() -> ExitCode {
     let analysis = analysis::analyse(&history);
     let text = report::write(&analysis, &args.out);
     println!("{text}\nThe history is {}.", history.display());
+    if !analysis.holds() && args.history.is_none() {
+        let kept = evidence::keep(&args.state, &history, &text);
+        println!("The logs of this run are kept in {}.", kept.display());
+    }
     match analysis.holds() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use crate::analysis::Analysis;
+use crate::analysis::{Analysis, STRONG_READ_AFTER_FAULTS_MAX_MS};
 use crate::faults::Kind;
 use crate::plot;
 
@@ -31,6 +31,9 @@ fn seconds(ms: u64) -> String {
 fn verdict(analysis: &Analysis) -> &'static str {
     match analysis.holds() {
         true => "Nothing was lost or doubled, and every exact answer was right.",
+        false if analysis.over_ms > 0 && !analysis.has_recovered() => {
+            "**No strong read was exact in time after the last fault.** See below for more."
+        }
         false => {
             "**A promise was broken, a process ended by itself, or the run did not reach its end.**"
         }
@@ -91,6 +94,7 @@ fn text(analysis: &Analysis, plot: &str) -> String {
         // Writing to a `String` can't fail.
         let _ = writeln!(text, "| {name} | {value} |");
     }
+    text += &recovery(analysis);
     text += &end(analysis);
     text += &faults(analysis);
     let _ = write!(
@@ -98,6 +102,13 @@ fn text(analysis: &Analysis, plot: &str) -> String {
         "\n![Posts and exact reads a second, and the faults]({plot})\n"
     );
     text
+}
+
+/// The last row of the table.
+fn recovery(analysis: &Analysis) -> String {
+    let time = analysis.recovery_ms.map_or("none".to_owned(), seconds);
+    let limit = seconds(STRONG_READ_AFTER_FAULTS_MAX_MS);
+    format!("| exact strong read after the last fault | {time} (limit: {limit}) |\n")
 }
 
 /// A number of items that were found by comparing all nodes at the end.
@@ -203,6 +214,7 @@ mod tests {
             ],
             seconds: vec![Second::default(); 5],
             verified: Some(7),
+            recovery_ms: Some(300),
             items: 7,
             ..Analysis::default()
         };
@@ -219,6 +231,7 @@ mod tests {
             "Nothing was lost or doubled",
             "| queue purged | with what it holds for a counter that is down | 1 | 1.2 s | 0.0 s |",
             "| 2.0 s | 7 |",
+            "| exact strong read after the last fault | 0.3 s (limit: 30.0 s) |",
             "Left out: clock wrong, because it is not installed.",
             "(torture-3.10.8.svg)",
         ] {
@@ -228,6 +241,16 @@ mod tests {
         assert_eq!(report.expect("a report"), text);
         let plot = fs::read_to_string(dir.path().join("torture-3.10.8.svg"));
         assert!(plot.expect("a plot").contains("queue purged"));
+    }
+
+    #[test]
+    fn a_report_tells_that_strong_reads_came_back_late() {
+        let mut analysis = analysis();
+        (analysis.over_ms, analysis.recovery_ms) = (50_000, Some(45_000));
+        let text = text(&analysis, "");
+        for part in ["No strong read was exact in time", "| 45.0 s (limit"] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
     }
 
     #[test]

@@ -68,10 +68,9 @@ pub(crate) fn run(args: &Args) -> PathBuf {
     let start = describe(&cluster, counters.len(), left_out);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.enable_all().build().expect("a runtime");
-    let history = runtime.block_on(async {
-        start_all(&mut cluster, clocks.as_ref()).await;
-        History::create(&path)
-    });
+    let starting = || runtime.block_on(start_all(&mut cluster, clocks.as_ref()));
+    let started = catch_unwind(AssertUnwindSafe(starting));
+    let history = History::create(&path);
     history.note(Entry::Start(start.clone()));
     let whole = AssertUnwindSafe(|| {
         runtime.block_on(async {
@@ -87,7 +86,7 @@ pub(crate) fn run(args: &Args) -> PathBuf {
             torment_and_check(scene, &start, args, &history).await;
         });
     });
-    if let Err(panic) = catch_unwind(whole) {
+    if let Err(panic) = started.and_then(|()| catch_unwind(whole)) {
         history.note(Entry::Failure(message(&*panic)));
     }
     history.flush();
