@@ -140,6 +140,16 @@ impl StoreError {
         matches!(self, Self::Full(_))
     }
 
+    /// What to do if the error has ended a command, as the end of its message. It is empty if the
+    /// message says that already.
+    #[must_use]
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::Full(_) => "; free some space on that disk, or use another one, then try again",
+            _ => "",
+        }
+    }
+
     /// Converts [`Full`](Self::Full) to [`Io`](Self::Io), for a caller that cannot undo its
     /// changes, so that the store is poisoned.
     #[must_use]

@@ -81,7 +81,7 @@ pub struct StoreStats {
 ///   kept with the store's files.
 /// - After an error the store is poisoned (see [`StoreError`]). The exception is
 ///   [`StoreError::Full`]: it discards the write batch or the unfinished ingest, and the store
-///   stays usable.
+///   stays usable. A full store may still commit a write batch of only marks, and purge.
 pub trait Store: Send + 'static {
     /// The handle that readers use.
     type Reader: StoreReader;
@@ -188,7 +188,8 @@ pub trait Store: Send + 'static {
     /// erased, or all open.
     ///
     /// # Errors
-    /// [`StoreError::Full`] when there is no space; any other error when a write or flush failed.
+    /// [`StoreError::Full`], with the bytes that it lacks; any other error when a write or flush
+    /// failed.
     fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
         let _ = reopen;
         let unsupported = std::io::ErrorKind::Unsupported.into();

@@ -36,6 +36,7 @@
 //! | `GENERATION` | the generation that the queue on the broker holds too | `generation` |
 //! | `journal-spare.tmp` | a flushed segment that becomes the next segment | `journal` |
 //! | `room-reserve.tmp` | reserved space for a flush on a full disk | `disk_space` |
+//! | `room-last.tmp` | reserved space for erasures, purges and backups | `last_reserve` |
 //! | `MANIFEST` | runs, checkpoint, epochs, and the first segment after them | `manifest` |
 //!
 //! Every file is little-endian, has a version at its start, and is covered by checksums: CRC-32
@@ -103,8 +104,9 @@
 //! names and the totals from the runs (`kinds`), and compares the ids with the checkpoint.
 //!
 //! A `purge` starts a fresh segment, flushes, removes the old segments, and rewrites each run with
-//! hidden keys. It needs space for what stays of one run; a full store refuses it. A reopening then
-//! rewrites the runs with the mark, and replaces them by one manifest.
+//! hidden keys. It needs space for what stays of one run, and may use both reserves
+//! (`purge_space`). A reopening then rewrites the runs with the mark, and replaces them by one
+//! manifest.
 //!
 //! # Cold epochs
 //!
@@ -157,9 +159,13 @@
 //! poisoning the store, because no durable state depends on it yet. A commit erases the header of
 //! its record, so that no opening takes the record for a commit, and drops the write batch. A
 //! flush, a compaction or an ingest removes the files that it made. Then the store is *full*: it
-//! commits nothing, answers from the state that it has, and resumes when there is space again
+//! commits only marks, answers from the state that it has, and resumes when there is space again
 //! (`disk_space`). An error from a sync, also for lack of space, always poisons the store, because
 //! it is unknown what was written.
+//!
+//! A purge and a backup of a full store cannot wait for a flush. They make one run of both
+//! memtables (`unflushed`): the purge on disk (`purge_journal`), the backup in memory. Such purges
+//! may add 16 runs to the limit, and the run takes memory in addition to the limit.
 //!
 //! # Costs
 //!
@@ -320,6 +326,12 @@ impl DiskOptions {
         let run_bytes = self.memtable_keys_max() as u64 * RUN_KEY_BYTES_MAX;
         let bytes = run_bytes.saturating_add(self.journal_ahead_bytes + FLUSH_BYTES);
         bytes.min(engine::disk_space::RESERVE_BYTES_MAX)
+    }
+
+    /// Size of the last reserve in bytes: half for the marks of some thousand erasures, and half
+    /// for the small run and the checkpoint of their purge.
+    fn last_reserve_bytes(&self) -> u64 {
+        self.journal_ahead_bytes.min(JOURNAL_AHEAD_BYTES_DEFAULT) / 2 + FLUSH_BYTES
     }
 
     /// Memory for the counts that were read last, in bytes.

@@ -3,5 +3,6 @@
 //! Invariant: nothing here knows what a file contains.
 
 pub(crate) mod dir_lock;
+pub(crate) mod memory_file;
 pub(crate) mod open_dir;
 pub(crate) mod vfs;

@@ -149,7 +149,8 @@ impl BackupDir {
     /// # Errors
     /// They are not what was sent, are a backup of another store, or can't be written.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
-        self.decoder.push(bytes, &mut self.sink)
+        let pushed = self.decoder.push(bytes, &mut self.sink);
+        pushed.inspect_err(|error| give_back_space(&*self.sink.files, error))
     }
 
     /// Recounts the received backup, then puts it in the place of the one before.
@@ -171,11 +172,14 @@ impl BackupDir {
             checked => checked?,
         };
         files.sync_names()?;
-        files.replace(index::NAME, &index.encode()?)?;
+        let replaced = files.replace(index::NAME, &index.encode()?);
+        let replaced = replaced.map_err(BackupError::from);
+        replaced.inspect_err(|error| give_back_space(&**files, error))?;
+        // First, because that makes room for the origin.
+        remove_unused(&**files, Some(&index))?;
         if let Some(origin) = &self.origin {
             origin::write(&**files, origin)?;
         }
-        remove_unused(&**files, Some(&index))?;
         Ok(summary)
     }
 
@@ -191,6 +195,14 @@ impl BackupDir {
             detail: "not a backup directory: it has no file BACKUP".to_owned(),
         })?;
         Ok(BackupEncoder::of_dir(&dir, &index)?)
+    }
+}
+
+/// Removes what was received for a backup that has filled its disk. If that fails, the next backup
+/// does it.
+fn give_back_space(files: &dyn Files, error: &BackupError) {
+    if matches!(error, BackupError::Store(StoreError::Full(_))) {
+        let _ = Index::read(files).and_then(|known| remove_unused(files, known.as_ref()));
     }
 }
 

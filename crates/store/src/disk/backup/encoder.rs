@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::index::Index;
 use super::{BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, RUN, VERSION};
@@ -12,15 +13,22 @@ use crate::StoreError;
 use crate::data_dir::Identity;
 use crate::disk::engine::reader::DiskReader;
 use crate::disk::engine::shared::Shared;
+use crate::disk::engine::unflushed::Unflushed;
+use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::run::Run;
+use crate::disk::run::filters::Filters;
+use crate::fs::memory_file::MemoryFile;
 use crate::fs::vfs::{DiskFile, Files};
 
 /// Bytes that are read and sent at once: a multiple of the blocks of runs.
 const CHUNK_BYTES: u64 = 256 * 1024;
 
+/// Memory for the filter of a run that only a backup has: enough for the two largest memtables.
+const FILTER_BYTES_MAX: u64 = 32 << 20;
+
 /// The content of an entry.
 enum Content {
-    Index(Vec<u8>),
+    Bytes(Vec<u8>),
     /// The run is not removed while it is read.
     Run(Arc<Run>),
     File(DiskFile),
@@ -30,9 +38,9 @@ enum Content {
 impl Content {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
         match self {
-            Self::Index(index) => {
+            Self::Bytes(all) => {
                 let from = offset as usize;
-                bytes.copy_from_slice(&index[from..from + bytes.len()]);
+                bytes.copy_from_slice(&all[from..from + bytes.len()]);
                 Ok(())
             }
             Self::Run(run) => run.read_intact_at(bytes, offset),
@@ -41,6 +49,9 @@ impl Content {
         }
     }
 }
+
+/// A file of a backup, with its length.
+type Entry = (BackupFile, Content, u64);
 
 /// Encodes one backup chunk by chunk, in the format that its module describes.
 pub struct BackupEncoder {
@@ -54,7 +65,7 @@ pub struct BackupEncoder {
 impl BackupEncoder {
     fn new(
         index: &Index,
-        files: impl IntoIterator<Item = Result<(BackupFile, Content, u64), StoreError>>,
+        files: impl IntoIterator<Item = Result<Entry, StoreError>>,
     ) -> Result<Self, StoreError> {
         let index = index.encode()?;
         let head = |kind, number, content_bytes| EntryHead {
@@ -63,7 +74,7 @@ impl BackupEncoder {
             content_bytes,
         };
         let of_index = head(INDEX, 0, index.len() as u64);
-        let mut entries = VecDeque::from([(of_index, Content::Index(index))]);
+        let mut entries = VecDeque::from([(of_index, Content::Bytes(index))]);
         for file in files {
             let (file, content, bytes) = file?;
             let (kind, number) = match file {
@@ -129,41 +140,102 @@ impl Iterator for BackupEncoder {
 }
 
 impl DiskReader {
-    /// Makes a backup of the last checkpoint, once a checkpoint that has begun is written. Leaves
-    /// out the runs with these [fingerprints](super::BackupDir::has). `taken_at_ms` is when the
-    /// backup began.
+    /// Makes a backup of the last checkpoint, once a checkpoint that has begun is written. If the
+    /// last one that was requested found no space, makes one of the last commit. Leaves out the
+    /// runs with these [fingerprints](super::BackupDir::has). `taken_at_ms` is when the backup
+    /// began.
     ///
     /// # Errors
-    /// When a file cannot be read, when there is no space for the checkpoint, or when the store is
+    /// When a file cannot be read, when not even a manifest has space, or when the store is
     /// poisoned.
     pub fn backup(&self, has: &[String], taken_at_ms: u64) -> Result<BackupEncoder, StoreError> {
-        wait_for_checkpoint(&self.shared)?;
-        let files = &*self.shared.files;
+        let shared = &*self.shared;
+        let numbers = match has_checkpoint(shared)? {
+            true => None,
+            false => Some(take_numbers(shared)?),
+        };
+        let files = &*shared.files;
         let identity = Identity::read_from(files)?;
         // The files of the manifest exist as long as it is locked, and remain readable once they
         // are open.
-        let manifest = self.shared.manifest.lock();
-        let version = self.shared.version();
+        let manifest = shared.manifest.lock();
+        let version = shared.version();
         let runs = version.runs.iter();
         let runs = runs.filter(|run| !has.contains(&run.fingerprint()));
-        let runs = runs.map(|run| {
+        let mut entries = Vec::from_iter(runs.map(|run| {
             let content = Content::Run(Arc::clone(run));
-            Ok((BackupFile::Run(run.number), content, run.disk_bytes()))
-        });
-        let index = Index {
+            (BackupFile::Run(run.number), content, run.disk_bytes())
+        }));
+        let mut index = Index {
             taken_at_ms,
             identity,
             manifest: manifest.clone(),
         };
-        let others = index
-            .files()
-            .filter(|file| !matches!(file, BackupFile::Run(_)));
-        BackupEncoder::new(&index, runs.chain(others.map(|file| open(files, file))))
+        for file in index.files() {
+            match file {
+                BackupFile::Run(_) => {}
+                BackupFile::Checkpoint(_) if numbers.is_some() => {}
+                _ => entries.push(open(files, file)?),
+            }
+        }
+        let unflushed = numbers.map(|numbers| (Unflushed::of(shared), numbers));
+        drop(manifest);
+        if let Some((unflushed, numbers)) = unflushed {
+            entries.extend(flush_in_memory(&unflushed, numbers, &mut index.manifest)?);
+        }
+        BackupEncoder::new(&index, entries.into_iter().map(Ok))
     }
 }
 
+/// Whether the files have the last commit for which a checkpoint was requested.
+fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
+    match wait_for_checkpoint(shared) {
+        Err(error) if error.is_full() => return Ok(false),
+        waited => waited?,
+    }
+    Ok(shared.manifest.lock().commit >= shared.backup_commit.load(Ordering::Acquire))
+}
+
+/// Takes numbers for a run and a checkpoint that only a backup has. The manifest records that: if
+/// the store used them after a restart, its next backup would look like one of another history.
+fn take_numbers(shared: &Shared) -> Result<(u64, u64), StoreError> {
+    let numbers = (shared.take_number()?, shared.take_number()?);
+    let recorded = shared.or_in_last_reserve(|| shared.change_manifest(|_| {}).map(drop));
+    match recorded {
+        Err(error) if !error.is_full() => {
+            shared.fail(error.clone());
+            Err(error)
+        }
+        recorded => recorded.map(|()| numbers),
+    }
+}
+
+/// Makes the files that a flush would write, and adds them to `manifest`.
+fn flush_in_memory(
+    unflushed: &Unflushed,
+    (of_run, of_checkpoint): (u64, u64),
+    manifest: &mut Manifest,
+) -> Result<Vec<Entry>, StoreError> {
+    let memory = MemoryFile::default();
+    let written = |file| {
+        let content = memory.take();
+        let bytes = content.len() as u64;
+        (file, Content::Bytes(content), bytes)
+    };
+    // The budget of the store would fold its other filters for good.
+    let filters = Filters::new(FILTER_BYTES_MAX);
+    let run = unflushed.write_run(Arc::new(memory.clone()), of_run, &filters)?;
+    manifest.runs.extend(run.as_ref().map(RunEntry::from));
+    let mut entries = Vec::from_iter(run.map(|_| written(BackupFile::Run(of_run))));
+    unflushed.image.write(&memory, of_checkpoint)?;
+    entries.push(written(BackupFile::Checkpoint(of_checkpoint)));
+    manifest.commit = unflushed.image.commit;
+    manifest.set_checkpoint(of_checkpoint, false);
+    Ok(entries)
+}
+
 /// Opens a file of a backup, and returns it with its length.
-fn open(files: &dyn Files, file: BackupFile) -> Result<(BackupFile, Content, u64), StoreError> {
+fn open(files: &dyn Files, file: BackupFile) -> Result<Entry, StoreError> {
     let open = files.open_file(&file.name())?;
     let bytes = open.len()?;
     Ok((file, Content::File(open), bytes))

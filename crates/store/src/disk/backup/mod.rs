@@ -4,7 +4,8 @@
 //! one in one step, after everything in it was read and recounted.
 //!
 //! Runs never change, so a later backup of the same store consists mostly of the same files, and
-//! only the others are sent. A backup has no journal: the store writes a checkpoint first.
+//! only the others are sent. A backup has no journal: the store writes a checkpoint first. If
+//! it has no space for that, it makes the same files in memory.
 //!
 //! All numbers are little-endian. The stream:
 //!
@@ -195,7 +196,7 @@ pub enum BackupError {
     #[error("the recount of the backup found wrong counts for {0} tenants")]
     Miscounted(u64),
     /// A file could not be read or written.
-    #[error(transparent)]
+    #[error("{0}{remedy}", remedy = .0.remedy())]
     Store(#[from] StoreError),
 }
 

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use parking_lot::RwLock;
 
+use super::last_reserve::PAGE_BYTES;
 use super::shared::{Flush, Stop};
 use crate::StoreError;
 use crate::disk::DiskStore;
@@ -59,6 +60,7 @@ impl DiskStore {
             committed.apply(&self.staged, &memtable.tenants);
             hidden += memtable.tenants.hidden(erased);
             committed.totals -= hidden;
+            self.shared.commit.store(self.commit, Ordering::Release);
         }
         self.sample_growth();
         self.forget_staged();
@@ -81,6 +83,40 @@ impl DiskStore {
     }
 
     fn append_staged(&mut self) -> Result<(), StoreError> {
+        match self.freeze_if_due().and_then(|()| self.append_record()) {
+            Err(error) if error.is_full() && self.only_erases == Some(true) => {
+                self.note_if_full(&error);
+                let ahead_bytes = self.journal.ahead_bytes;
+                self.journal.ahead_bytes = ahead_bytes.min(PAGE_BYTES);
+                let appended = self.append_marks();
+                self.journal.ahead_bytes = ahead_bytes;
+                appended
+            }
+            appended => appended,
+        }
+    }
+
+    /// Appends marks although the store is full, because only an erasure lets a purge free space.
+    /// They may overfill the memtable, and leave half of the last reserve to that purge.
+    #[cold]
+    fn append_marks(&mut self) -> Result<(), StoreError> {
+        let full = match self.append_record() {
+            Err(error) if error.is_full() => error,
+            appended => return appended,
+        };
+        let shared = Arc::clone(&self.shared);
+        let is_spent = || shared.last_reserve_bytes() < shared.options.last_reserve_bytes() / 2;
+        if is_spent() && shared.release_reserve()? {
+            shared.fill_last_reserve()?;
+        }
+        match is_spent() {
+            true => Err(full),
+            false => shared.in_last_reserve(|| self.append_record()),
+        }
+    }
+
+    /// Refuses the write batch if the store is full. Freezes the memtable if that is.
+    fn freeze_if_due(&mut self) -> Result<(), StoreError> {
         self.shared.check_space()?;
         let options = &self.shared.options;
         let is_full = {
@@ -94,6 +130,10 @@ impl DiskStore {
         if is_full || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
         }
+        Ok(())
+    }
+
+    fn append_record(&mut self) -> Result<(), StoreError> {
         if let Some(kind) = self.staged.tenants().iter().map(GroupName::kind).min()
             && kind < self.first_kind
         {
@@ -115,10 +155,10 @@ impl DiskStore {
         self.staged_position = Position::default();
         self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
+        self.only_erases = None;
     }
 
-    /// Freezes before it is due. A store that commits as long as there is space must not become
-    /// full by a backup or a purge.
+    /// Freezes before it is due, unless that might make the store full.
     pub(crate) fn freeze_if_room(&mut self) -> Result<(), StoreError> {
         let bytes = {
             let version = self.shared.version();

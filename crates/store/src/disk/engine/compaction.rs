@@ -240,10 +240,7 @@ fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
         .runs
         .iter()
         .filter(|run| numbers.contains(&run.number));
-    has_space_for(shared, inputs.map(|run| run.disk_bytes()).sum())
-}
-
-fn has_space_for(shared: &Shared, bytes: u64) -> bool {
+    let bytes: u64 = inputs.map(|run| run.disk_bytes()).sum();
     let with_reserve = bytes.saturating_add(shared.options.reserve_bytes());
     // If the space is unknown, the attempt decides.
     !is_hopeless(shared) && shared.has_space(with_reserve).unwrap_or(true)
@@ -296,25 +293,17 @@ fn merge(shared: &Shared, job: (u32, Vec<u64>), busy: &mut Vec<u64>) -> Result<(
     Merge::new(shared, &inputs, tier, None)?.run(busy)
 }
 
-/// Compacts runs for a purge, into about `bytes`, also without the marks of `reopened`.
+/// Compacts runs for a purge, also without the marks of `reopened`.
 pub(crate) fn rewrite(
     shared: &Shared,
     inputs: &[Arc<Run>],
-    bytes: u64,
     reopened: &ErasedTenants,
 ) -> Result<(), StoreError> {
-    if !has_space_for(shared, bytes) {
-        return Err(no_space(shared));
-    }
     let tier = tier(
         inputs.iter().map(|run| run.weight()).sum(),
         tier_keys(shared),
     );
     Merge::new(shared, inputs, tier, Some(reopened))?.run(&mut Vec::new())
-}
-
-fn gives_up(shared: &Shared) -> bool {
-    shared.is_stopping() || shared.is_poisoned() || is_hopeless(shared)
 }
 
 /// One compaction.
@@ -363,6 +352,19 @@ impl<'m> Merge<'m> {
         done
     }
 
+    /// Whether it must end now. A purge goes on in a full store, because it frees space.
+    fn gives_up(&self) -> bool {
+        let shared = self.shared;
+        let is_in_the_way = self.reopened.is_none() && is_hopeless(shared);
+        shared.is_stopping() || shared.is_poisoned() || is_in_the_way
+    }
+
+    /// The smaller compaction that runs first. One that has no space must not end a purge.
+    fn preempted_by(&self, busy: &[u64]) -> Option<(u32, Vec<u64>)> {
+        let job = next_job(self.shared, busy, self.tier);
+        job.filter(|job| self.reopened.is_none() || has_space(self.shared, &job.1))
+    }
+
     fn reopens(&self, group: &GroupName) -> bool {
         let both = self.reopened.zip(group.erased());
         both.is_some_and(|(reopened, tenant)| reopened.contains(tenant.as_str()))
@@ -370,12 +372,7 @@ impl<'m> Merge<'m> {
 
     /// Writes the keys that stay as the run `number`. Returns `None` if it was cancelled.
     fn write(&mut self, number: u64, busy: &mut Vec<u64>) -> Result<Option<Run>, StoreError> {
-        let Self {
-            shared,
-            inputs,
-            tier,
-            ..
-        } = *self;
+        let Self { shared, inputs, .. } = *self;
         let hidden = kinds::hidden(inputs, &self.erased)?;
         let keys: u64 = inputs.iter().map(|run| run.keys).sum();
         let keys = keys.saturating_sub(hidden.all());
@@ -399,14 +396,14 @@ impl<'m> Merge<'m> {
                     *left = left.saturating_sub(unlooked as u64);
                 }
                 unlooked = 0;
-                while let Some(smaller) = next_job(shared, busy, tier) {
+                while let Some(smaller) = self.preempted_by(busy) {
                     merge(shared, smaller, busy)?;
                     remove_unused(shared);
-                    if gives_up(shared) {
+                    if self.gives_up() {
                         return Ok(None);
                     }
                 }
-                if gives_up(shared) {
+                if self.gives_up() {
                     return Ok(None);
                 }
             }

@@ -1,6 +1,6 @@
 //! Disk space: handles a full disk and detects when it has space again.
 //!
-//! Invariant: while the store is full, it commits nothing and no thread waits for space. An
+//! Invariant: while the store is full, it commits only marks and no thread waits for space. An
 //! operation that found no space is undone, and earlier commits can be read.
 //!
 //! The store is *full* from the moment that a commit or a flush finds no space. It stops being full
@@ -10,11 +10,12 @@
 //! any more, it has space for a while, and does not alternate between accepting and rejecting
 //! items.
 //!
-//! The reserve is a file of at most [`RESERVE_BYTES_MAX`] without content. Only a flush that finds
+//! The reserve is a file of at most [`RESERVE_BYTES_MAX`] without content. A flush that finds
 //! no space releases it, once: the commits in the journal then become a run, and their segment
 //! becomes the space of the next one. Without the reserve, a small disk that is filled by the
 //! journal could wait forever for space that only a flush frees. An opening and a clean shutdown
-//! release the reserve too, for their own writes.
+//! release the reserve too, for their own writes, and so do erasures and purges that need more than
+//! the [last reserve](super::last_reserve).
 //!
 //! A compaction takes much space for a while and does not free space for others, so it waits (see
 //! [`crate::disk::engine::compaction`]).
@@ -57,6 +58,8 @@ pub(crate) struct DiskSpace {
     pub(crate) reserve_bytes: AtomicU64,
     /// Whether the system does not allow files of the size of the reserve.
     has_no_reserve: AtomicBool,
+    /// Held during a flush, so that a purge can take the place of one that waits for space.
+    pub(crate) flush_turn: Mutex<()>,
 }
 
 impl Shared {
@@ -157,6 +160,10 @@ impl Shared {
 
     /// Checks whether there is space again. If so, the store is not full any more.
     pub(crate) fn try_recover_space(&self) -> Result<(), StoreError> {
+        // Space that is lent is not free.
+        if !self.fill_last_reserve()? {
+            return Ok(());
+        }
         let beside = AHEADS_TRIED.saturating_mul(self.options.journal_ahead_bytes);
         if !self.has_space(self.reserve_missing().saturating_add(beside))? {
             return Ok(());
@@ -174,7 +181,7 @@ impl Shared {
     }
 
     /// Makes a file of `bytes` without content. If there is no space for it, makes none.
-    fn allocate(&self, name: &str, bytes: u64) -> Result<(), StoreError> {
+    pub(crate) fn allocate(&self, name: &str, bytes: u64) -> Result<(), StoreError> {
         self.check_dir()?;
         self.or_discard(name, || self.files.create_file(name)?.allocate(bytes))
     }

@@ -103,6 +103,7 @@ fn has_place(shared: &Shared) -> bool {
 /// Attempts a flush. If there is no space for it, it releases the reserve, once. If there is no
 /// reserve, the flush waits for space.
 fn attempt(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
+    let _turn = shared.disk_space.flush_turn.lock();
     match run(shared, flush) {
         Err(error) if error.is_full() => {
             shared.note_full(&error);
@@ -120,13 +121,14 @@ fn attempt(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
 /// Checks whether the waiting flush has space now. If no flush waits, checks whether commits have
 /// space.
 fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> {
+    let _turn = shared.disk_space.flush_turn.lock();
     let waiting = shared.state().flush.clone();
     let Some(flush) = waiting else {
         *pauses = 1;
         return shared.try_recover_space();
     };
     let bytes = flush.memtable.read().keys.len() as u64 * KEY_BYTES as u64;
-    if !has_place(shared) || !shared.has_space(bytes)? {
+    if !shared.fill_last_reserve()? || !has_place(shared) || !shared.has_space(bytes)? {
         return Ok(());
     }
     match run(shared, &flush) {

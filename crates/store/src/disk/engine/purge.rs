@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::compaction;
+use super::purge_space::{Cost, stale_runs};
 use super::shared::{Shared, Version};
 use crate::StoreError;
 use crate::disk::DiskStore;
@@ -40,6 +41,8 @@ pub(crate) struct Purge {
     reopening: ErasedTenants,
     /// Whether the ingest that was open at the last request still is.
     awaits_ingest: bool,
+    /// Whether the next step needs the space of replaced files that readers still use.
+    awaits_readers: bool,
     /// The keys of the runs that are still to be rewritten.
     pub(crate) keys_left: u64,
     problem: Option<String>,
@@ -47,11 +50,12 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(crate) fn is_due(&self) -> bool {
-        self.stage == Stage::Rewriting && !self.awaits_ingest
+        self.stage == Stage::Rewriting && !self.awaits_ingest && !self.awaits_readers
     }
 
     /// Notes that no replaced file is left.
     pub(crate) fn note_removed(&mut self) {
+        self.awaits_readers = false;
         if self.stage == Stage::Removing {
             self.stage = Stage::Idle;
         }
@@ -85,10 +89,10 @@ impl DiskStore {
         if self.shared.committed.read().erased().is_empty() {
             return Ok(());
         }
-        // Segments are recycled, so even an empty journal may have old records.
-        self.remove_spare_segment()?;
-        self.freeze_if_room()?;
-        self.remove_spare_segment()?;
+        match self.empty_journal() {
+            Err(error) if error.is_full() => self.flush_without_room()?,
+            emptied => emptied?,
+        }
         {
             let purge = &mut self.shared.state().purge;
             let erased = Arc::clone(self.shared.committed.read().erased());
@@ -102,8 +106,21 @@ impl DiskStore {
         Ok(())
     }
 
+    fn empty_journal(&mut self) -> Result<(), StoreError> {
+        // Segments are recycled, so even an empty journal may have old records.
+        self.remove_spare_segment()?;
+        self.freeze_if_room()?;
+        self.remove_spare_segment()?;
+        Ok(())
+    }
+
     fn remove_spare_segment(&self) -> Result<(), StoreError> {
         self.shared.wait_for_flush()?;
+        self.discard_spare_segment()
+    }
+
+    /// Removes the spare segment. No flush may be running.
+    pub(crate) fn discard_spare_segment(&self) -> Result<(), StoreError> {
         match self.shared.spare_bytes.swap(0, Ordering::AcqRel) {
             0 => Ok(()),
             _ => self.shared.files.remove_file(&journal::spare_name()),
@@ -132,6 +149,7 @@ pub(crate) fn step(shared: &Shared) {
         let purge = &shared.state().purge;
         (purge.requests, purge.reopening.clone())
     };
+    let has_obsolete = !shared.obsolete.lock().is_empty();
     match rewrite_next(shared, &reopening) {
         Ok(true) => {}
         Ok(false) => {
@@ -140,6 +158,7 @@ pub(crate) fn step(shared: &Shared) {
                 purge.end(None);
             }
         }
+        Err(error) if error.is_full() && has_obsolete => shared.state().purge.awaits_readers = true,
         Err(error) => {
             shared.state().purge.end(Some(error.to_string()));
             if !error.is_full() {
@@ -153,19 +172,13 @@ pub(crate) fn step(shared: &Shared) {
 /// Returns whether there was any.
 fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, StoreError> {
     let runs = shared.version().runs.clone();
-    let erased = kinds::marked(&runs)?;
-    let mut stale = Vec::new();
-    for run in &runs {
-        let hidden = run.hidden(&erased)?.all();
-        stale.extend((hidden > 0).then(|| (kept_bytes(run, hidden), run)));
-    }
+    let stale = stale_runs(&runs, &kinds::marked(&runs)?)?;
     shared.state().purge.keys_left = stale.iter().map(|(_, run)| run.keys).sum();
-    // The one that needs the least space makes room for the others.
-    if let Some((bytes, run)) = stale.into_iter().min_by_key(|(bytes, _)| *bytes) {
-        let run = Arc::clone(run);
+    let steps = Vec::from_iter(stale.iter().map(|(cost, _)| *cost));
+    let cheapest = stale.into_iter().next();
+    if let Some((_, run)) = cheapest {
         drop(runs);
-        compaction::rewrite(shared, &[run], bytes, &ErasedTenants::default())?;
-        return Ok(true);
+        return rewrite(shared, &[run], &steps, &ErasedTenants::default());
     }
     let mut with_marks = Vec::new();
     for run in runs {
@@ -177,13 +190,19 @@ fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, Stor
     if with_marks.is_empty() {
         return Ok(false);
     }
-    let bytes = with_marks.iter().map(|run| run.disk_bytes()).sum();
-    compaction::rewrite(shared, &with_marks, bytes, reopening).map(|()| true)
+    let cost = Cost::of_runs(&with_marks, 0);
+    rewrite(shared, &with_marks, &[cost], reopening)
 }
 
-/// About the size of a run without `hidden` of its keys.
-fn kept_bytes(run: &Run, hidden: u64) -> u64 {
-    run.disk_bytes().div_ceil(run.keys.max(1)) * run.keys.saturating_sub(hidden)
+/// Takes the first of `steps`.
+fn rewrite(
+    shared: &Shared,
+    runs: &[Arc<Run>],
+    steps: &[Cost],
+    reopened: &ErasedTenants,
+) -> Result<bool, StoreError> {
+    shared.in_purge_space(steps, || compaction::rewrite(shared, runs, reopened))?;
+    Ok(true)
 }
 
 /// Lets readers and the writer see that these names are open. `replace` takes their marks out of

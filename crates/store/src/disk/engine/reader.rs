@@ -46,7 +46,17 @@ impl DiskReader {
     /// # Errors
     /// The file can't be written.
     pub fn keep_origin(&self, origin: &headcount_model::Origin) -> Result<(), StoreError> {
-        crate::origin::write(&*self.shared.files, origin)
+        let write = || crate::origin::write(&*self.shared.files, origin);
+        self.shared.or_in_last_reserve(write)
+    }
+
+    /// Runs `write` with a little space that the store has set aside, for a small file on its disk
+    /// that a backup needs.
+    ///
+    /// # Errors
+    /// That space can't be released, or allocated again.
+    pub fn lend_space<T>(&self, write: impl FnOnce() -> T) -> Result<T, StoreError> {
+        self.shared.in_last_reserve(|| Ok(write()))
     }
 
     /// Opens the data directory of a stopped store without changing it.
@@ -230,6 +240,7 @@ impl StoreReader for DiskReader {
             &self.shared.spare_bytes,
             &self.shared.ingest_bytes,
             &self.shared.disk_space.reserve_bytes,
+            &self.shared.last_reserve.bytes,
         ];
         let others = others.iter().map(|bytes| bytes.load(Ordering::Relaxed));
         let runs = &version.runs;

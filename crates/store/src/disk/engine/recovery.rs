@@ -12,6 +12,7 @@ use super::migrate;
 use super::shared::{Flush, Version};
 use crate::disk::DiskOptions;
 use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
+use crate::disk::files::generation;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
@@ -90,6 +91,8 @@ pub(crate) fn recover(
         migrate::upgrade(files, hold, options, &manifest)?;
     }
     let (recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
+    // Damage in it must be found before anything is removed.
+    generation::read(&**files)?;
     // Reading may have taken long.
     DirLock::look_if_held(hold)?;
     remove_leftovers(&**files, &recovered.manifest)?;

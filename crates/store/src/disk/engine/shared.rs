@@ -4,9 +4,9 @@
 //! memtable, its frozen memtable or one of its runs. A version that is in use stays complete while
 //! the store continues.
 //!
-//! Lock order: manifest, state, committed state, version, keys of a memtable. The locks of the
-//! filters are taken last, or alone, and so are those of older counts, of the generation and of the
-//! growth sample.
+//! Lock order: the turn to flush, manifest, state, committed state, version, keys of a memtable.
+//! The locks of the filters are taken last, or alone, and so are those of older counts, of the
+//! generation and of the growth sample.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -16,6 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use super::count_cache::CountCache;
 use super::disk_space::DiskSpace;
+use super::last_reserve::LastReserve;
 use super::meters::Meters;
 use super::purge::Purge;
 use super::recovery::Recovered;
@@ -149,6 +150,11 @@ pub(crate) struct Shared {
     /// Size in bytes of the runs of an open ingest.
     pub(crate) ingest_bytes: AtomicU64,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) last_reserve: LastReserve,
+    /// The number of the last commit. It changes while the committed state is locked.
+    pub(crate) commit: AtomicU64,
+    /// The last commit for which a checkpoint was requested. A backup must contain it.
+    pub(crate) backup_commit: AtomicU64,
     /// The number of keys that compactions have written.
     pub(crate) rewritten_keys: AtomicU64,
 }
@@ -205,6 +211,9 @@ impl Shared {
             spare_bytes: AtomicU64::new(0),
             ingest_bytes: AtomicU64::new(0),
             disk_space: DiskSpace::default(),
+            last_reserve: LastReserve::default(),
+            commit: AtomicU64::new(0),
+            backup_commit: AtomicU64::new(0),
             rewritten_keys: AtomicU64::new(0),
         })
     }

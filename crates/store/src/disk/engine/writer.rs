@@ -44,6 +44,8 @@ pub struct DiskStore {
     pub(crate) first_kind: GroupKind,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
+    /// Whether all that was inserted since the last commit is marks; `None` if nothing was.
+    pub(crate) only_erases: Option<bool>,
     /// The erased tenants when the present batch began. A reopening between two of its inserts
     /// must not separate a void or a sighting from its id.
     pub(crate) erased_before: Option<Arc<ErasedTenants>>,
@@ -106,6 +108,8 @@ impl DiskStore {
         let shared = Shared::new(files, hold, options, recovered, background)?;
         let journal_bytes = &shared.journal_bytes;
         journal_bytes.store(journal.disk_bytes(), Ordering::Relaxed);
+        shared.commit.store(commit, Ordering::Release);
+        shared.fill_last_reserve()?;
         if let Err(error) = shared.take_reserve() {
             match error.is_full() {
                 true => shared.note_full(&error),
@@ -121,6 +125,7 @@ impl DiskStore {
             commit,
             staged: WriteBatch::default(),
             staged_keys: KeySet::with_capacity(0),
+            only_erases: None,
             erased_before: None,
             staged_position: Position::default(),
             continued: Vec::new(),
@@ -250,6 +255,7 @@ impl Store for DiskStore {
     fn commit(&mut self) -> Result<(), StoreError> {
         self.erased_before = None;
         if self.staged.is_empty() {
+            self.only_erases = None;
             // Nothing is written, but the caller acknowledges items that were committed earlier.
             // The check ensures that the next start will find them.
             return self.guarded(|store| store.check_dir());
@@ -258,6 +264,8 @@ impl Store for DiskStore {
     }
 
     fn checkpoint(&mut self) -> Result<(), StoreError> {
+        let wanted = &self.shared.backup_commit;
+        wanted.store(self.commit, Ordering::Release);
         self.guarded(|store| match store.journal.is_empty() {
             true => Ok(()),
             false => store.freeze_if_room(),

@@ -77,7 +77,8 @@ pub(crate) struct Journal {
     position: u64,
     /// The length of the file. All bytes before it were written at least once.
     written: u64,
-    ahead_bytes: u64,
+    /// The zeros that are written after a record that extends the file.
+    pub(crate) ahead_bytes: u64,
     record: Vec<u8>,
 }
 
@@ -199,6 +200,39 @@ impl Journal {
             .write_at(&[0; record::HEAD_BYTES], self.position)?;
         // The sync must end before the commit is reported as failed.
         self.file.sync()
+    }
+
+    /// Replaces the segment by a copy that ends after its last record. If there is no space for the
+    /// copy ([`StoreError::Full`]), the journal does not change.
+    pub(crate) fn trim(&mut self, files: &dyn Files) -> Result<(), StoreError> {
+        let temporary = format!("{}{TEMPORARY}", self.name);
+        let copied = self.copy_records(files, &temporary);
+        let copied = copied.and_then(|()| files.settle_name(&temporary, &self.name));
+        if copied.as_ref().is_err_and(StoreError::is_full) {
+            files.remove_if_there(&temporary)?;
+        }
+        copied?;
+        self.file = files.open_file(&self.name)?;
+        (self.id, self.written) = (self.file.id()?, self.position);
+        Ok(())
+    }
+
+    fn copy_records(&self, files: &dyn Files, name: &str) -> Result<(), StoreError> {
+        let head = SegmentHead {
+            segment: self.segment,
+            base: SegmentReader::open(files, self.segment)?.next_commit(),
+            salt: self.salt,
+            behind_bytes: self.position - HEAD_BYTES as u64,
+        };
+        let file = files.create_file(name)?;
+        file.write_at(&head.seal(), 0)?;
+        let mut chunk = vec![0; CHUNK_BYTES];
+        for at in (HEAD_BYTES as u64..self.position).step_by(CHUNK_BYTES) {
+            chunk.truncate((self.position - at) as usize);
+            self.file.read_at(&mut chunk, at)?;
+            file.write_at(&chunk, at)?;
+        }
+        file.sync()
     }
 
     /// Checks that the segment's name still leads to this file. If not, the next start would not

@@ -67,6 +67,24 @@ fn an_interrupted_conversion_begins_again() {
 }
 
 #[test]
+fn a_conversion_without_space_is_refused_and_begins_again() {
+    let items = open(&former()).expect("converted");
+    let (items, mut refused) = (items.reader().committed().items(), 0);
+    for bytes in (0..100_000).step_by(1_000) {
+        let files = former();
+        files.leave_space(bytes, false);
+        if let Err(error) = open(&files) {
+            assert!(error.is_full(), "{error}");
+            refused += 1;
+        }
+        files.lift_capacity();
+        let report = recount(&open(&files).expect("converted").reader()).expect("recounted");
+        assert_eq!((report.items, report.differences), (items, vec![]));
+    }
+    assert!((1..100).contains(&refused), "{refused}");
+}
+
+#[test]
 fn a_store_without_its_journal_is_not_converted() {
     let files = former();
     let names = files.list().expect("listed").into_iter();

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the model has sets of numbers, and knows nothing of files, hidden keys or order.
 
+mod full;
 mod histories;
 mod purge;
 mod repair;

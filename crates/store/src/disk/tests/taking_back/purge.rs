@@ -9,8 +9,8 @@ use crate::fs::vfs::Files;
 use headcount_model::{BatchId, Epoch, ITEM_HASH_BYTES, PurgeProgress};
 
 /// The tenant that is erased, and the ids that no other has.
-const GONE: usize = 1;
-const ITS_IDS: Range<u32> = 500..9_000;
+pub(super) const GONE: usize = 1;
+pub(super) const ITS_IDS: Range<u32> = 500..9_000;
 
 /// A store whose erased tenant has keys in runs, in the journal and in the spare segment.
 fn with_erased(files: &SimFiles) -> (DiskStore, Model) {
@@ -38,7 +38,7 @@ fn contents(files: &dyn Files) -> impl Iterator<Item = (String, Vec<u8>)> {
 }
 
 /// The names of the files that have one of [`ITS_IDS`].
-fn traces(files: &SimFiles) -> Vec<String> {
+pub(super) fn traces(files: &SimFiles) -> Vec<String> {
     let is_trace = |bytes: &[u8]| {
         let id = u32::from_le_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);
         ITS_IDS.contains(&id) && hash(id).0 == bytes
@@ -47,13 +47,13 @@ fn traces(files: &SimFiles) -> Vec<String> {
     found.map(|(name, _)| name).collect()
 }
 
-fn is_running(store: &DiskStore) -> bool {
+pub(super) fn is_running(store: &DiskStore) -> bool {
     store.settle().expect("settled");
     store.reader().step();
     store.reader().purge_progress().running
 }
 
-fn assert_purged(store: &DiskStore, files: &SimFiles) {
+pub(super) fn assert_purged(store: &DiskStore, files: &SimFiles) {
     assert!(!is_running(store));
     assert_eq!(store.reader().purge_progress(), PurgeProgress::default());
     assert_eq!(traces(files), [""; 0]);
@@ -87,11 +87,9 @@ fn a_purge_needs_space_only_for_what_stays_and_frees_the_rest() {
     model.commit(&mut store, &[Erase(GONE)]);
     let used = || contents(&files).map(|(_, it)| it.len()).sum::<usize>();
     let (before, its_bytes) = (used(), 2 * ITS_IDS.len() * ITEM_HASH_BYTES);
-    files.leave_space(0, false);
-    assert!(store.purge(None).expect_err("no space").is_full());
-    assert_eq!(store.full(), None, "commits go on");
     files.leave_space(its_bytes as u64 / 2, false);
     store.purge(None).expect("begun");
+    assert_eq!(store.full(), None, "commits go on");
     assert_purged(&store, &files);
     assert!(before - used() > its_bytes * 9 / 10);
     model.check(&store.reader());

@@ -1,0 +1,128 @@
+//! The first step of a purge on a disk that has no room for an ordinary flush.
+//!
+//! Invariant: one manifest replaces all segments of the journal by a run without hidden keys. If
+//! there is no space for that, the store keeps its commits where they are.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::RwLock;
+
+use super::flush::RUNS_MAX;
+use super::last_reserve::PAGE_BYTES;
+use super::purge_space::{Cost, stale_runs};
+use super::unflushed::Unflushed;
+use crate::StoreError;
+use crate::disk::DiskStore;
+use crate::disk::files::journal::{self, Journal};
+use crate::disk::files::manifest::RunEntry;
+
+/// Runs that purges may add beyond [`RUNS_MAX`] while compactions wait for space.
+const EXTRA_RUNS_MAX: usize = 16;
+
+impl DiskStore {
+    /// Writes both memtables as one run, on this thread, and continues in a new segment. No flush
+    /// may be due, except one that waits for space.
+    pub(crate) fn flush_without_room(&mut self) -> Result<(), StoreError> {
+        let shared = Arc::clone(&self.shared);
+        let _turn = shared.disk_space.flush_turn.lock();
+        if shared.version().runs.len() >= RUNS_MAX + EXTRA_RUNS_MAX {
+            let bytes = shared.version().runs.iter().map(|it| it.disk_bytes()).sum();
+            return Err(shared.lacks(shared.options.reserve_bytes().saturating_add(bytes)));
+        }
+        self.discard_spare_segment()?;
+        let unflushed = Unflushed::of(&shared);
+        let frozen_bytes = shared.frozen_journal_bytes.load(Ordering::Relaxed);
+        let mut steps = vec![Cost {
+            keys: unflushed.keys,
+            other_bytes: unflushed.other_bytes,
+            freed_bytes: self.journal.position() + frozen_bytes,
+        }];
+        let stale = stale_runs(&shared.version().runs, unflushed.image.committed.erased())?;
+        steps.extend(stale.into_iter().map(|(cost, _)| cost));
+        match shared.in_purge_space(&steps, || self.replace_journal(&unflushed)) {
+            Err(error) if error.is_full() && self.trim_journal()? => {
+                shared.in_purge_space(&steps, || self.replace_journal(&unflushed))
+            }
+            done => done,
+        }
+    }
+
+    /// Frees the unused end of the segment, which is most of it after it was recycled. Returns
+    /// whether it did.
+    fn trim_journal(&mut self) -> Result<bool, StoreError> {
+        let (shared, journal) = (&self.shared, &mut self.journal);
+        if journal.disk_bytes() <= journal.position() + shared.options.journal_ahead_bytes {
+            return Ok(false);
+        }
+        shared.check_dir()?;
+        match shared.or_in_last_reserve(|| journal.trim(&*shared.files)) {
+            Err(error) if error.is_full() => return Ok(false),
+            trimmed => trimmed?,
+        }
+        let bytes = journal.disk_bytes();
+        shared.journal_bytes.store(bytes, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    fn replace_journal(&mut self, unflushed: &Unflushed) -> Result<(), StoreError> {
+        let shared = Arc::clone(&self.shared);
+        let first = shared.manifest.lock().first_segment;
+        shared.replace_checkpoint(|run, checkpoint| self.install(unflushed, run, checkpoint))?;
+        for segment in first..self.journal.segment {
+            shared.files.remove_file(&journal::name(segment))?;
+        }
+        let bytes = self.journal.disk_bytes();
+        shared.journal_bytes.store(bytes, Ordering::Relaxed);
+        shared.frozen_journal_bytes.store(0, Ordering::Relaxed);
+        {
+            let mut state = shared.state();
+            (state.flush, state.flush_waits) = (None, false);
+        }
+        shared.notify();
+        Ok(())
+    }
+
+    /// Writes run, checkpoint, segment and the manifest that contains them, and continues there.
+    fn install(
+        &mut self,
+        unflushed: &Unflushed,
+        of_run: u64,
+        of_checkpoint: u64,
+    ) -> Result<(), StoreError> {
+        let (shared, segment) = (&self.shared, self.journal.segment + 1);
+        let run = unflushed.write_run(Arc::clone(&shared.files), of_run, &shared.filters)?;
+        let (bytes, spill) = shared.write_checkpoint(&unflushed.image, of_checkpoint)?;
+        let ahead_bytes = shared.options.journal_ahead_bytes;
+        let (files, base) = (&*shared.files, self.commit + 1);
+        let mut next = Journal::create(files, segment, base, ahead_bytes.min(PAGE_BYTES), None)?;
+        next.ahead_bytes = ahead_bytes;
+        let changed = shared.change_manifest(|next| {
+            next.commit = self.commit;
+            next.set_checkpoint(of_checkpoint, spill.is_some());
+            next.first_segment = segment;
+            next.runs.extend(run.as_ref().map(RunEntry::from));
+        });
+        if changed.as_ref().is_err_and(StoreError::is_full) {
+            // Commits continue in the segment before it, so no opening may find this one.
+            shared.discard(&journal::name(segment))?;
+            files.sync_names()?;
+        }
+        let _manifest = changed?;
+        (self.journal, self.epochs_added) = (next, 0);
+        let empty = shared.version().memtable.read().successor(&shared.options);
+        let mut committed = shared.committed.write();
+        shared.change_version(|next| {
+            (next.memtable, next.frozen) = (Arc::new(RwLock::new(empty)), None);
+            next.runs.extend(run.map(Arc::new));
+            next.generation += 1;
+        });
+        let generation = shared.version().generation;
+        shared.count_cache.lock().forget(generation);
+        if let Some(spill) = &spill {
+            committed.note_spill(spill);
+        }
+        shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+}

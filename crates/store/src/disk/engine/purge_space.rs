@@ -1,0 +1,144 @@
+//! The space for the steps of a purge: where it comes from, and how much is lacking.
+//!
+//! Invariant: a step is refused only if it does not fit into the free space and both reserves. The
+//! refusal names the bytes with which all remaining steps fit.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::shared::Shared;
+use crate::StoreError;
+use crate::disk::FLUSH_BYTES;
+use crate::disk::run::Run;
+use crate::disk::run::block::BLOCK_BYTES;
+use headcount_model::{ErasedTenants, ITEM_HASH_BYTES};
+
+/// Bytes of a key in a run with its share of filter and index, without its name.
+const KEY_BYTES_MAX: u64 = 14;
+
+/// What one step writes, and what it removes afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cost {
+    pub(crate) keys: u64,
+    /// About the most bytes of all that it writes besides the keys.
+    pub(crate) other_bytes: u64,
+    pub(crate) freed_bytes: u64,
+}
+
+impl Cost {
+    /// The cost of writing `runs` again without `hidden` of their keys.
+    pub(crate) fn of_runs(runs: &[Arc<Run>], hidden: u64) -> Self {
+        let sum = |of: fn(&Run) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
+        let (keys, blocks) = (sum(|run| run.keys), sum(Run::blocks));
+        let names = (blocks * BLOCK_BYTES as u64).saturating_sub(keys * ITEM_HASH_BYTES as u64);
+        Self {
+            keys: keys.saturating_sub(hidden),
+            other_bytes: names + FLUSH_BYTES,
+            freed_bytes: sum(Run::disk_bytes),
+        }
+    }
+
+    fn bytes_min(self) -> u64 {
+        self.keys * ITEM_HASH_BYTES as u64
+    }
+
+    fn bytes_max(self) -> u64 {
+        self.keys * KEY_BYTES_MAX + self.other_bytes
+    }
+}
+
+/// The runs with keys that `erased` hides. The cheapest is first: it makes room for the others.
+pub(crate) fn stale_runs(
+    runs: &[Arc<Run>],
+    erased: &ErasedTenants,
+) -> Result<Vec<(Cost, Arc<Run>)>, StoreError> {
+    let mut stale = Vec::new();
+    for run in runs {
+        let hidden = run.hidden(erased)?.all();
+        let cost = Cost::of_runs(std::slice::from_ref(run), hidden);
+        stale.extend((hidden > 0).then(|| (cost, Arc::clone(run))));
+    }
+    stale.sort_by_key(|(cost, _)| cost.keys);
+    Ok(stale)
+}
+
+/// The bytes that must be added to `free` ones, so that all `steps` fit one after the other.
+fn lacking_bytes(free: u64, steps: &[Cost]) -> u64 {
+    let (mut written, mut room, mut lacking) = (0, free, 0);
+    for step in steps {
+        written += step.bytes_max();
+        lacking = written.saturating_sub(room).max(lacking);
+        // No step writes more than it removes, so the errors of the estimates do not add up.
+        room = room.saturating_add(step.freed_bytes.max(step.bytes_max()));
+    }
+    lacking
+}
+
+impl Shared {
+    /// Runs `work`, which is the first of `steps`: in the free space, or else in the reserves too.
+    /// The store is full then, so that no commit takes them.
+    pub(crate) fn in_purge_space(
+        &self,
+        steps: &[Cost],
+        mut work: impl FnMut() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let Some(first) = steps.first() else {
+            return Ok(());
+        };
+        if self.has_space(first.bytes_max())? {
+            match work() {
+                Err(error) if error.is_full() => {}
+                done => return done,
+            }
+        }
+        if self.has_space(first.bytes_min().saturating_sub(self.reserves_bytes()))? {
+            let full = io::ErrorKind::StorageFull.into();
+            self.note_full(&StoreError::writing("purge", self.files.dir_path())(full));
+            self.wake();
+            let done = self.in_last_reserve(|| self.release_reserve().and_then(|_| work()));
+            if !done.as_ref().is_err_and(StoreError::is_full) {
+                return done;
+            }
+        }
+        let free = self.files.free_space()?.unwrap_or_default();
+        Err(self.lacks(
+            match lacking_bytes(free.saturating_add(self.reserves_bytes()), steps) {
+                // A quota is smaller than the free space.
+                0 => lacking_bytes(0, steps),
+                bytes => bytes,
+            },
+        ))
+    }
+
+    fn reserves_bytes(&self) -> u64 {
+        self.disk_space.reserve_bytes.load(Ordering::Acquire) + self.last_reserve_bytes()
+    }
+
+    /// The error of a purge that needs so many more bytes.
+    pub(crate) fn lacks(&self, bytes: u64) -> StoreError {
+        let why = format!(
+            "it lacks about {bytes} bytes; free that much on its disk, or erase more tenants"
+        );
+        let full = io::Error::new(io::ErrorKind::StorageFull, why);
+        StoreError::writing("purge", self.files.dir_path())(full)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_step_frees_is_room_for_the_next() {
+        let step = |other_bytes, freed_bytes| Cost {
+            keys: 0,
+            other_bytes,
+            freed_bytes,
+        };
+        assert_eq!(lacking_bytes(10, &[step(10, 50), step(50, 60)]), 0);
+        assert_eq!(lacking_bytes(4, &[step(10, 50), step(40, 60)]), 6);
+        assert_eq!(lacking_bytes(4, &[step(10, 20), step(40, 60)]), 26);
+        assert_eq!(lacking_bytes(4, &[step(10, 1), step(10, 1)]), 6);
+    }
+}

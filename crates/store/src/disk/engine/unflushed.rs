@@ -1,0 +1,84 @@
+//! The commits that only the journal has, as one run and one checkpoint.
+//!
+//! Invariant: with the runs of their version, these two files are the store at one commit. The run
+//! has no key that a mark of that commit hides.
+//!
+//! A flush cannot do this: it writes one memtable as of its freeze, with the keys of tenants that
+//! were erased while it waited for space.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::shared::Shared;
+use crate::disk::FLUSH_BYTES;
+use crate::disk::memtable::sorting::sort_keys;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::Run;
+use crate::disk::run::filters::Filters;
+use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::writer::RunWriter;
+use crate::fs::vfs::Files;
+use crate::state::checkpoint::Image;
+use crate::{StoreError, TenantNumber};
+
+/// Bytes of a group in a block, in addition to its name and its hashes.
+const GROUP_BYTES_MAX: u64 = 6;
+
+/// The keys of both memtables, and the committed state, as of one commit.
+pub(crate) struct Unflushed {
+    pub(crate) image: Image,
+    memtables: Vec<MemtableView>,
+    /// The number of keys that no mark hides.
+    pub(crate) keys: u64,
+    /// About the most bytes that the names of these keys and the checkpoint take.
+    pub(crate) other_bytes: u64,
+}
+
+impl Unflushed {
+    /// Those of the last commit.
+    pub(crate) fn of(shared: &Shared) -> Self {
+        let committed = shared.committed.read();
+        let version = shared.version();
+        let tenants = committed.distinct_tenants().hashes().len();
+        let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
+        let mut other_bytes = checkpoint + (tenants * size_of::<u64>()) as u64 + FLUSH_BYTES;
+        let mut keys = 0;
+        for memtable in version.memtables() {
+            let tenants = &memtable.read().tenants;
+            for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
+                if !committed.erased().hides(name) {
+                    keys += tenants.counts_of(number).iter().sum::<u64>();
+                    other_bytes += name.as_str().len() as u64 + GROUP_BYTES_MAX;
+                }
+            }
+        }
+        Self {
+            image: Image::of(&committed, shared.commit.load(Ordering::Acquire)),
+            memtables: version.memtables().map(MemtableView::of).collect(),
+            keys,
+            other_bytes,
+        }
+    }
+
+    /// Writes the keys as the run `number`, unless there are none.
+    pub(crate) fn write_run(
+        &self,
+        files: Arc<dyn Files>,
+        number: u64,
+        filters: &Filters,
+    ) -> Result<Option<Run>, StoreError> {
+        if self.keys == 0 {
+            return Ok(None);
+        }
+        let sorted = |it: &MemtableView| Source::memory(sort_keys(&it.names(), &it.keys()));
+        let mut merged = MergeIter::new(self.memtables.iter().map(sorted).collect())?;
+        let mut writer = RunWriter::create(files, number, filters.make(self.keys))?;
+        let mut hashes = Vec::new();
+        while let Some(group) = merged.next(&mut hashes)? {
+            if !self.image.committed.erased().hides(group) {
+                writer.push(group, &hashes)?;
+            }
+        }
+        writer.finish().map(Some)
+    }
+}
