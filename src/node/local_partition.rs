@@ -28,13 +28,14 @@ use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::Store;
 use headcount_store::data_dir::ExpectedOwner;
-use headcount_store::disk::DiskStore;
+use headcount_store::disk::{DiskReader, DiskStore};
 
 /// A partition that runs.
 pub(super) struct LocalPartition {
     pub coordinator: Coordinator,
     pub counter: RunningCounter,
     pub backups: BackupStore,
+    pub reader: DiskReader,
 }
 
 /// How the service is divided: as it is set, else as its data directory is, else by the cores.
@@ -109,7 +110,7 @@ impl LocalPartition {
         let reader = store.reader();
         let (log, deliveries) = headcount_log::local();
         let (task, counter) = CounterTask::new(name.clone(), new_life()?, store, deliveries);
-        let backups = Backups::new(counter.clone(), task.control(), copy_files(reader));
+        let backups = Backups::new(counter.clone(), task.control(), copy_files(reader.clone()));
         let running = run_counter(supervisor, task, std::future::pending());
         let coordinator = Coordinator::new(
             epoch.in_partition(partition),
@@ -124,6 +125,7 @@ impl LocalPartition {
         Ok(Self {
             coordinator,
             counter: running,
+            reader,
             backups: BackupStore {
                 counter: name,
                 is_part: partitioning.only().is_none(),

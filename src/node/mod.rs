@@ -55,7 +55,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Error)]
 pub enum NodeError {
     /// The store could not be opened, or failed.
-    #[error(transparent)]
+    #[error("{0}{remedy}", remedy = .0.remedy())]
     Store(#[from] StoreError),
     /// The counter failed. It has acknowledged nothing since; a restart recovers.
     #[error("the counter failed: {0}")]

@@ -53,8 +53,9 @@ pub async fn serve(
     } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
-    let (coordinators, counters, stores, origins) =
-        apart(start_all(&config, partitioning, &supervisor)?);
+    let parts = start_all(&config, partitioning, &supervisor)?;
+    let lender = parts.first().map(|(part, _)| part.reader.clone());
+    let (coordinators, counters, stores, origins) = apart(parts);
     let started = Instant::now();
     let starts = coordinators.iter().map(|part| part.start(START_TIMEOUT));
     tokio::select! {
@@ -76,7 +77,7 @@ pub async fn serve(
         reopenings: Some(described.reopenings()),
         ..plan_of(&origins, None)
     });
-    let backups = serve_backups(stores, secret, &config.store.dir.data_dir)?;
+    let backups = serve_backups(stores, secret, &config.store.dir.data_dir, lender)?;
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
         .with_backups(backups)

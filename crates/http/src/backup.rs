@@ -178,7 +178,13 @@ async fn get_secret_file(State(backups): State<Arc<Backups>>) -> Result<Response
         ));
     };
     let path = write().map_err(|error| {
-        Problem::store_unreadable(format!("The secret for backups can't be written: {error}."))
+        let detail = format!("The secret for backups can't be written: {error}");
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Problem::disk_full(
+                format!("{detail}; free some space on the node's disk, then try again."),
+            ),
+            _ => Problem::store_unreadable(format!("{detail}.")),
+        }
     })?;
     let secret_file = path.display().to_string();
     Ok(message(&SecretFile { secret_file }))

@@ -188,6 +188,13 @@ impl Problem {
         let detail = format!("The request was not completed: {error}. It is safe to resend it.");
         match error {
             WriteError::OlderCounter(_) | WriteError::FormatUnknown => error.into(),
+            WriteError::DiskFull => Self::disk_full(format!(
+                "Nothing was changed: {error}. Free some space, or purge erased tenants, then \
+                 resend the request."
+            )),
+            WriteError::PartlyRejected => Self::outcome_unknown(format!(
+                "{detail} GET /readyz tells whether a partition has no room; a purge may free some."
+            )),
             _ => Self {
                 detail,
                 ..error.into()
@@ -281,7 +288,7 @@ impl From<WriteError> for Problem {
             )),
             WriteError::DiskFull => Self::disk_full(format!(
                 "No items were accepted: {error}. Resend the request; posts are accepted again \
-                 once there is room. Reads continue."
+                 once there is room. Free some space, or erase a tenant and purge. Reads continue."
             )),
             WriteError::TooLarge(_) => Self::batch_too_large(format!(
                 "Some items may not have been accepted: {error}. Increase max_message_size of the \

@@ -21,6 +21,8 @@ const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// Interval between lines of progress without a terminal.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
+/// Part of the problem of a store whose purge lacks space.
+const NO_ROOM: &str = "it lacks about";
 
 /// The arguments of `headcount purge`.
 #[derive(Debug, Args)]
@@ -65,7 +67,7 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
         true => ProgressBar::new_spinner(),
         false => ProgressBar::hidden(),
     };
-    let counters = follow(&client, args.retry, &progress).await;
+    let counters = follow_rounds(&client, args.retry, &progress).await;
     progress.finish_and_clear();
     let counters = counters?;
     let (stores, mut purged) = (counters.len(), 0);
@@ -85,6 +87,29 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
         )),
         false => Err(PurgeError::Incomplete { purged, stores }),
     }
+}
+
+/// Purges again as long as fewer partitions lack space: they may share a disk with others that have
+/// freed some since.
+async fn follow_rounds(
+    client: &PublicClient,
+    retry: RetryArgs,
+    progress: &ProgressBar,
+) -> Result<Vec<CounterPurge>, ClientError> {
+    let mut lacked = usize::MAX;
+    loop {
+        let counters = follow(client, retry, progress).await?;
+        let lacking = counters.iter().filter(|it| lacks_space(it)).count();
+        if lacking == 0 || lacking >= lacked {
+            return Ok(counters);
+        }
+        lacked = lacking;
+    }
+}
+
+fn lacks_space(counter: &CounterPurge) -> bool {
+    let problem = counter.problem.as_deref().unwrap_or_default();
+    counter.partition.is_some() && problem.contains(NO_ROOM)
 }
 
 /// Returns how the purge ended at each counter.

@@ -9,6 +9,7 @@ pub(crate) mod restore;
 pub(crate) mod set;
 
 use std::fs::File;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ use headcount_rpc::QueryError;
 use headcount_rpc::messages::{BackupPlan, PlannedStore, SECRET_FILE_NAME};
 use headcount_runtime::clock::now_ms;
 use headcount_store::StoreError;
-use headcount_store::disk::{BackupError, BackupSummary};
+use headcount_store::disk::{BackupError, BackupSummary, DiskReader};
 
 /// The file of a backup directory with the name of the counter that was requested. All partitions
 /// of a service that runs alone have the same name in their stores.
@@ -128,10 +129,12 @@ pub(super) fn unusable(name: impl ToString, why: impl ToString) -> CopyError {
 }
 
 /// The secret for backups of the store in `data_dir`: that of the cluster, or else one for
-/// operators on this machine, in a file in the data directory.
+/// operators on this machine, in a file in the data directory. On a full disk, `lender` has the
+/// space for it.
 fn backup_secret(
     cluster: Option<ClusterSecret>,
     data_dir: &Path,
+    lender: Option<DiskReader>,
 ) -> Result<BackupSecret, NodeError> {
     if let Some(secret) = cluster {
         return Ok(BackupSecret::OfCluster(secret));
@@ -143,7 +146,7 @@ fn backup_secret(
     })?;
     let path = std::path::absolute(data_dir.join(SECRET_FILE_NAME));
     let path = path.map_err(|error| system("the data directory", &error))?;
-    let write = move || {
+    let write = move || -> io::Result<PathBuf> {
         // Another operator may be reading it.
         if std::fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
             return Ok(path.clone());
@@ -153,6 +156,12 @@ fn backup_secret(
         options.open(&path)?.write_all(text.as_bytes())?;
         Ok(path.clone())
     };
+    let write = move || match (write(), &lender) {
+        (Err(error), Some(lender)) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+            lender.lend_space(&write).map_err(io::Error::other)?
+        }
+        (written, _) => written,
+    };
     Ok(BackupSecret::OfFile(secret, Box::new(write)))
 }
 
@@ -161,8 +170,9 @@ pub(super) fn serve_backups(
     stores: impl Into<BackupStores>,
     cluster: Option<ClusterSecret>,
     data_dir: &Path,
+    lender: Option<DiskReader>,
 ) -> Result<Backups, NodeError> {
-    let secret = backup_secret(cluster, data_dir)?;
+    let secret = backup_secret(cluster, data_dir, lender)?;
     Ok(Backups::of_stores(stores, secret))
 }
 

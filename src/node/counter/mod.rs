@@ -68,7 +68,7 @@ pub async fn counter(
     }
 
     let secret = config.cluster.secret.cluster_secret_file.clone();
-    let backups = serve_backups(replicas.backups.clone(), secret.clone(), data_dir)?;
+    let backups = serve_backups(replicas.backups.clone(), secret.clone(), data_dir, None)?;
     let (served, supervised) = (replicas.served.clone(), supervisor.clone());
     let app = CounterApp::new(served, INTERNAL_BODIES, secret, metrics, supervised)
         .with_backups(backups)

@@ -55,6 +55,16 @@ impl SmallDisk {
         }
     }
 
+    /// Frees `bytes`, rounded up to pages, of the space that [`Self::fill`] took.
+    pub fn free_bytes(&self, bytes: u64) {
+        let rest = File::options().write(true).open(self.dir.join("rest"));
+        let rest = rest.expect("the disk was filled");
+        let length = rest.metadata().expect("known").len();
+        let kept = length.checked_sub(bytes.next_multiple_of(4096));
+        rest.set_len(kept.expect("as much was filled"))
+            .expect("cut");
+    }
+
     /// Frees all space that was filled.
     pub fn free(&self) {
         for name in ["ballast", "rest"] {

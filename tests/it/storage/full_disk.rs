@@ -1,13 +1,17 @@
 //! A file system without free space: reads continue, posts are rejected and resume automatically.
+//! Backups, erasures and purges lead out.
 //!
 //! Invariant: nothing of a rejected post counts, not even after a crash. What was acknowledged
-//! stays.
+//! stays. A command either works, or is refused with its cause and a remedy.
 
+use std::fs;
 use std::path::Path;
 
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
 use serde_json::json;
+use tempfile::TempDir;
 
+use super::backup::{shell, tells};
 use crate::node::{ApiResponse, Node, items, run};
 use headcount_testkit::small_disk::SmallDisk;
 use headcount_testkit::wait;
@@ -111,4 +115,279 @@ fn assert_verifies(data_dir: &Path, items: u64) {
     let verified = run(&["verify", "--data-dir", &data_dir.display().to_string()]);
     let expected = format!("1 tenants, {items} items: all counts agree\n");
     assert_eq!(verified.stdout, expected, "{}", verified.stderr);
+}
+
+/// A service on a small disk, and a directory with room for its backups.
+struct Small {
+    node: Node,
+    disk: SmallDisk,
+    flags: Vec<&'static str>,
+    dir: TempDir,
+    restores: u32,
+}
+
+impl Small {
+    fn start(mib: u64, flags: &[&'static str]) -> Option<Self> {
+        let disk = SmallDisk::mount(mib)?;
+        Some(Self {
+            node: Node::start_in(&disk.path().join("data"), flags),
+            disk,
+            flags: flags.to_vec(),
+            dir: TempDir::new().expect("made"),
+            restores: 0,
+        })
+    }
+
+    async fn post(&self, tenant: &str, first: u64, count: u64) {
+        let posted = self.node.post(&items(tenant, first, count)).await;
+        assert_eq!(posted.status, 200, "{}", posted.text);
+    }
+
+    /// Posts to `full` until all partitions refuse. Returns its count.
+    async fn fill(&self) -> u64 {
+        let mut next = 0;
+        loop {
+            let (counted, refused) = post_until_refused(&self.node, next).await;
+            if refused.json["type"] == "urn:headcount:problem:disk-full" {
+                self.disk.fill();
+                return self.node.count("full").await;
+            }
+            next = counted + POST_ITEMS;
+        }
+    }
+
+    /// Runs a command against the service. Another program then takes all free space.
+    #[track_caller]
+    fn tells(&self, command: &str, code: i32, text: &str) -> String {
+        let told = self.tells_only(command, code, text);
+        self.disk.fill();
+        told
+    }
+
+    #[track_caller]
+    fn tells_only(&self, command: &str, code: i32, text: &str) -> String {
+        let command = format!("{command} --url {}", self.node.url());
+        tells(self.dir.path(), &command, code, text)
+    }
+
+    /// Restarts after `kill -9` or a clean stop, each without free space.
+    fn restart(&mut self, is_killed: bool) {
+        match is_killed {
+            true => self.node.kill(),
+            false => assert_eq!(self.node.terminate().code(), Some(0)),
+        }
+        self.disk.fill();
+        self.node = Node::start_in(&self.disk.path().join("data"), &self.flags);
+        self.disk.fill();
+    }
+
+    /// Continues the backup, and starts a service from it.
+    fn restored(&mut self) -> Node {
+        self.tells("backup --to backup", 0, "Backed up");
+        self.restores += 1;
+        let to = format!("restored-{}", self.restores);
+        let restore = format!("restore --from backup --data-dir {to}");
+        tells(self.dir.path(), &restore, 0, "Restored");
+        Node::start_in(&self.dir.path().join(to), &self.flags)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_filled_its_disk_is_backed_up_erases_purges_and_goes_on() {
+    for (mib, partitions) in [(6, "1"), (11, "2")] {
+        let flags = ["--memory-mb", "4", "--partitions", partitions];
+        let Some(mut small) = Small::start(mib, &flags) else {
+            return;
+        };
+        let event = |id: u64| json!({"tenant": "keep", "id": id, "time": 1_746_100_800});
+        let events = small.node.request(Method::POST, "/events");
+        let posted = ApiResponse::of(events.json(&Vec::from_iter((0..1_000).map(event)))).await;
+        assert_eq!(posted.status, 200, "{}", posted.text);
+        let counted = small.fill().await;
+        let restored = small.restored();
+        assert_eq!(restored.count("full").await, counted);
+        let usage = "usage keep --from 2025-05-01 --to 2025-05-02";
+        let expected = small.tells(usage, 0, "1,000");
+        let usage = format!("{usage} --url {}", restored.url());
+        tells(small.dir.path(), &usage, 0, &expected);
+
+        small.tells("erase full --yes", 0, "");
+        small.tells_only("purge", 0, "Purged");
+        small.disk.free();
+        wait_until_ready(&small.node).await;
+        small.post("keep", 1_000, 1).await;
+        let restored = small.restored();
+        for node in [&small.node, &restored] {
+            assert_eq!(node.count("keep").await, 1_001);
+            assert_eq!(node.count("full").await, 0);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn erasures_and_backups_need_no_free_byte_and_outlast_restarts() {
+    let Some(mut small) = Small::start(24, &["--memory-mb", "4", "--partitions", "2"]) else {
+        return;
+    };
+    for tenant in ["a", "b", "c", "keep"] {
+        small.post(tenant, 0, 500).await;
+    }
+    small.disk.fill();
+    let counted = small.fill().await;
+    for (tenant, is_killed) in [("a", true), ("b", false), ("c", true)] {
+        small.tells(&format!("erase {tenant} --yes"), 0, "");
+        small.restart(is_killed);
+        let restored = small.restored();
+        for node in [&small.node, &restored] {
+            assert_eq!(node.count(tenant).await, 0);
+            assert_eq!(node.count("full").await, counted);
+        }
+    }
+    small.tells("erase full --yes", 0, "");
+    small.restart(true);
+    small.tells("purge", 0, "Purged");
+    small.restart(true);
+    assert_eq!(small.restored().count("keep").await, 500);
+    assert_eq!(small.node.count("full").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_refuses_a_void_and_reopens_a_name() {
+    let Some(small) = Small::start(8, &FLAGS) else {
+        return;
+    };
+    small.post("keep", 0, 10).await;
+    small.fill().await;
+    let void = || ApiResponse::of(small.node.request(Method::DELETE, "/items/keep/ids/1"));
+    let refused = void().await;
+    refused.assert_problem(503, "disk-full");
+    assert!(refused.text.contains("Free some space"), "{}", refused.text);
+    assert_eq!(small.node.count("keep").await, 10);
+
+    small.tells_only("erase full --reopen --yes", 0, "reopened");
+    wait_until_ready(&small.node).await;
+    assert_eq!(void().await.status, 200);
+    small.post("full", 0, 3).await;
+    assert_eq!(small.node.count("full").await, 3);
+    assert_eq!(small.node.count("keep").await, 9);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_names_the_bytes_that_it_lacks() {
+    let Some(mut small) = Small::start(24, &[]) else {
+        return;
+    };
+    small.post("gone", 0, 100).await;
+    for post in 0..16 {
+        small.post("keep", post * POST_ITEMS, POST_ITEMS).await;
+    }
+    // A clean stop writes both tenants into one run, and leaves the reserve to the other program.
+    small.restart(false);
+    small.tells("erase gone --yes", 0, "");
+    let told = small.tells_only("purge", 1, "free that much on its disk");
+    let reopen = "erase gone --reopen --yes --retry-for-s 0s";
+    small.tells_only(reopen, 1, "it lacks about");
+    assert_eq!(small.node.post(&items("gone", 0, 1)).await.status, 422);
+    assert_eq!(small.node.count("keep").await, 16 * POST_ITEMS);
+
+    let (_, rest) = told.split_once("it lacks about ").expect("a number");
+    let lacking = rest.split(' ').next().and_then(|it| it.parse().ok());
+    let lacking: u64 = lacking.expect("a number");
+    assert!(lacking < 16 * POST_ITEMS * 14, "{told}");
+    small.disk.free_bytes(lacking);
+    small.tells("purge", 0, "Purged");
+    assert_eq!(small.node.count("keep").await, 16 * POST_ITEMS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_completes_an_erasure_that_only_one_partition_had_room_for() {
+    let Some(mut small) = Small::start(24, &["--memory-mb", "4", "--partitions", "2"]) else {
+        return;
+    };
+    small.post("gone", 0, 1_000).await;
+    small.post("keep", 0, 100).await;
+    // Its partition then has a manifest of version 5, and needs no new one for a mark.
+    small.tells_only("void --tenant=keep --id=0", 0, "");
+    assert_eq!(small.node.terminate().code(), Some(0));
+    for partition in ["p0of2", "p1of2"] {
+        let dir = small.node.data_dir().join(partition);
+        let _ = fs::remove_file(dir.join("journal-spare.tmp"));
+        if fs::read(dir.join("MANIFEST")).expect("read")[4] < 5 {
+            fs::remove_file(dir.join("room-last.tmp")).expect("removed");
+        }
+    }
+    small.disk.fill();
+    small.node = Node::start_in(&small.disk.path().join("data"), &small.flags);
+    small.tells("erase gone --yes --retry-for-s 0s", 1, "has no room");
+    small.tells_only("purge --retry-for-s 30s", 0, "Purged");
+    assert_eq!(small.node.count("gone").await, 0);
+    assert_eq!(small.node.count("keep").await, 99);
+}
+
+/// The paths of all files and directories below `dir`.
+fn tree(dir: &Path) -> Vec<std::path::PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten();
+    let mut paths = Vec::from_iter(entries.map(|it| it.expect("listed").path()));
+    paths.extend(paths.clone().iter().flat_map(|path| tree(path)));
+    paths.sort();
+    paths
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_or_a_restore_to_a_full_disk_changes_nothing() {
+    for partitions in ["1", "2"] {
+        let Some(disk) = SmallDisk::mount(8) else {
+            return;
+        };
+        let (node, dir) = (Node::start(&["--partitions", partitions]), disk.path());
+        let backup = format!("backup --url {} --to backup", node.url());
+        assert_eq!(node.post(&items("asd", 0, 1_000)).await.status, 200);
+        tells(dir, &backup, 0, "Backed up");
+        assert_eq!(node.post(&items("asd", 0, 30_000)).await.status, 200);
+        let restore = "restore --from backup --data-dir data";
+        for free in [0, 4_096, 16_384, 100_000] {
+            disk.fill();
+            disk.free_bytes(free);
+            let before = tree(dir);
+            for command in [&backup, restore] {
+                let told = tells(dir, command, 1, "free some space on that disk");
+                assert_eq!(tree(dir), before, "{told}");
+            }
+        }
+        disk.free();
+        tells(dir, restore, 0, "Restored 1000 items");
+        tells(dir, &backup, 0, "30000 items");
+    }
+}
+
+/// Earlier releases have set no space aside for the way out.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_releases_are_read_on_a_full_disk_and_need_little_for_the_rest() {
+    let root = env!("CARGO_MANIFEST_DIR");
+    for (fixture, count) in [("events", 515), ("voids", 390), ("66e5c767", 120)] {
+        let Some(disk) = SmallDisk::mount(16) else {
+            return;
+        };
+        // Without its API keys, and without holes, which no journal of a node has.
+        let from = format!("'{root}'/tests/fixtures/{fixture}/folder");
+        let script = format!("cp -r --sparse=never {from} data; rm -f data/KEYS; chmod -R go= .");
+        shell(disk.path(), &script);
+        disk.fill();
+        let flags = vec!["--partitions", "auto"];
+        let mut small = Small {
+            node: Node::start_in(&disk.path().join("data"), &flags),
+            disk,
+            flags,
+            dir: TempDir::new().expect("made"),
+            restores: 0,
+        };
+        assert_eq!(small.node.count("asd").await, count);
+        small.tells("backup --to backup", 1, "free some space");
+        small.disk.free_bytes(1 << 20);
+        assert_eq!(small.restored().count("asd").await, count);
+        small.disk.free_bytes(1 << 20);
+        small.tells_only("erase asd --yes", 0, "");
+        small.tells("purge", 0, "Purged");
+        assert_eq!(small.restored().count("asd").await, 0);
+    }
 }

@@ -101,7 +101,15 @@ async fn ask(
 ) -> Result<PurgeProgress, QueryError> {
     if !requirement.barriers.is_empty() {
         let has_read = member.replica.coverage(requirement).await?.is_full();
-        if !has_read || !member.replica.status().await?.is_whole() {
+        let status = member.replica.status().await?;
+        if let Some(problem) = status.problem.as_ref().filter(|_| !has_read) {
+            // The tenants that it knows to be erased may free the space that it waits for.
+            member.replica.erasure(request.clone()).await?;
+            return Ok(PurgeProgress::failed(format!(
+                "it takes nothing from its queue, and may not know all erased tenants: {problem}"
+            )));
+        }
+        if !has_read || !status.is_whole() {
             let why = "it is behind or catching up, and may not know all erased tenants";
             return Ok(PurgeProgress::failed(why.to_owned()));
         }

@@ -265,7 +265,11 @@ impl PartitionedCoordinator {
     /// If a node is not upgraded, or the log takes no barrier or no mark that a partition lacks.
     pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
         self.check_format(VERSION_DELETIONS)?;
-        self.complete_erasures().await?;
+        // The purge may free the space for a mark that a full partition lacks.
+        let refused = match self.complete_erasures().await {
+            Err(error @ (WriteError::DiskFull | WriteError::PartlyRejected)) => Err(error),
+            completed => Ok(completed?),
+        };
         let begun = self.parts.iter().map(async |part| {
             let (writer, members) = (&part.inner.writer, &part.inner.members);
             let limit = writer.options.accept_timeout;
@@ -274,7 +278,7 @@ impl PartitionedCoordinator {
             Ok(members.ask_all(&ErasureRequest::Purge, barriers).await)
         });
         let begun: Result<_, _> = join_all(begun).await.into_iter().collect();
-        begun.map(|it| self.by_partition(it))
+        refused.and(begun).map(|it| self.by_partition(it))
     }
 
     /// How far each counter is with its last purge.

@@ -20,7 +20,9 @@ use super::admission::Ticket;
 use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
-use headcount_model::{Acceptance, Batch, BatchId, GroupedItems, NewItems, Sequence, Shares};
+use headcount_model::{
+    Acceptance, Batch, BatchId, GroupKind, GroupedItems, NewItems, Sequence, Shares,
+};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_telemetry::{self as telemetry, traced};
@@ -35,6 +37,16 @@ pub(crate) enum Payload {
     Items(GroupedItems),
     /// An operator's loss acceptance, which is appended as a batch of its own.
     Acceptance(Acceptance),
+}
+
+impl Payload {
+    /// Whether it has only marks.
+    fn erases(&self) -> bool {
+        match self {
+            Self::Items(items) => items.iter().all(|it| it.tenant.kind() == GroupKind::Mark),
+            Self::Acceptance(_) => false,
+        }
+    }
 }
 
 /// A payload that waits for its batch.
@@ -131,6 +143,8 @@ struct Gathering {
     bytes: usize,
     posts: usize,
     closed: bool,
+    /// Whether its posts are erasures. A full disk takes those only without items beside them.
+    erases: bool,
 }
 
 impl Gathering {
@@ -140,12 +154,15 @@ impl Gathering {
             bytes: 0,
             posts: 0,
             closed: false,
+            erases: false,
         }
     }
 
     /// Whether `payload` joins this batch. The first one always does, because posts are not split
     /// here.
     fn take(&mut self, payload: &Payload) -> bool {
+        let erases = payload.erases();
+        self.closed |= erases != self.erases;
         let (bytes, alone) = match payload {
             Payload::Items(items) => (items.iter().map(tenant_bytes).sum(), false),
             Payload::Acceptance(_) => (0, true),
@@ -156,6 +173,7 @@ impl Gathering {
             self.bytes += bytes;
             self.posts += 1;
             self.closed = alone;
+            self.erases = erases;
         }
         fits
     }
@@ -382,6 +400,18 @@ mod limit_tests {
         let mut gathering = Gathering::new(3 * post_bytes);
         let taken = [0, 1, 2, 3].map(|id| gathering.take(&Payload::Items(items(id).into())));
         assert_eq!(taken, [true, true, true, false]);
+    }
+
+    #[test]
+    fn erasures_share_a_batch_only_with_each_other() {
+        let tenant = headcount_model::TenantName::new("gone").expect("valid");
+        let mark = TenantItems::mark(&tenant, headcount_model::Partitioning::SINGLE);
+        let payloads = [vec![mark], items(0)].map(|it| Payload::Items(it.into()));
+        for (first, other) in [(0, 1), (1, 0)] {
+            let mut gathering = Gathering::new(usize::MAX);
+            let taken = [first, first, other].map(|at| gathering.take(&payloads[at]));
+            assert_eq!(taken, [true, true, false]);
+        }
     }
 
     #[tokio::test]

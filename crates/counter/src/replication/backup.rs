@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::barriers::NoBarrier;
 use super::peer::stream;
@@ -46,6 +46,8 @@ pub struct Backups<R> {
     pass_barriers: PassBarriers,
     peers: Peers,
     distrust: Distrust,
+    /// Whether everything acknowledged is committed, also while the disk is full.
+    is_alone: bool,
     one: Arc<Semaphore>,
 }
 
@@ -61,6 +63,7 @@ impl<R: StoreReader> Backups<R> {
             pass_barriers: Arc::new(|| async { Ok(Vec::new()) }.boxed()),
             peers: Arc::new(Vec::new),
             distrust: Arc::new(|_| None),
+            is_alone: true,
             one: Arc::new(Semaphore::new(1)),
         }
     }
@@ -69,6 +72,7 @@ impl<R: StoreReader> Backups<R> {
     #[must_use]
     pub fn in_cluster(mut self, pass_barriers: PassBarriers, peers: Peers) -> Self {
         (self.pass_barriers, self.peers) = (pass_barriers, peers);
+        self.is_alone = false;
         self
     }
 
@@ -78,10 +82,10 @@ impl<R: StoreReader> Backups<R> {
         Self { distrust, ..self }
     }
 
-    /// Waits until the files of the store have everything that was acknowledged before.
+    /// Waits until a copy of the store has everything that was acknowledged before.
     ///
     /// # Errors
-    /// The counter may lack something, or cannot write a checkpoint.
+    /// The counter may lack something, or is one of a cluster and cannot write a checkpoint.
     pub async fn prepare(&self) -> Result<(), BackupRefused> {
         tracing::info!(counter = self.counter.name(), "backup requested");
         self.check_complete().await?;
@@ -92,11 +96,13 @@ impl<R: StoreReader> Backups<R> {
             ))
         })?;
         self.get_what_peers_have(&barriers).await?;
-        let checkpoint = self.control.send(Command::Checkpoint).await;
-        checkpoint.map_err(|error| match error {
-            ControlError::Full(what) => BackupRefused::Full(what),
-            ControlError::Ended => QueryError::Unreachable(error.to_string()).into(),
-        })?;
+        match self.control.send(Command::Checkpoint).await {
+            Ok(()) => {}
+            // The copy takes from memory what the files lack.
+            Err(ControlError::Full(_)) if self.is_alone => {}
+            Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what)),
+            Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
+        }
         // The checkpoint has the losses that were noticed meanwhile.
         self.check_complete().await
     }
@@ -107,14 +113,24 @@ impl<R: StoreReader> Backups<R> {
         let taken_at_ms = now_ms();
         self.prepare().await?;
         let copy = Arc::clone(&self.copy);
+        let (full, mut was_full) = oneshot::channel();
         let chunks = move || {
-            let chunks = copy(&has, taken_at_ms)?;
+            let chunks = copy(&has, taken_at_ms).inspect_err(|error| {
+                if error.is_full() {
+                    let _ = full.send(format!("{error}{}", error.remedy()));
+                }
+            })?;
             // Held until the last chunk was read.
             Ok(chunks.inspect(move |_| {
                 let _held = &permit;
             }))
         };
-        Ok(stream(chunks).await?)
+        let begun = stream(chunks).await;
+        begun.map_err(|error| {
+            was_full
+                .try_recv()
+                .map_or(error.into(), BackupRefused::Full)
+        })
     }
 
     /// Waits until the counter has every batch that one of its peers had after the barriers. A
@@ -164,7 +180,7 @@ impl<R: StoreReader> Backups<R> {
 
     async fn check_complete(&self) -> Result<(), BackupRefused> {
         let (name, status) = (self.counter.name(), self.counter.status().await?);
-        if let Some(problem) = status.problem {
+        if let Some(problem) = status.problem.as_ref().filter(|_| !self.is_alone) {
             return Err(BackupRefused::NotComplete(format!(
                 "the counter {name} takes nothing from its queue: {problem}"
             )));
