@@ -2,14 +2,14 @@
 //!
 //! Invariant: whichever counter answers exactly, nothing that was taken back returns.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use headcount_model::ItemHash;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, items};
+use crate::node::{ApiResponse, Node, items};
 use crate::partitions::placement;
 use crate::wait;
 
@@ -125,7 +125,29 @@ async fn a_move_keeps_voids_and_marks() {
     post_both(&mut cluster).await;
     take_back(&mut cluster).await;
     cluster.start_counter("c5", &[]);
+    let applied = placement::placement(&mut cluster, "apply --add c5 --yes");
+    assert!(applied.status.success(), "{}", applied.stderr);
+    placement::shows(&mut cluster, "Retiring").await;
+    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let [backup, restored] = ["backup", "restored"].map(|it| cluster.data_dir(it));
+    let [to, data_dir] = [&backup, &restored].map(|it| it.to_str().expect("UTF-8"));
+    let signed = ["--url", &url, "--cluster-secret-file", &secret];
+    cluster.operate(&[&["backup", "--to", to][..], &signed].concat());
+    cluster.operate(&["purge", "--url", &url]);
+    cluster.operate(&["restore", "--from", to, "--data-dir", data_dir]);
+    let node = Node::start_in(&restored, &["--partitions", "4"]);
+    assert_eq!((node.count("asd").await, node.count("gone").await), (60, 0));
     placement::sees_through(&mut cluster, "apply --add c5 --wait --yes").await;
+    for name in cluster.running() {
+        let stores = std::fs::read_dir(cluster.data_dir(&name)).unwrap();
+        let mut stores = stores.map(|it| it.unwrap().path()).filter(|it| it.is_dir());
+        let has_any = |dir: PathBuf| {
+            (0..100)
+                .step_by(10)
+                .any(|id| has_hash(&dir, ONLY_GONE + id))
+        };
+        assert!(!stores.any(has_any), "{name} is purged");
+    }
     cluster.coordinator(0).process.kill();
     cluster.coordinator(0).process.restart();
     stays_taken_back(&mut cluster, 0).await;

@@ -86,6 +86,8 @@ pub fn restore_for(
         let input = of_stream(io::stdin().lock(), "standard input".to_owned())?;
         return restore_one(input, to, counter);
     };
+    // The directory of a service has a lock of its own.
+    let _held = (!is_used(from)).then(|| set::hold(from)).transpose()?;
     let inputs = if !from.is_dir() {
         let file = File::open(from).map_err(|error| unusable(from.display(), error))?;
         vec![Ok(of_stream(file, from.display().to_string())?)]

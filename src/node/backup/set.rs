@@ -16,6 +16,9 @@ use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{StoreError, make_dir};
 
+/// The file that a backup of all partitions locks.
+const LOCK: &str = ".lock";
+
 /// An empty file, while partitions have to be repeated because of a reopening.
 const TORN: &str = ".torn";
 
@@ -89,6 +92,21 @@ pub(crate) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError
     }
 }
 
+/// Keeps backups out of a directory, of all partitions or of one store, while the result lives. A
+/// backup on a medium without locks is read nevertheless.
+pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
+    let locks = [LOCK, "LOCK"].map(|name| File::open(dir.join(name)));
+    let locks = Vec::from_iter(locks.into_iter().flatten());
+    let is_taken = |lock: &File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
+    match locks.iter().any(is_taken) {
+        true => Err(unusable(
+            dir.display(),
+            "a backup is being made there; restore it once that has ended",
+        )),
+        false => Ok(locks),
+    }
+}
+
 /// Makes or opens the directory for a backup. No other one runs there while the result lives.
 pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     let failed = |error| unusable(set.display(), error);
@@ -114,7 +132,7 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
             format!("it has {has}; use an empty directory"),
         ));
     }
-    let lock = File::create(set.join(".lock")).map_err(failed)?;
+    let lock = File::create(set.join(LOCK)).map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: set.into() }.into()),

@@ -89,6 +89,10 @@ async fn a_reopening_during_a_backup_leaves_one_life_of_the_tenant() {
     let dir = TempDir::new().expect("made");
     let (node, backup) = paused_backup(dir.path()).await;
     start_over(&node, 50_000).await;
+    for from in ["all", "all/p0of2"] {
+        let early = format!("restore --from {from} --data-dir early");
+        tells(dir.path(), &early, 1, "a backup is being made there");
+    }
     finish(backup);
     let told = "Later voids, erasures and reopenings are undone";
     assert_eq!(restored(dir.path(), told).await, 100);
