@@ -138,7 +138,7 @@ async fn a_full_counter_starts_over_from_a_peer_that_has_erased() {
     let made = cluster.operate(&[&back_up[..], &["--cluster-secret-file", &secret]].concat());
     let all = format!("{} items", posted + 110);
     assert!(made.stdout.contains(&all), "{}", made.stdout);
-    cluster.operate(&["void", "--tenant=keep", "--id=0", "--url", &url]);
+    cluster.operate(&["void", "--tenant=keep", "--id=109", "--url", &url]);
     cluster.operate(&["erase", "full", "--yes", "--url", &url]);
     cluster.shows(0, "full", 0, "consistency=strong").await;
     let purge = run(&["purge", "--url", &url]);
@@ -160,8 +160,8 @@ async fn a_full_counter_starts_over_from_a_peer_that_has_erased() {
     for name in ["c2", "c3"] {
         cluster.counter(name).process.kill();
     }
-    cluster.post_surely(0, &items("keep", 0, 111)).await;
-    cluster.shows(0, "keep", 110, "").await;
+    cluster.post_surely(0, &items("keep", 0, 110)).await;
+    cluster.shows(0, "keep", 109, "").await;
     cluster.shows(0, "full", 0, "").await;
 }
 
