@@ -43,7 +43,9 @@ impl Payload {
     /// Whether it has only marks.
     fn erases(&self) -> bool {
         match self {
-            Self::Items(items) => items.iter().all(|it| it.tenant.kind() == GroupKind::Mark),
+            Self::Items(items) => {
+                !items.is_empty() && items.iter().all(|it| it.tenant.kind() == GroupKind::Mark)
+            }
             Self::Acceptance(_) => false,
         }
     }
