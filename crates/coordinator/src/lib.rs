@@ -230,8 +230,8 @@ impl Coordinator {
         *self.inner.members.leaving.lock() = names;
     }
 
-    /// Sets which former counters may still have a queue. A strong read needs a counter that is as
-    /// old as all of them.
+    /// Sets which former counters may still have a queue. A strong read needs a counter that held
+    /// the partition before these began to leave.
     pub fn set_former(&self, names: Vec<String>) {
         *self.inner.members.former.lock() = names;
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every name that exists is valid in queue names, in marker names and in file names.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -64,6 +65,18 @@ fn since_in(name: &str) -> Option<usize> {
 #[must_use]
 pub fn is_younger_replica(replica: &str, other: &str) -> bool {
     since_in(replica).unwrap_or(0) > since_in(other).unwrap_or(0)
+}
+
+/// Whether `replica` held its partition before the moves that have not ended: whether it is among
+/// the oldest of `all` that have a queue, as many as the partition has `replicas`.
+#[must_use]
+pub fn is_senior_replica<'n>(
+    replica: &str,
+    all: impl IntoIterator<Item = &'n String>,
+    replicas: usize,
+) -> bool {
+    let older = all.into_iter().filter(|it| is_younger_replica(replica, it));
+    BTreeSet::from_iter(older).len() < replicas.max(1)
 }
 
 impl fmt::Display for CounterName {

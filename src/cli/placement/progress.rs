@@ -131,6 +131,9 @@ impl<'l> Listed<'l> {
                  counter, or see \"Add or remove a counter\" in docs/partitions.md"
             );
         }
+        if let Some(replicas) = those(&|it| self.get(it).is_some_and(|it| it.problem.is_some())) {
+            return format!("{replicas} must read the queue first (see headcount status)");
+        }
         match those(&|it| self.answers(it)) {
             Some(replicas) => {
                 format!("{replicas} will end a minute after all nodes have the change")
@@ -303,6 +306,14 @@ mod tests {
             let text = Listed::new(&replicas).progress(&plan(), gone.as_ref()).text;
             assert_eq!(text.contains("start the counter"), is_advised, "{text}");
         }
+    }
+
+    #[test]
+    fn a_leaving_replica_with_a_full_disk_is_not_promised_to_end() {
+        let mut replicas = listed("a complete leaving, b complete, c complete");
+        replicas[0].problem = Some("no room".to_owned());
+        let text = Listed::new(&replicas).progress(&plan(), None).text;
+        assert!(text.starts_with("a-p0 must read the queue"), "{text}");
     }
 
     #[test]

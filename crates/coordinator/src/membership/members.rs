@@ -19,7 +19,7 @@ use super::lag::{LagChange, LagClock};
 use super::member::Member;
 use super::neighbours::Neighbours;
 use super::queue_placement::QueuePlacement;
-use headcount_model::{Growth, Partition, is_younger_replica};
+use headcount_model::{Growth, Partition, is_senior_replica};
 use headcount_rpc::{QueryError, Replica, Status};
 
 /// Timeout for a counter to report which tenants grow fastest.
@@ -157,11 +157,15 @@ impl Members {
     }
 
     /// Whether one of `counters` got every batch that the queue of a former counter may have. A
-    /// coordinator that missed their move, and is forgotten since, published to no younger ones.
+    /// coordinator that missed their move, and is forgotten since, published to no new ones.
     pub(crate) fn stand_for_former(&self, counters: &BTreeSet<&str>) -> bool {
-        let former = self.former.lock();
-        let is_as_old = |name: &&str| !former.iter().any(|it| is_younger_replica(name, it));
-        counters.iter().any(is_as_old)
+        let (members, former) = (self.member_set(), self.former.lock());
+        let (named, all) = (
+            members.configured.len(),
+            members.configured.iter().chain(&*former),
+        );
+        let is_senior = |name: &&str| is_senior_replica(name, all.clone(), named);
+        counters.iter().any(is_senior)
     }
 
     fn change(&self, change: impl FnOnce(&mut MemberSet)) {

@@ -401,16 +401,21 @@ async fn a_majority_is_one_of_what_each_other_coordinator_names_too() {
 
 /// docs/testing/schedules.md, 38: only the older counters may have got a batch.
 #[tokio::test]
-async fn a_strong_read_needs_a_counter_as_old_as_those_that_leave() {
+async fn a_strong_read_needs_a_counter_from_before_the_move() {
     let world = World::named(&["m-p0-1", "n-p0-2", "b-p0"], 3);
     world.start().await;
-    world.coordinator.set_former(vec!["a-p0".to_owned()]);
+    let leaving = |names: &[&str]| {
+        let names = names.iter().map(|&name| name.to_owned());
+        world.coordinator.set_former(names.collect());
+    };
+    leaving(&["a-p0", "c-p0"]);
     assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
     world.counters[2].set(Mode::Gone);
     let without = world.count(Consistency::Strong).await;
     assert_eq!(without, Err(ReadError::NoMajority));
-    for former in [vec!["a-p0-1".to_owned()], Vec::new()] {
-        world.coordinator.set_former(former);
+    // The first move has ended, so its newcomer has got all batches since.
+    for former in [&["c-p0"][..], &[]] {
+        leaving(former);
         assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
     }
 }

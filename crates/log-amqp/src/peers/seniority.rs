@@ -2,12 +2,12 @@
 //!
 //! Invariant: a coordinator publishes to every replica that is as old as its settings and has a
 //! queue, but may not know of younger ones. A move proves that they have caught up only when it
-//! removes the former replicas. Until then, a younger replica is no witness for the older ones.
+//! removes the former replicas. Until then, a new replica is no witness for those before it.
 
 use tokio::time::Instant;
 
 use super::announcement::{Announcement, Nodes, coordinators_alive};
-use headcount_model::is_younger_replica;
+use headcount_model::{is_senior_replica, is_younger_replica};
 
 /// Why `replica` may lack batches of a coordinator that missed a change of the counters, although
 /// it is complete; `None` if no coordinator that is alive at `now` tells of a move.
@@ -33,28 +33,28 @@ pub fn cannot_complete(nodes: &Nodes, own: &str, peer: &str, now: Instant) -> Op
 fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
     // Releases that do not tell published to every queue.
     let reaches = coordinator.reaches.as_ref()?;
-    let is_older = |other: &&String| is_younger_replica(replica, other);
-    if let Some(former) = reaches
+    let Announcement { named, former, .. } = coordinator;
+    // Until it has looked at the queues, every former counter may have one.
+    let has_looked = named.iter().all(|name| reaches.contains(name));
+    let leaving = former
         .iter()
-        .filter(is_older)
-        .find(|it| coordinator.former.contains(it))
-    {
-        return Some(format!(
-            "the queue of {former}, which is leaving, may have batches that {replica} never got. \
-             Let {former} read it, or give it up with headcount remove-counter"
-        ));
+        .filter(|it| !has_looked || reaches.contains(it));
+    let all = named.iter().chain(leaving.clone());
+    if is_senior_replica(replica, all, named.len()) {
+        return None;
     }
-    let has_it = |names: &[String]| names.iter().any(|name| name == replica);
-    let is_joining =
-        !has_it(reaches) || !has_it(&coordinator.named) && !has_it(&coordinator.former);
-    let older = coordinator
-        .named
-        .iter()
-        .chain(&coordinator.former)
-        .find(is_older);
-    older
-        .filter(|_| is_joining)
-        .map(|_| format!("{replica} is still joining, and may not have got all batches"))
+    Some(
+        match leaving
+            .into_iter()
+            .find(|it| is_younger_replica(replica, it))
+        {
+            Some(former) => format!(
+                "the queue of {former}, which is leaving, may have batches that {replica} never got. \
+             Let {former} read it, or give it up with headcount remove-counter"
+            ),
+            None => format!("{replica} is still joining, and may not have got all batches"),
+        },
+    )
 }
 
 #[cfg(test)]

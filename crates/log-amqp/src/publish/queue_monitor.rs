@@ -98,7 +98,7 @@ impl QueueMonitor {
         back.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Notes that the coordinator is in touch with the broker. One that was cut off or paused for
+    /// Notes that the broker has just answered the coordinator. One that was cut off or paused for
     /// so long that a partition may have moved must know all changes: it would publish to queues
     /// that are about to be deleted.
     async fn attend(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
@@ -363,10 +363,10 @@ async fn work(
                 }
             }
             _ = ticks.tick() => {
-                monitor.attend(broker).await?;
                 let back = monitor.removed_that_announced();
                 recheck_removed(monitor, broker, back).await?;
                 watch_queues(monitor, broker, Declaring::WhenMissing).await?;
+                monitor.attend(broker).await?;
                 monitor.rename(broker).await?;
                 monitor.agree(&mut formats, broker).await?;
                 if seal.keep(broker).await? == Sealing::ByAnother {
