@@ -199,7 +199,7 @@ impl Arrivals {
             (self.connect)(name, node)
         };
         let mut witnesses: Vec<_> = concerned.iter().map(connect).collect::<Result<_, _>>()?;
-        if concerned.len() > 1 && concerned[0].complete {
+        if concerned.first().is_some_and(|it| it.complete) {
             // One that is behind would take the cluster's own voids for new ones.
             let at = match part == store.part {
                 true => covering(&*store.counter, &witnesses).await?,

@@ -11,9 +11,10 @@ use futures_util::StreamExt;
 use super::anti_entropy::AntiEntropyOptions;
 use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
 use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, ItemHash, Partition, Position, RESTORED_EPOCH, TenantName,
+    Epoch, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash, Mark, Partition, Position,
+    RESTORED_EPOCH, TenantName, history_mark,
 };
-use headcount_rpc::{Peer, QueryError, SnapshotStream};
+use headcount_rpc::{Peer, QueryError, SnapshotStream, erased_tenants};
 
 /// The most tenants that are named for one kind of harm.
 const NAMED_MAX: usize = 10;
@@ -72,35 +73,59 @@ impl MergeHarm {
         }
     }
 
-    /// Compares the snapshots of a `restored` store and of a `live` one of its partition. What the
+    /// Compares the snapshots of a `restored` store and of a `peer` in its partition. What the
     /// marks would erase is left to the caller, because that may be in any partition.
     ///
     /// # Errors
     /// A snapshot fails.
-    pub async fn of(restored: &dyn Peer, live: &dyn Peer) -> Result<Self, QueryError> {
+    pub async fn of(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
         let (ours, mut own) = Keys::open(restored).await?;
-        let (theirs, mut live) = Keys::open(live).await?;
+        let (theirs, mut live) = Keys::open(peer).await?;
         // Only a service that runs alone reopens, so the cluster must have come from one.
         let was_alone = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
-        match was_alone && theirs.covers(&ours.requirement(), Partition(0)) {
-            true => Self::of_the_past(&mut own, &mut live).await,
-            false => Self::of_voids(&mut own, &mut live).await,
+        if was_alone && theirs.covers(&ours.requirement(), Partition(0)) {
+            return Self::of_the_past(&mut own, &mut live).await;
         }
+        let mut found = Self::of_voids(&mut own, &mut live).await?;
+        drop((own, live));
+        let theirs = theirs.filtered(|(_, epoch), part| !is_history_mark(epoch, part));
+        let is_shared = |(partition, epoch, _)| ours.get(partition, epoch).is_some();
+        // The cluster began with an older backup of the same service.
+        if was_alone && theirs.iter().any(is_shared) {
+            found.add_all(Self::of_hidden(restored, &erased_tenants(peer).await?).await?);
+            if ours.covers(&theirs.requirement(), Partition(0)) {
+                let (mut own, mut live) =
+                    (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
+                found.add_all(Self::of_the_past(&mut live, &mut own).await?);
+            }
+        }
+        Ok(found)
     }
 
-    /// The counter has applied every batch of the history. So each key that it lacks, and does not
-    /// hide, has gone by a reopening.
-    async fn of_the_past(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
+    /// The items of the history that the marks of the counter would hide.
+    async fn of_hidden(restored: &dyn Peer, erased: &ErasedTenants) -> Result<Self, QueryError> {
+        let (mut found, mut own) = (Self::default(), Keys::open(restored).await?.1);
+        while let Some((group, hashes)) = own.next().await?.filter(|_| !erased.is_empty()) {
+            if group.is_ids() && erased.hides(&group) {
+                found.add(Harm::Erases, group.tenant().into(), hashes.len() as u64);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The `later` store has applied every batch of the `earlier` one. So each key that it lacks,
+    /// and does not hide, has gone by a reopening.
+    async fn of_the_past(earlier: &mut Keys, later: &mut Keys) -> Result<Self, QueryError> {
         let mut found = Self::default();
-        while let Some((group, hashes)) = own.next().await? {
-            let gone = live.lacking(&group, hashes).await?.len() as u64;
+        while let Some((group, hashes)) = earlier.next().await? {
+            let gone = later.lacking(&group, hashes).await?.len() as u64;
             let (harm, keys) = match group.kind() {
                 GroupKind::Mark => (Harm::Erases, 0),
                 GroupKind::Voids => (Harm::Voids, gone),
                 GroupKind::Sightings => (Harm::RevivesEvents, gone),
                 GroupKind::Ids => (Harm::RevivesItems, gone),
             };
-            if gone > 0 && !live.erased.contains(group.tenant().as_str()) {
+            if gone > 0 && !later.erased.contains(group.tenant().as_str()) {
                 found.add(harm, group.tenant().into(), keys);
             }
         }
@@ -151,6 +176,12 @@ impl fmt::Display for MergeHarm {
         });
         f.write_str(&Vec::from_iter(sentences).join("; "))
     }
+}
+
+/// Whether an epoch only stands for a restored history.
+fn is_history_mark(epoch: Epoch, part: &EpochPosition) -> bool {
+    let is_last = |mark| history_mark(epoch, mark).checksum() == part.last_checksum;
+    [Mark::Held, Mark::Required].into_iter().any(is_last)
 }
 
 /// The keys of a snapshot, ascending.
@@ -251,7 +282,7 @@ mod tests {
 
     use super::*;
     use crate::CounterTask;
-    use headcount_model::{BatchId, Epoch, Partitioning, Quarter, TenantItems};
+    use headcount_model::{BatchId, Partitioning, Quarter, TenantItems};
     use headcount_store::memory::MemoryStore;
     use headcount_store::{Store, StoreShape};
 
@@ -286,7 +317,8 @@ mod tests {
                 epoch,
                 sequence: 1,
             };
-            store.record(id, 0);
+            let mark = history_mark(epoch, Mark::Held).checksum();
+            store.record(id, if epoch == RESTORED_EPOCH { mark } else { 0 });
         }
         store.commit().expect("commits");
         CounterTask::new("c".into(), 1, store, headcount_log::local().1).1
@@ -316,12 +348,20 @@ mod tests {
             ids("wrong", 29_000..31_000),
         ];
         let (old, epochs) = (counter(&[Epoch(1)], &before), [RESTORED_EPOCH, Epoch(1)]);
-        assert_eq!(
-            harm(&old, &counter(&epochs, &after)).await,
-            "erase for good 0 items of \"back\"; bring back from before a reopening 29000 items \
-             of \"wrong\"; bring back from before a reopening 4 events of \"dated\""
-        );
+        let reopened = "erase for good 0 items of \"back\"; bring back from before a reopening \
+                        29000 items of \"wrong\"; bring back from before a reopening 4 events of \
+                        \"dated\"";
+        assert_eq!(harm(&old, &counter(&epochs, &after)).await, reopened);
         assert_eq!(harm(&old, &counter(&epochs, &before)).await, "");
+        let (older, newer) = (
+            counter(&epochs, &before),
+            counter(&[Epoch(1), Epoch(2)], &after),
+        );
+        assert_eq!(harm(&newer, &older).await, reopened, "in the other order");
+        let (posted_to, back) = ([RESTORED_EPOCH, Epoch(1), Epoch(3)], [ids("back", 0..3)]);
+        let newer = counter(&[Epoch(1), Epoch(2)], &back);
+        let erased = harm(&newer, &counter(&posted_to, &before)).await;
+        assert_eq!(erased, "erase for good 3 items of \"back\"");
         // One lacks a batch of the history, and the other has never run alone.
         for epochs in [[RESTORED_EPOCH], [Epoch(1)]] {
             assert_eq!(harm(&old, &counter(&epochs, &after)).await, "");
