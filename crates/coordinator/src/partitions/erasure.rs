@@ -135,7 +135,8 @@ impl PartitionedCoordinator {
     /// # Errors
     /// [`EraseError::Write`], [`EraseError::TooMany`] or [`EraseError::Reopening`].
     pub async fn erase(&self, tenant: &TenantName) -> Result<Receipt, EraseError> {
-        if self.erased.reopening.lock().contains(tenant) {
+        // In a cluster, only the completion of an erasure takes turns.
+        if self.is_alone() && self.erased.reopening.lock().contains(tenant) {
             return Err(EraseError::Reopening);
         }
         let is_full = |it: Arc<ErasedTenants>| it.len() >= ERASED_TENANTS_MAX && !it.hides(tenant);
