@@ -41,7 +41,8 @@ pub async fn coordinator(
     } = Lifecycle::open(&config.common, config.api.access(), 0, reload).await?;
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
-    if keys.are_needed() && config.cluster.secret.cluster_secret_file.is_none() {
+    let secret = config.cluster.secret.cluster_secret_file.clone();
+    if keys.are_needed() && secret.is_none() {
         return Err(NodeError::Setting {
             key: "keys-file",
             detail: "it needs cluster-secret-file: without it, everybody who reaches the \
@@ -49,7 +50,6 @@ pub async fn coordinator(
                 .to_owned(),
         });
     }
-    let secret = config.cluster.secret.cluster_secret_file.clone();
     let amqp = amqp_options(&config.cluster, &supervisor);
     let health = amqp.health.clone();
     let Some(divided) = server.before(division(&config, &amqp)).await else {
@@ -60,10 +60,7 @@ pub async fn coordinator(
     let url = config.common.tls.url_at(&address);
     let mut nodes = start_all((&config, &parts), url, (&amqp, epoch), &supervisor)?;
     let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
-    let conflicts = nodes
-        .iter_mut()
-        .filter_map(|it| it.conflicts.take())
-        .collect();
+    let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|it| it.conflicts.take()));
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)

@@ -39,9 +39,9 @@ impl Unflushed {
     pub(crate) fn of(shared: &Shared) -> Self {
         let committed = shared.committed.read();
         let version = shared.version();
-        let tenants = committed.distinct_tenants().hashes().len();
+        let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
         let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
-        let mut other_bytes = checkpoint + (tenants * size_of::<u64>()) as u64 + FLUSH_BYTES;
+        let mut other_bytes = checkpoint + sample + FLUSH_BYTES;
         let mut keys = 0;
         for memtable in version.memtables() {
             let tenants = &memtable.read().tenants;
