@@ -14,7 +14,7 @@ use crate::losses::{another_has_all, has_batches_of, lose_shown_batch, may_lose_
 use crate::machine::Death;
 use crate::operator;
 use crate::plan::Plan;
-use crate::{moves, surroundings, twins};
+use crate::{missed_move, moves, restores, surroundings, twins};
 use headcount_store::disk::sim_disk::Fault;
 
 /// What can happen.
@@ -80,10 +80,14 @@ pub(crate) enum Hardship {
     ShownBatchIsLost,
     /// An operator asks a counter for a backup, whatever else happens.
     BackupIsTaken,
+    /// A counter is restored from a backup of it.
+    BackupIsRestored,
+    /// A coordinator misses a move, and only the queue of a full counter keeps its batches.
+    MoveIsMissed,
 }
 
 impl Hardship {
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::CounterDies,
         Self::PowerIsLost,
         Self::DiskFails,
@@ -113,6 +117,8 @@ impl Hardship {
         Self::QueueLacksMajority,
         Self::ShownBatchIsLost,
         Self::BackupIsTaken,
+        Self::BackupIsRestored,
+        Self::MoveIsMissed,
     ];
 
     /// The hardship with this name.
@@ -142,13 +148,15 @@ impl Hardship {
     fn is_alone(self) -> bool {
         matches!(
             self,
-            Self::BrokerForgets
+            Self::BackupIsRestored
+                | Self::BrokerForgets
                 | Self::CounterIsRemoved
                 | Self::CounterJoins
                 | Self::CounterRunsTwice
                 | Self::CoordinatorIsCloned
                 | Self::DiskIsRestored
                 | Self::DiskRots
+                | Self::MoveIsMissed
                 | Self::QueueIsPurged
                 | Self::ShownBatchIsLost
         )
@@ -176,7 +184,12 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
         };
         let name = &names[world.below(names.len() as u64) as usize];
         let face = world.below(faces as u64) as usize;
+        // A batch that only the lost disk has could have been shown.
+        if hardship == Hardship::MoveIsMissed {
+            cluster.broker.set_losses(0);
+        }
         strike(&cluster, hardship, name, (face, faces)).await;
+        cluster.broker.set_losses(plan.losses_per_mille);
         drop((alone, beside));
     }
 }
@@ -222,6 +235,8 @@ async fn strike(
         | Hardship::QueueIsPurged => {}
         Hardship::CoordinatorDies => restart_coordinator(cluster, face).await,
         Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
+        Hardship::BackupIsRestored => restores::restore_backup(cluster, name).await,
+        Hardship::MoveIsMissed => missed_move::miss_move(cluster, name, (face, faces)).await,
         Hardship::CounterJoins => join_counter(cluster, faces).await,
         Hardship::CounterIsReplaced => {
             let has_room = cluster.names_with_former().len() < COUNTERS_MAX;
@@ -279,7 +294,7 @@ async fn restore_disk(cluster: &Arc<SimCluster>, name: &str) {
     if may_lose_disk(cluster, name) {
         cluster.note_loss(name);
         cluster.kill_counter(name, Death::Process);
-        cluster.replace_disk(name, copy);
+        cluster.replace_disk(name, copy, None);
         cluster.world.pause(BROKEN_MS).await;
         cluster.start_counter(name);
     }

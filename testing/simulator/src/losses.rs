@@ -23,7 +23,7 @@ const SHOWN_MAX: Duration = Duration::from_secs(1);
 /// Whether some other counter has everything that was acknowledged, so that this one may lose it.
 pub(crate) fn another_has_all(cluster: &SimCluster, name: &str) -> bool {
     let names = cluster.names().into_iter();
-    let mut others = names.filter(|other| other != name);
+    let mut others = names.filter(|other| other != name && cluster.may_complete_all(other));
     others.any(|other| cluster.is_whole(&other))
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
 /// The same if the batches of `lost` need not survive.
 fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
     let names = cluster.names().into_iter();
-    let mut others = names.filter(|other| other != name);
+    let mut others = names.filter(|other| other != name && cluster.may_complete_all(other));
     let Some(own) = cluster.running(name) else {
         return false;
     };

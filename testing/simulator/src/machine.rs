@@ -19,21 +19,24 @@ use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
 use headcount_counter::{Backups, Handover, LocalCounter};
 use headcount_log_amqp::{Announcement, Presence, Role};
-use headcount_model::{CounterName, Epoch, Partitioning};
+use headcount_model::{CounterName, Epoch, Partitioning, Restored};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::disk::sim_disk::{Fault, SimDisk};
 use headcount_store::disk::{DiskOptions, DiskReader};
-use headcount_store::{Store, StoreShape};
+use headcount_store::{Store, StoreReader, StoreShape};
 
 /// Memtables of 56 keys, and few live epochs, so that a run has flushes, compactions and cold
 /// epochs.
-const DISK: DiskOptions = DiskOptions {
+pub(crate) const DISK: DiskOptions = DiskOptions {
     memory_bytes_max: 2 * 64 * 48,
     segment_bytes_max: 1 << 14,
     opening_filter_bytes_max: 256,
     journal_ahead_bytes: 1 << 10,
     space_check_interval: Duration::from_millis(500),
     live_epochs_max: 2,
+};
+pub(crate) const SHAPE: StoreShape = StoreShape {
+    partitioning: Partitioning::SINGLE,
 };
 /// The longest pause between two steps of a store's background work, in milliseconds.
 const STEP_MS: u64 = 200;
@@ -86,6 +89,8 @@ pub(crate) struct Machine {
     is_faulty: bool,
     /// Whether a bit of its disk has flipped, so that the process may not start, or end.
     is_rotten: bool,
+    /// Set if its store was made from a backup.
+    restored: Option<Restored>,
     starts: u64,
     /// The number of the change that added it.
     pub since: usize,
@@ -142,10 +147,7 @@ impl SimCluster {
         client: String,
     ) -> Option<RunningCounter> {
         disk.repair();
-        let shape = StoreShape {
-            partitioning: Partitioning::SINGLE,
-        };
-        let store = disk.open(shape, DISK);
+        let store = disk.open(SHAPE, DISK);
         let store = store.map_err(|error| error.to_string()).and_then(|store| {
             check_counts(&store.reader())?;
             Ok(store)
@@ -159,8 +161,15 @@ impl SimCluster {
         let (store, counter_name) = (store.ok()?, CounterName::new(name)?);
         let (supervisor, reader) = (Supervisor::default(), store.reader());
         let number = self.world.random() as u64;
+        let mut amqp = self.amqp(&client, &supervisor, vec![counter_name.clone()]);
+        if let Some(restored) = self
+            .restored(name)
+            .filter(|_| reader.generation().is_none())
+        {
+            amqp = self.arrive((&counter_name, number), restored, amqp);
+        }
         let node = CounterNode::start(CounterSettings {
-            amqp: self.amqp(&client, &supervisor, vec![counter_name.clone()]),
+            amqp,
             name: counter_name,
             store,
             adopt: self.witnessed.lock().adopters.contains(name),
@@ -216,7 +225,10 @@ impl SimCluster {
         match death {
             Death::Process => {}
             Death::Power => machine.disk.crash(self.world.below(u64::MAX)),
-            Death::Disk => (machine.disk, machine.is_rotten) = (SimDisk::default(), false),
+            Death::Disk => {
+                (machine.disk, machine.is_rotten) = (SimDisk::default(), false);
+                machine.restored = None;
+            }
         }
         drop(machines);
         if let Some(running) = running {
@@ -262,11 +274,16 @@ impl SimCluster {
     }
 
     /// Replaces the disk of a counter that does not run.
-    pub(crate) fn replace_disk(&self, name: &str, disk: SimDisk) {
+    pub(crate) fn replace_disk(&self, name: &str, disk: SimDisk, restored: Option<Restored>) {
         if let Some(machine) = self.counters.lock().get_mut(name) {
-            machine.disk = disk;
+            (machine.disk, machine.restored) = (disk, restored);
         }
-        self.world.tell(format_args!("{name} has an older disk"));
+        let what = restored.map_or("an older disk", |_| "a restored backup");
+        self.world.tell(format_args!("{name} has {what}"));
+    }
+
+    fn restored(&self, name: &str) -> Option<Restored> {
+        self.counters.lock().get(name)?.restored
     }
 
     /// Injects a fault into a counter's disk, `after` operations ahead.

@@ -25,7 +25,7 @@ use headcount_cluster::partitions::{
 };
 use headcount_counter::NotHandedOver;
 use headcount_log_amqp::{AmqpOptions, Nodes, Rename, Role, Sighting};
-use headcount_model::{CounterName, Holders};
+use headcount_model::{CounterName, Holders, is_senior_replica, is_younger_replica};
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
@@ -75,13 +75,31 @@ impl SimCluster {
             .send_replace(Arc::new([ClusterPart::undivided(holders)]));
     }
 
+    fn next_change(&self) -> usize {
+        let last = self.counters.lock().values().map(|it| it.since).max();
+        last.unwrap_or(0) + 1
+    }
+
     /// Adds the machine of a counter to the settings, as their next change.
     pub(crate) fn add_counter(&self, name: &str) {
-        let mut machines = self.counters.lock();
-        let last = machines.values().map(|machine| machine.since).max();
-        machines.entry(name.to_owned()).or_default().since = last.unwrap_or(0) + 1;
-        drop(machines);
+        let since = self.next_change();
+        self.counters
+            .lock()
+            .entry(name.to_owned())
+            .or_default()
+            .since = since;
         self.change_settings();
+    }
+
+    /// Whether a snapshot of this counter, if it is complete, makes every other one complete. A new
+    /// one can't do that for older ones until its move has ended.
+    pub(crate) fn may_complete_all(&self, name: &str) -> bool {
+        let is_older = |other: &String| is_younger_replica(name, other);
+        let former = self.former.lock().clone();
+        let leaving = former.iter().filter(|(_, it)| **it != Tenure::Removed);
+        let named = self.names();
+        let all = named.iter().chain(leaving.map(|(other, _)| other));
+        is_senior_replica(name, all, named.len()) || !named.iter().any(is_older)
     }
 
     /// Notes if a counter that others rely on hears a coordinator that does not name it. At its
@@ -99,12 +117,12 @@ impl SimCluster {
         }
     }
 
-    /// Whether no counter is complete, not even a former one.
+    /// Whether no counter is complete and can make the others so, not even a former one.
     pub(crate) fn has_no_complete(&self) -> bool {
         let mut running = self.names_with_former().into_iter();
         !running.any(|name| {
-            self.running(&name)
-                .is_some_and(|it| it.store.committed().complete())
+            let running = self.running(&name).filter(|_| self.may_complete_all(&name));
+            running.is_some_and(|it| it.store.committed().complete())
         })
     }
 
@@ -119,12 +137,11 @@ impl SimCluster {
 pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces: usize) {
     let world = &cluster.world;
     let number = world.below(1 << 20);
-    let next = format!("n{number}");
     if cluster.names().len() > 1 && world.happens(25) {
         // A common reason for a move. It lasts until a restart, or until all hardship ends.
         cluster.break_disk(name, Fault::FullCopying(world.below(SPACE_BYTES_MAX)), 1);
     }
-    begin_move(cluster, name, &next);
+    let next = begin_move(cluster, name, &format!("n{number}"));
     if world.happens(50) {
         cluster.start_counter(&next);
         world.pause(BROKEN_MS).await;
@@ -142,8 +159,9 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces
     cluster.start_counter(&next);
 }
 
-/// Changes the settings so that `next` takes the place of `name`.
-pub(crate) fn begin_move(cluster: &SimCluster, name: &str, next: &str) {
+/// Changes the settings so that `counter` takes the place of `name`. Returns its name as a replica.
+pub(crate) fn begin_move(cluster: &SimCluster, name: &str, counter: &str) -> String {
+    let next = format!("{counter}-p0-{}", cluster.next_change());
     cluster
         .world
         .tell(format_args!("{next} takes the place of {name}"));
@@ -151,7 +169,8 @@ pub(crate) fn begin_move(cluster: &SimCluster, name: &str, next: &str) {
         .former
         .lock()
         .insert(name.to_owned(), Tenure::Former);
-    cluster.add_counter(next);
+    cluster.add_counter(&next);
+    next
 }
 
 /// Gives the present settings to the coordinators that run.
@@ -247,15 +266,13 @@ impl RetiringReplica for Retiring {
     fn check_handover(
         &self,
         successors: Vec<CounterName>,
-        others_had_its_queue: bool,
+        _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
         let (handover, name) = (self.running.handover.clone(), self.disk.name.clone());
         let world = Arc::clone(&self.disk.cluster.world);
         let checked = async move {
-            let checked = handover.check(&successors, others_had_its_queue).await;
-            world.tell(format_args!(
-                "{name} leaves: {checked:?}; others had its queue: {others_had_its_queue}"
-            ));
+            let checked = handover.verify(&successors).await;
+            world.tell(format_args!("{name} leaves: {checked:?}"));
             checked
         };
         checked.boxed()

@@ -38,7 +38,7 @@ async fn try_to_repair(cluster: &SimCluster, faces: usize) -> bool {
     let deadline = Instant::now() + EFFORT_MAX;
     while !heals(cluster).await && Instant::now() < deadline {
         // A complete counter may not have noticed its loss yet.
-        if cluster.complete().is_empty() {
+        if !has_source(cluster, cluster.complete().into_keys()) {
             accept(cluster, cluster.world.below(faces as u64) as usize).await;
         }
     }
@@ -56,10 +56,15 @@ async fn try_to_repair(cluster: &SimCluster, faces: usize) -> bool {
 /// Waits for a complete counter.
 async fn heals(cluster: &SimCluster) -> bool {
     let patient_until = Instant::now() + PATIENCE;
-    while cluster.proven().is_empty() && Instant::now() < patient_until {
+    while !has_source(cluster, cluster.proven()) && Instant::now() < patient_until {
         sleep(LOOK_INTERVAL).await;
     }
-    !cluster.proven().is_empty()
+    has_source(cluster, cluster.proven())
+}
+
+/// Whether one of these complete counters can make all others complete.
+fn has_source(cluster: &SimCluster, complete: impl IntoIterator<Item = String>) -> bool {
+    complete.into_iter().any(|it| cluster.may_complete_all(&it))
 }
 
 /// Accepts what a coordinator's plan lists. Returns whether nothing was missing.
@@ -88,7 +93,7 @@ async fn accept(cluster: &SimCluster, face: usize) -> bool {
         // A counter that does not answer may have what the others lack.
         return false;
     }
-    if plan.missing.is_empty() && !cluster.complete().is_empty() {
+    if plan.missing.is_empty() && has_source(cluster, cluster.complete().into_keys()) {
         return true;
     }
     let named = plan.loss_ids.iter();

@@ -14,7 +14,7 @@ use crate::cluster::SimCluster;
 use crate::machine::Death;
 use crate::moves::{self, Tenure};
 use crate::run::HEALING_MAX;
-use crate::{losses, operator, surroundings};
+use crate::{losses, missed_move, operator, surroundings};
 use headcount_model::TenantName;
 use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
@@ -50,10 +50,12 @@ pub(crate) enum Scenario {
     UnmarkedBeforeRenewal,
     /// 37: the history arrives after the other counters have begun empty, and its counter crashes
     HistoryComesLate,
-    /// a counter with a full disk is replaced, and leaves its queue to those that are as old
-    FullCounterLeaves,
-    /// the only counter has a full disk when it is replaced, and stays until it has read its queue
+    /// 28: a counter with a full disk is replaced, and stays until it has read its queue
     FullCounterStays,
+    /// 38: a coordinator misses a move, and the older counter that stays loses its disk
+    MoveIsMissed,
+    /// 38: a coordinator misses the move from the only counter
+    OnlyMoveIsMissed,
 }
 
 impl Scenario {
@@ -63,7 +65,8 @@ impl Scenario {
             Self::QueueLostBeforeStart
             | Self::QueueDeclaredAgain
             | Self::UnmarkedBeforeRenewal
-            | Self::FullCounterStays => 1,
+            | Self::OnlyMoveIsMissed => 1,
+            Self::MoveIsMissed => 2,
             _ => 3,
         }
     }
@@ -81,8 +84,9 @@ impl Scenario {
                 | Self::EarlyConsumer
                 | Self::JoinsAtLoneNode
                 | Self::HistoryComesLate
-                | Self::FullCounterLeaves
                 | Self::FullCounterStays
+                | Self::MoveIsMissed
+                | Self::OnlyMoveIsMissed
         )
     }
 
@@ -119,7 +123,8 @@ impl Scenario {
             Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
             Self::UnmarkedBeforeRenewal => scene.unmark_before_renewal(&all).await,
             Self::HistoryComesLate => scene.bring_history_late(&all).await,
-            Self::FullCounterLeaves | Self::FullCounterStays => scene.replace_full(&all).await,
+            Self::FullCounterStays => scene.replace_full(&all).await,
+            Self::MoveIsMissed | Self::OnlyMoveIsMissed => scene.miss_move(&all).await,
         }
         scene.start(&all).await;
         if self.loses_items() {
@@ -268,9 +273,9 @@ impl Scene<'_> {
     /// Replaces the first counter. Its disk fills after the new one has caught up, and before the
     /// coordinators know of that one.
     async fn replace_full(&self, all: &[String]) {
-        let (cluster, name, new) = (self.cluster, &all[0], ["new".to_owned()]);
+        let (cluster, name) = (self.cluster, &all[0]);
         self.start(all).await;
-        moves::begin_move(cluster, name, &new[0]);
+        let new = [moves::begin_move(cluster, name, "new")];
         while !cluster.complete().contains_key(&new[0]) && !cluster.world.is_over() {
             self.start(&new).await;
         }
@@ -282,15 +287,21 @@ impl Scene<'_> {
         }
         moves::announce_move(cluster);
         sleep(WATCHED + 2 * STEP).await;
-        let stays = cluster.former.lock().get(name) == Some(&Tenure::Former);
-        match (stays, all.len()) {
-            (true, 2..) => cluster
-                .world
-                .violated("a full counter that nobody needs stays"),
-            (false, 1) => cluster
-                .world
-                .violated("a full counter left batches in its queue"),
-            _ => {}
+        if cluster.former.lock().get(name) != Some(&Tenure::Former) {
+            let why = "a full counter left batches in its queue";
+            cluster.world.violated(why);
+        }
+        if self.exact().await < self.faces {
+            let why = "a full counter stops strong reads, although older ones have everything";
+            cluster.world.violated(why);
+        }
+    }
+
+    async fn miss_move(&self, all: &[String]) {
+        self.start(all).await;
+        while self.cluster.former.lock().is_empty() && !self.cluster.world.is_over() {
+            sleep(LOOK_INTERVAL).await;
+            missed_move::miss_move(self.cluster, &all[0], (0, self.faces)).await;
         }
     }
 

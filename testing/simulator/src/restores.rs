@@ -1,0 +1,89 @@
+//! A counter is restored from a backup of its own cluster, which has voided and erased since.
+//!
+//! Invariant: the backup is admitted without `--adopt`, and brings nothing back.
+
+use std::sync::Arc;
+
+use crate::cluster::SimCluster;
+use crate::hardship::BROKEN_MS;
+use crate::losses::{has_batches_of, may_lose_disk};
+use crate::machine::{DISK, Death, SHAPE};
+use crate::missed_move::until;
+use headcount_cluster::partitions::{Arrivals, Arriving};
+use headcount_log_amqp::{AmqpOptions, Announcement};
+use headcount_model::{CounterName, Epoch, Origin, Partition, Partitioning, Restored, Service};
+use headcount_store::disk::DiskReader;
+use headcount_store::disk::sim_disk::SimDisk;
+use headcount_store::{Store, StoreError, StoreReader};
+use tokio::sync::watch;
+
+/// Backs a counter up, and restores it some time later.
+pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
+    let world = &cluster.world;
+    let running = cluster.running(name).filter(|_| cluster.is_whole(name));
+    let Some(Ok(disk)) = running.map(|it| restored_from(&it.store)) else {
+        return;
+    };
+    let restored = Restored {
+        epoch: Epoch(world.random()),
+        taken_at_ms: world.elapsed().as_millis() as u64,
+        is_identified: false,
+    };
+    world.pause(2 * BROKEN_MS).await;
+    if !may_lose_disk(cluster, name) {
+        return;
+    }
+    cluster.note_loss(name);
+    cluster.kill_counter(name, Death::Process);
+    cluster.replace_disk(name, disk, Some(restored));
+    world.pause(BROKEN_MS).await;
+    cluster.start_counter(name);
+    // Its history is required from now on, and only this counter has it.
+    let has_spread = |other: &String| has_batches_of(cluster, other, name, None);
+    until(|| cluster.is_whole(name) && cluster.names().iter().all(has_spread)).await;
+}
+
+/// A disk with the keys and the position of a store, and without its generation.
+fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
+    let (disk, snapshot) = (SimDisk::default(), source.snapshot()?);
+    let mut store = disk.open(SHAPE, DISK)?;
+    store.begin_ingest()?;
+    for group in snapshot.items {
+        let group = group?;
+        store.ingest(&group.tenant, &group.hashes)?;
+    }
+    store.finish_ingest(&snapshot.committed.position().whole()?, true)?;
+    store.close()?;
+    Ok(disk)
+}
+
+impl SimCluster {
+    /// Lets the incarnation `life` of a counter with a restored store be judged, as its node does.
+    pub(crate) fn arrive(
+        &self,
+        (name, life): (&CounterName, u64),
+        restored: Restored,
+        mut amqp: AmqpOptions,
+    ) -> AmqpOptions {
+        let connect = self.connect(name.as_str());
+        let own = Announcement {
+            life,
+            ..Announcement::default()
+        };
+        let counter = connect(name.clone(), &own).expect("every counter can be reached");
+        let arrivals = Arrivals::new(amqp.clone(), self.settings.subscribe(), connect);
+        arrivals.add(Arriving {
+            part: 0,
+            taken_at_ms: restored.taken_at_ms,
+            counter,
+        });
+        amqp.history_check = Some(arrivals.check());
+        amqp.origin = Some(watch::Sender::new(Origin {
+            service: Service::default(),
+            partition: Partition(0),
+            partitioning: Partitioning::SINGLE,
+            restored: Some(restored),
+        }));
+        amqp
+    }
+}
