@@ -4,6 +4,11 @@
 set -eu
 
 checkout=$(cd "$(dirname "$0")/.." && pwd)
+# Pip makes a partial clone of the checkout. From a shallow one, git would start processes without end.
+if [ "$(git -C "$checkout" rev-parse --is-shallow-repository)" != false ]; then
+    echo "$checkout is not a clone with its whole history; run git fetch --unshallow" >&2
+    exit 1
+fi
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 1' INT TERM

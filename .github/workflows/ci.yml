@@ -43,6 +43,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # The test of the packages installs the Python client from this clone.
+          fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
