@@ -36,25 +36,22 @@ fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
     let Announcement { named, former, .. } = coordinator;
     // Until it has looked at the queues, every former counter may have one.
     let has_looked = named.iter().all(|name| reaches.contains(name));
-    let leaving = former
+    let mut leaving = former
         .iter()
         .filter(|it| !has_looked || reaches.contains(it));
     let all = named.iter().chain(leaving.clone());
     if is_senior_replica(replica, all, named.len()) {
         return None;
     }
-    Some(
-        match leaving
-            .into_iter()
-            .find(|it| is_younger_replica(replica, it))
-        {
-            Some(former) => format!(
-                "the queue of {former}, which is leaving, may have batches that {replica} never got. \
-             Let {former} read it, or give it up with headcount remove-counter"
-            ),
-            None => format!("{replica} is still joining, and may not have got all batches"),
-        },
-    )
+    let Some(former) = leaving.find(|it| is_younger_replica(replica, it)) else {
+        return Some(format!(
+            "{replica} is still joining, and may not have got all batches"
+        ));
+    };
+    Some(format!(
+        "the queue of {former}, which is leaving, may have batches that {replica} never got. Let \
+         {former} read it, or give it up with headcount remove-counter"
+    ))
 }
 
 #[cfg(test)]
