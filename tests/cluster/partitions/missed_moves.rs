@@ -44,6 +44,17 @@ async fn move_counters(cluster: &mut Cluster) -> &'static str {
     new
 }
 
+/// Waits until the running replicas other than `full` hold `all` items between them.
+async fn others_hold(cluster: &mut Cluster, full: &str, all: u64) {
+    wait::until("replicas that have read their queues", async || {
+        let mut listed = cluster.counters(0).await?;
+        listed.remove(full);
+        let held: u64 = listed.values().filter_map(|it| it["items"].as_u64()).sum();
+        (held == all).then_some(()).ok_or(format!("{listed:?}"))
+    })
+    .await;
+}
+
 /// docs/testing/schedules.md, 38.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
@@ -73,7 +84,10 @@ async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
         padded += 10_000;
     }
     cluster.post_surely(0, &items("asd", 1_000, 500)).await;
+    // The old replica reads and acknowledges all, so that only the full one's queue has the items.
+    others_hold(&mut cluster, leaving, 1_500 + padded).await;
     cluster.coordinator(0).process.kill();
+    cluster.counter(&old[..2]).process.terminate();
     cluster.destroy_disk(&old[..2]);
 
     cluster.name_counters(AFTER);
