@@ -320,7 +320,11 @@ async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
 
 async fn join_counter(cluster: &Arc<SimCluster>, faces: usize) {
     if cluster.names().len() < COUNTERS_MAX {
-        let name = format!("n{}", cluster.world.below(1 << 20));
+        let mut name = format!("n{}", cluster.world.below(1 << 20));
+        // Where partitions move, a name tells its age. A plain one would pass for the oldest.
+        if !cluster.former.lock().is_empty() {
+            name = cluster.next_replica_name(&name);
+        }
         cluster.add_counter(&name);
         cluster.start_counter(&name);
         cluster.world.pause(BROKEN_MS).await;

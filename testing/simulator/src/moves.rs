@@ -80,6 +80,11 @@ impl SimCluster {
         last.unwrap_or(0) + 1
     }
 
+    /// The name of the replica that `counter` gets with the next change.
+    pub(crate) fn next_replica_name(&self, counter: &str) -> String {
+        format!("{counter}-p0-{}", self.next_change())
+    }
+
     /// Adds the machine of a counter to the settings, as their next change.
     pub(crate) fn add_counter(&self, name: &str) {
         let since = self.next_change();
@@ -161,7 +166,7 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces
 
 /// Changes the settings so that `counter` takes the place of `name`. Returns its name as a replica.
 pub(crate) fn begin_move(cluster: &SimCluster, name: &str, counter: &str) -> String {
-    let next = format!("{counter}-p0-{}", cluster.next_change());
+    let next = cluster.next_replica_name(counter);
     cluster
         .world
         .tell(format_args!("{next} takes the place of {name}"));
