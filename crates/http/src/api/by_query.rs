@@ -37,13 +37,8 @@ struct TenantQuery {
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 struct IdQuery {
     /// The item's id.
-    #[param(
-        min_length = 1,
-        max_length = 512,
-        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-        example = "5"
-    )]
-    id: String,
+    #[param(inline, example = "5")]
+    id: super::IdText,
 }
 
 /// Returns whether an item is counted, for names that a proxy would change in a path.

@@ -90,19 +90,24 @@ pub(crate) struct TenantParam {
     tenant: String,
 }
 
+/// An item's id.
+#[derive(utoipa::ToSchema)]
+#[schema(
+    min_length = 1,
+    max_length = 512,
+    pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
+)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct IdText(String);
+
 /// The id in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct IdParam {
     /// The item's id, percent-encoded.
-    #[param(
-        min_length = 1,
-        max_length = 512,
-        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-        example = "5"
-    )]
-    id: String,
+    #[param(inline, example = "5")]
+    id: IdText,
 }
 
 /// The options of a read.
