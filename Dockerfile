@@ -1,6 +1,9 @@
 # The image of every role: `serve`, `coordinator` and `counter` are commands of one program.
 # Both base images have the same Debian release, so that the program finds the C library that it was linked with.
 
+# The profile of Cargo. docker-compose.yml sets `release`, which builds faster.
+ARG PROFILE=dist
+
 # Only the manifests, with empty sources: they change less often than the sources.
 FROM rust:1.95.0-slim-bookworm AS manifests
 WORKDIR /build
@@ -21,19 +24,21 @@ RUN find crates -type f ! -name Cargo.toml -delete \
 
 FROM rust:1.95.0-slim-bookworm AS build
 WORKDIR /build
+ARG PROFILE
 
 # The dependencies. This layer is built again only when a manifest changes.
 COPY --from=manifests /build ./
-RUN cargo build --locked --profile dist --package headcount --all-features
+RUN cargo build --locked --profile "$PROFILE" --package headcount --all-features
 
 # The sources may be older than that build, and Cargo would not build them again.
 COPY crates crates
 COPY src src
 RUN find crates src -name '*.rs' -exec touch {} + \
-    && cargo build --locked --profile dist --package headcount --bin headcount --all-features
+    && cargo build --locked --profile "$PROFILE" --package headcount --bin headcount --all-features
 
 
 FROM debian:12.12-slim
+ARG PROFILE
 
 # A named volume gets the owner of the directory on which it is mounted.
 RUN groupadd --gid 10001 headcount \
@@ -42,7 +47,7 @@ RUN groupadd --gid 10001 headcount \
 
 # Certificate authorities, for brokers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build /build/target/dist/headcount /usr/local/bin/headcount
+COPY --from=build /build/target/${PROFILE}/headcount /usr/local/bin/headcount
 
 ENV HEADCOUNT_LISTEN=0.0.0.0:3000 \
     HEADCOUNT_DATA_DIR=/data

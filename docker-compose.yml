@@ -162,7 +162,10 @@ services:
   # it is the service that builds their image.
   secrets:
     image: headcount:local
-    build: .
+    build:
+      context: .
+      args:
+        PROFILE: release
     restart: "no"
     user: "0:0"
     network_mode: none

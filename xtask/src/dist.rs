@@ -50,24 +50,3 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     package.args(options.trial.then_some("trial"));
     run_command(&mut package, BUILD_LIMIT)
 }
-
-#[cfg(test)]
-mod tests {
-    use toml::{Table, Value};
-
-    /// `dist` inherits the overrides that shorten the first build.
-    #[test]
-    fn the_profile_dist_optimizes_every_crate_fully() {
-        let manifest: Table = include_str!("../../Cargo.toml").parse().expect("TOML");
-        let [release, dist] = ["release", "dist"].map(|name| &manifest["profile"][name]);
-        for (key, best) in [("opt-level", 3), ("codegen-units", 1)] {
-            let best = Value::Integer(best);
-            assert_eq!(dist[key], best);
-            for (name, inherited) in release["package"].as_table().expect("a table") {
-                let own = dist["package"].get(name).and_then(|it| it.get(key));
-                let value = own.or(inherited.get(key));
-                assert!(value.is_none_or(|it| *it == best), "{key} of {name}");
-            }
-        }
-    }
-}

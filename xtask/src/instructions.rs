@@ -5,9 +5,8 @@
 //!
 //! `benchmarks/hot-paths/` has the cases and counts them. Measured times differ in each run;
 //! callgrind, which simulates each instruction, returns the same count to within 1 % on every
-//! machine of one architecture. The profile is `release`, in which each crate is compiled by
-//! itself: with link-time optimization, a new caller anywhere may change what is inlined into a hot
-//! path.
+//! machine of one architecture. In the profile `instructions`, each crate is compiled by itself and
+//! in one unit: otherwise a new caller anywhere may change what is inlined into a hot path.
 
 use std::collections::BTreeMap;
 use std::env::consts::ARCH;
@@ -85,7 +84,7 @@ fn count(workspace: &Workspace) -> Result<String, String> {
     let mut cargo = Command::new("cargo");
     cargo
         .args(
-            "bench --locked --profile release --package headcount-hot-paths -- --instructions"
+            "bench --locked --profile instructions --package headcount-hot-paths -- --instructions"
                 .split(' '),
         )
         .arg(&output)
