@@ -2,6 +2,8 @@
 //!
 //! Invariant: a text means the same moment on every machine: without an offset it is in UTC.
 
+use jiff::civil::Date;
+
 /// Parses `2027-06-01`, which is the beginning of that day, or `2027-06-01T12:30:00+02:00`, where
 /// seconds and offset may be missing. Returns whole seconds since the Unix epoch.
 #[must_use]
@@ -14,20 +16,16 @@ pub fn moment(text: &str) -> Option<i64> {
         Some(("-", offset)) => -seconds_of(offset)?,
         Some(_) => return None,
     };
-    Some(days_of(date)? * 86_400 + seconds_of(time)? - offset)
+    Some(start_of(date)? + seconds_of(time)? - offset)
 }
 
-/// The days from the Unix epoch to a date.
-fn days_of(date: &str) -> Option<i64> {
+/// The Unix time at which a date begins in UTC.
+fn start_of(date: &str) -> Option<i64> {
     let (year, rest) = date.split_once('-')?;
     let (month, day) = rest.split_once('-')?;
     let (year, month, day) = (number(year, 4)?, number(month, 2)?, number(day, 2)?);
-    let days_until = |year: i64| year * 365 + year / 4 - year / 100 + year / 400;
-    let february = 28 + days_until(year) - days_until(year - 1) - 365;
-    let months = [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let (length, earlier) = months.get(..month as usize)?.split_last()?;
-    let first = days_until(year - 1) - days_until(1969) + earlier.iter().sum::<i64>();
-    (1..=*length).contains(&day).then_some(first + day - 1)
+    let date = Date::new(year as i16, month as i8, day as i8).ok()?;
+    Some(date.duration_since(Date::constant(1970, 1, 1)).as_secs())
 }
 
 /// The whole seconds in `12:30`, `12:30:00` or `12:30:00.000`.

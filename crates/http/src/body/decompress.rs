@@ -16,7 +16,6 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use super::BodyLimits;
 use super::media::Packing;
 use super::memory_budget::{BodyPermit, Client};
-use super::zstd_frames::ZstdFrames;
 use crate::error::Problem;
 use headcount_runtime::clock::within;
 
@@ -101,7 +100,9 @@ pub(crate) fn unpack(
 ) -> Result<Vec<u8>, Problem> {
     let unpacked = match packing {
         Packing::Gzip => read(MultiGzDecoder::new(body), bytes_max, permit),
-        Packing::Zstd => read(ZstdFrames::new(body, WINDOW_BYTES_MAX), bytes_max, permit),
+        Packing::Zstd => zstd_decoder(body)
+            .map_err(UnpackError::Body)
+            .and_then(|decoder| read(decoder, bytes_max, permit)),
     };
     unpacked.map_err(|error| match error {
         UnpackError::TooLarge => Problem::body_too_large(bytes_max),
@@ -116,6 +117,12 @@ pub(crate) fn unpack(
             }
         )),
     })
+}
+
+fn zstd_decoder(body: &[u8]) -> io::Result<impl Read> {
+    let mut decoder = zstd::Decoder::with_buffer(body)?;
+    decoder.window_log_max(WINDOW_BYTES_MAX.ilog2())?;
+    Ok(decoder)
 }
 
 enum UnpackError {

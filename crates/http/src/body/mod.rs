@@ -9,7 +9,6 @@ pub(crate) mod media;
 pub(crate) mod memory_budget;
 pub(crate) mod message;
 pub(crate) mod sniff;
-pub(crate) mod zstd_frames;
 
 use std::fmt::Display;
 use std::sync::Arc;

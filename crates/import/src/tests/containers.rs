@@ -56,6 +56,20 @@ fn a_stream_that_is_cut_off_or_damaged_is_an_error_and_invents_no_item() {
 }
 
 #[test]
+fn a_zstd_frame_with_a_wrong_size_or_a_huge_window_is_an_error() {
+    let last = |frame: &[u8]| events(frame, "").pop().unwrap();
+    // It has no checksum, and its sixth byte is the size of its content.
+    let frame = zstd::bulk::compress(CLEAN.as_bytes(), 3).unwrap();
+    check(frame.clone(), "", TWO);
+    for size in [frame[5] - 1, frame[5] + 1] {
+        let wrong = [&frame[..5], &[size], &frame[6..]].concat();
+        assert!(last(&wrong).contains("is cut off or damaged"), "{size}");
+    }
+    let gibibyte = b"\x28\xb5\x2f\xfd\0\xa0\x09\0\0x";
+    assert!(last(gibibyte).contains("zstd -dc --long=31"));
+}
+
+#[test]
 fn other_formats_are_named() {
     check(
         b"\xfd7zXZ\0\0\x04",
