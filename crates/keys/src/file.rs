@@ -268,7 +268,7 @@ fn parse(text: &[u8]) -> Result<Vec<AccessKey>, String> {
 }
 
 /// Reads the content of a file and writes it again; `None` if it is not valid.
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 #[must_use]
 pub fn keys_again(text: &[u8]) -> Option<Vec<u8>> {
     let content = Content {

@@ -13,7 +13,7 @@ mod file;
 mod key;
 mod rate;
 
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 pub use file::keys_again;
 pub use file::{KeyFile, KeyFileError, Revision};
 pub use key::{AccessKey, KeyLimits, KeyText, NewKey, Scope, WrongKey, hide_keys};

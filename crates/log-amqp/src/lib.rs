@@ -21,7 +21,7 @@ mod admin;
 mod broker;
 mod consume;
 mod discovery;
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 pub mod fuzzing;
 mod identity;
 #[cfg(feature = "tls")]

@@ -304,7 +304,7 @@ impl Identity {
 
     /// Decodes and encodes an identity, for the fuzz targets. `None` when the bytes are not an
     /// identity.
-    #[cfg(fuzzing)]
+    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn again(bytes: &[u8]) -> Option<Vec<u8>> {
         let identity = Self::decode(bytes)?;

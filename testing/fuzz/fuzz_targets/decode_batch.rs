@@ -4,16 +4,18 @@
 //! Each input is tried unchanged, and with its checksum corrected, because random input almost
 //! never has a valid checksum.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use headcount_log::wire::{decode, encode};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(bytes: &[u8]) {
     check(bytes);
     let checksum = crc32fast::hash(bytes);
     check(&[bytes, &checksum.to_le_bytes()].concat());
-});
+}
 
 fn check(bytes: &[u8]) {
     if let Ok(batch) = decode(bytes) {

@@ -1,7 +1,7 @@
 //! Decodes arbitrary bytes as a message from another node: decoding never panics, and a decoded
 //! message is unchanged after it is encoded and decoded again.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use headcount_model::Growth;
 use headcount_rpc::messages::{
@@ -11,9 +11,11 @@ use headcount_rpc::messages::{
 use headcount_rpc::{
     Answer, Contains, ContainsQuery, ListQuery, Listing, Scanned, Status, UsageQuery,
 };
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(bytes: &[u8]) {
     check::<CountsGroup>(bytes);
     check::<NodeCountsGroup>(bytes);
     check::<CountsAnswers>(bytes);
@@ -30,7 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
     check::<LossPlan>(bytes);
     check::<LossRequest>(bytes);
     check::<LossReceipt>(bytes);
-});
+}
 
 fn check<M: Message>(bytes: &[u8]) {
     let Ok(message) = M::decode(bytes) else {

@@ -5,7 +5,7 @@
 //! The first byte selects the kind of the rest. A kind with a checksum is also tried with the
 //! checksum corrected.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use data_encoding::BASE64URL_NOPAD;
 use headcount_auth::{Asker, ClusterSecret, RequestHead, SCHEME, Verifier};
@@ -14,9 +14,11 @@ use headcount_model::{CounterName, TenantName, Token, check_item_id};
 use headcount_store::data_dir::Identity;
 use headcount_store::disk::BackupCheck;
 use headcount_store::disk::fuzzing::backup_index_again;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else {
         return;
     };
@@ -52,7 +54,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
     }
-});
+}
 
 fn token(text: &str) {
     if let Ok(token) = Token::decode(text) {

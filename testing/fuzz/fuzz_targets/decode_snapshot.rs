@@ -4,17 +4,19 @@
 //! Each input is tried unchanged, and as the contents of frames with correct checksums, in each
 //! version.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotError};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(bytes: &[u8]) {
     check(bytes);
     for version in 1..=3 {
         check(&framed(version, bytes));
     }
-});
+}
 
 fn check(bytes: &[u8]) {
     let whole = decode(bytes, bytes.len().max(1));

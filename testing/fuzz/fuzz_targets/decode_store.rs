@@ -7,23 +7,29 @@
 //! is tried unchanged, and with its checksums corrected. If the first operation has its highest bit
 //! set, the store is one of the former format, which is converted.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::fs;
 use std::sync::LazyLock;
 
 use headcount_store::disk::fuzzing::{StoreFiles, exercise, sample, seal};
-use libfuzzer_sys::fuzz_target;
 
-const FORMER_DIR: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../tests/fixtures/124013a/folder"
-);
+/// As a test, this file is part of the root package.
+const FORMER_DIR: &str = match cfg!(test) {
+    true => concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/124013a/folder"),
+    false => concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/124013a/folder"
+    ),
+};
 
 static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample().expect("a store")));
 static FORMER: LazyLock<StoreFiles> = LazyLock::new(|| checked(former()));
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(input: &[u8]) {
     let mut files = match input.get(1) {
         Some(128..) => FORMER.clone(),
         _ => SAMPLE.clone(),
@@ -39,7 +45,7 @@ fuzz_target!(|input: &[u8]| {
         let _ = exercise(&files);
     }
     let _ = exercise(&sealed);
-});
+}
 
 /// The files that the store itself reads, by name.
 fn former() -> StoreFiles {

@@ -1,10 +1,9 @@
 //! Parses arbitrary bytes as a request body, as JSON or NDJSON, completely or partially: parsing
 //! never panics.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use headcount_parse::{Format, Invalid, parse};
-use libfuzzer_sys::fuzz_target;
 
 /// Maximum number of items in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -12,7 +11,10 @@ const ITEMS_MAX: usize = 100;
 /// Bytes available for faults; few enough that they may not suffice.
 const FAULTS_BYTES: usize = 10_000;
 
-fuzz_target!(|body: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(body: &[u8]) {
     for format in [Format::Json, Format::Ndjson] {
         let whole = parse(format, body, ITEMS_MAX, Invalid::RefusesAll);
         let mut left = FAULTS_BYTES;
@@ -31,4 +33,4 @@ fuzz_target!(|body: &[u8]| {
             assert_eq!(hashes, items.count, "as many hashes as items");
         }
     }
-});
+}

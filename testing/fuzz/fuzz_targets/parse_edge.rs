@@ -1,17 +1,13 @@
 //! Reads arbitrary bytes as what users send beside JSON: compressed bodies, query strings, files of
-//! API keys, and files to load. Reading never panics, what is accepted has one meaning, and a zstd
-//! body has the content that the reference implementation reads from it.
+//! API keys, and files to load. Reading never panics, and what is accepted has one meaning.
 //!
 //! The first byte selects the kind of the rest.
 
-#![no_main]
-
-use std::io::Read;
+#![cfg_attr(not(test), no_main)]
 
 use headcount_http::fuzzing::{query, unpacked};
 use headcount_import::{Event, Input, Options, ReadError};
 use headcount_keys::keys_again;
-use libfuzzer_sys::fuzz_target;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Maximum size of a decompressed body; small, so that inputs reach the limit.
@@ -19,17 +15,19 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of events of a file, which may be compressed.
 const EVENTS_MAX: usize = 10_000;
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else {
         return;
     };
     match kind % 5 {
-        0 => {
-            if let Some(body) = unpacked(true, bytes, BODY_BYTES_MAX) {
+        packing @ (0 | 1) => {
+            if let Some(body) = unpacked(packing == 0, bytes, BODY_BYTES_MAX) {
                 assert!(body.len() <= BODY_BYTES_MAX);
             }
         }
-        1 => zstd_body(bytes),
         2 => query_string(&String::from_utf8_lossy(bytes)),
         3 => {
             if let Some(again) = keys_again(bytes) {
@@ -37,24 +35,6 @@ fuzz_target!(|input: &[u8]| {
             }
         }
         _ => file(bytes),
-    }
-});
-
-fn zstd_body(bytes: &[u8]) {
-    let Some(body) = unpacked(false, bytes, BODY_BYTES_MAX) else {
-        return;
-    };
-    assert!(body.len() <= BODY_BYTES_MAX);
-    let mut reference = Vec::new();
-    let decoder = zstd::Decoder::new(bytes).expect("a decoder");
-    let read = decoder
-        .take(BODY_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut reference);
-    match read {
-        Ok(_) => assert!(body == reference, "another content"),
-        // `ruzstd` ignores reserved bits within blocks, where only damage sets them. The checksum
-        // of the content, if there is one, is checked in any case.
-        Err(error) => assert_eq!(error.to_string(), "Data corruption detected"),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parses arbitrary bytes as events in every format, and their lines as headers of a CloudEvent:
 //! parsing never panics, and each event is either kept with a valid time or named in an error.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,6 @@ use headcount_model::{GroupName, item_count};
 use headcount_parse::{
     Dated, Format, Invalid, Items, ParseError, parse, parse_binary, parse_dated,
 };
-use libfuzzer_sys::fuzz_target;
 
 /// Maximum number of events in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -42,7 +41,10 @@ fn elements(items: &Items) -> usize {
     items.count + invalid.len()
 }
 
-fuzz_target!(|body: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(body: &[u8]) {
     let read = |dated| check(|invalid| parse_dated(dated, NOW, body, ITEMS_MAX, invalid));
     for format in [Format::Json, Format::Ndjson] {
         let items = parse(format, body, ITEMS_MAX, Invalid::IsLeftOut(&mut |_| true));
@@ -60,4 +62,4 @@ fuzz_target!(|body: &[u8]| {
     });
     let binary = check(|invalid| parse_binary(&mut headers.clone(), NOW, invalid));
     assert_eq!(binary, Some(1));
-});
+}

@@ -1,13 +1,12 @@
 //! Compares the parser of request bodies with `serde_json`, which reads the whole body as a value:
 //! both find the same items, or none.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::collections::BTreeMap;
 
 use headcount_model::{ItemHash, TenantName, check_item_id};
 use headcount_parse::parse_json;
-use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -56,7 +55,10 @@ fn parsed(body: &[u8]) -> Option<Vec<(String, ItemHash)>> {
     Some(all)
 }
 
-fuzz_target!(|body: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+pub(crate) fn run(body: &[u8]) {
     let value = match serde_json::from_slice::<Value>(body) {
         Ok(value) => value,
         Err(error) => {
@@ -81,4 +83,4 @@ fuzz_target!(|body: &[u8]| {
         return;
     };
     assert_eq!(parsed(&once), expected(&once));
-});
+}

@@ -198,16 +198,16 @@
 mod backup;
 mod engine;
 mod files;
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 pub mod fuzzing;
 mod legacy;
 mod memtable;
 mod repair;
 mod run;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "test-util"))]
 mod sample;
 mod scan;
-#[cfg(any(test, fuzzing, feature = "test-util"))]
+#[cfg(any(test, feature = "test-util"))]
 pub mod sim_disk;
 
 pub use crate::state::epoch_file::COLD_EPOCH_BYTES;

@@ -201,7 +201,7 @@ pub enum BackupError {
 }
 
 /// Decodes and encodes an index, for the fuzz targets. `None` when the bytes are not one.
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 pub(super) fn index_again(bytes: &[u8]) -> Option<Vec<u8>> {
     index::Index::decode(bytes)?.encode().ok()
 }

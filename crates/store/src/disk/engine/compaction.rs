@@ -120,7 +120,7 @@ pub(crate) fn work(shared: &Shared) {
 }
 
 /// Starts the compaction that is due, if it has space, and ends it.
-#[cfg(any(test, fuzzing, feature = "test-util"))]
+#[cfg(any(test, feature = "test-util"))]
 pub(crate) fn step(shared: &Shared) {
     load_filters(shared);
     let job = {

@@ -53,7 +53,7 @@ pub(crate) fn work(shared: &Shared) {
 }
 
 /// Does what is to do now.
-#[cfg(any(test, fuzzing, feature = "test-util"))]
+#[cfg(any(test, feature = "test-util"))]
 pub(crate) fn step(shared: &Shared) {
     let job = next_job(shared, &shared.state());
     let done = match job {

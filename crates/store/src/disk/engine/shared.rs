@@ -80,7 +80,7 @@ pub(crate) enum Background {
     /// Threads of the store.
     Threads,
     /// Whoever waits for them, on its own thread, so that a simulation repeats exactly.
-    #[cfg(any(test, fuzzing, feature = "test-util"))]
+    #[cfg(any(test, feature = "test-util"))]
     Waiters,
 }
 
@@ -307,7 +307,7 @@ impl Shared {
     pub(crate) fn wait(&self, state: &mut MutexGuard<'_, State>) {
         match self.background {
             Background::Threads => self.changed.wait(state),
-            #[cfg(any(test, fuzzing, feature = "test-util"))]
+            #[cfg(any(test, feature = "test-util"))]
             Background::Waiters => {
                 MutexGuard::unlocked(state, || crate::disk::sim_disk::step(self))
             }
