@@ -8,6 +8,7 @@ mod anchors;
 mod errors;
 mod image;
 mod layers;
+mod measures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

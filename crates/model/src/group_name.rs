@@ -20,12 +20,10 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use smol_str::{SmolStr, SmolStrBuilder};
+use strum::VariantArray;
 
 use super::{CheckedTenant, NameError, Quarter, TenantName};
 
-const MARK: char = '\x0e';
-const VOIDS: char = '\x0f';
-const SIGHTINGS: char = '\x10';
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
 const DIGITS: usize = 4;
@@ -33,7 +31,7 @@ const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
 const ZERO: u8 = b'0';
 
 /// What the keys of a group are, in the order in which groups sort.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 pub enum GroupKind {
     /// The tenant is erased. It comes first, so that a reader knows which keys it hides.
     Mark,
@@ -45,24 +43,80 @@ pub enum GroupKind {
     Ids,
 }
 
+// Each rule that depends on the kind is a `match` without a wildcard, here or where it is needed,
+// so that the compiler lists them for a new kind.
 impl GroupKind {
-    /// The kind of the group with this name.
+    /// All kinds, in their order.
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The control character with which its names begin.
+    #[inline]
+    const fn prefix(self) -> Option<u8> {
+        match self {
+            Self::Mark => Some(0x0e),
+            Self::Voids => Some(0x0f),
+            Self::Sightings => Some(0x10),
+            Self::Ids => None,
+        }
+    }
+
+    /// The kind of the group with this name; `None` if this release does not know it.
     #[inline]
     #[must_use]
-    pub fn of(name: &str) -> Self {
-        match name.bytes().next().map(char::from) {
-            Some(MARK) => Self::Mark,
-            Some(VOIDS) => Self::Voids,
-            Some(SIGHTINGS) => Self::Sightings,
-            _ => Self::Ids,
+    pub fn try_of(name: &str) -> Option<Self> {
+        match name.bytes().next() {
+            first @ Some(..b' ') => Self::ALL.iter().copied().find(|it| it.prefix() == first),
+            _ => Some(Self::Ids),
         }
+    }
+
+    /// The kind of the group with this name.
+    #[deprecated(note = "it takes an unknown kind for ids; use `try_of`")]
+    #[must_use]
+    pub fn of(name: &str) -> Self {
+        Self::try_of(name).unwrap_or(Self::Ids)
     }
 
     /// Whether its keys take others back.
     #[inline]
     #[must_use]
     pub fn takes_back(self) -> bool {
-        self <= Self::Voids
+        match self {
+            Self::Mark | Self::Voids => true,
+            Self::Sightings | Self::Ids => false,
+        }
+    }
+
+    /// Whether each of its keys needs a key of the same hash among the tenant's ids.
+    #[inline]
+    #[must_use]
+    pub fn needs_id(self) -> bool {
+        match self {
+            Self::Voids | Self::Sightings => true,
+            Self::Mark | Self::Ids => false,
+        }
+    }
+
+    /// The first and the last of a tenant's groups of this kind.
+    #[must_use]
+    pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
+        [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
+            Self::Mark => GroupName::of_mark(tenant),
+            Self::Voids => GroupName::of_voids(tenant),
+            Self::Sightings => GroupName::of_sightings(tenant, quarter),
+            Self::Ids => tenant.into(),
+        })
+    }
+
+    /// The beginning of the names of a tenant's groups.
+    #[inline]
+    fn name(self, tenant: CheckedTenant<'_>) -> SmolStrBuilder {
+        let mut name = SmolStrBuilder::new();
+        if let Some(prefix) = self.prefix() {
+            name.push(prefix.into());
+        }
+        name.push_str(tenant.as_str());
+        name
     }
 }
 
@@ -83,9 +137,7 @@ impl GroupName {
     /// The group of a tenant's sightings in a quarter-hour.
     #[must_use]
     pub fn of_sightings(tenant: CheckedTenant<'_>, quarter: Quarter) -> Self {
-        let mut name = SmolStrBuilder::new();
-        name.push(SIGHTINGS);
-        name.push_str(tenant.as_str());
+        let mut name = GroupKind::Sightings.name(tenant);
         name.push(SEPARATOR);
         for place in (0..DIGITS).rev() {
             let digit = quarter.number() >> (place * DIGIT_BITS) & ((1 << DIGIT_BITS) - 1);
@@ -97,27 +149,21 @@ impl GroupName {
     /// The group of a tenant's voids.
     #[must_use]
     pub fn of_voids(tenant: CheckedTenant<'_>) -> Self {
-        Self::prefixed(VOIDS, tenant)
+        Self(GroupKind::Voids.name(tenant).finish())
     }
 
     /// The group of the mark that erases a tenant.
     #[must_use]
     pub fn of_mark(tenant: CheckedTenant<'_>) -> Self {
-        Self::prefixed(MARK, tenant)
-    }
-
-    fn prefixed(kind: char, tenant: CheckedTenant<'_>) -> Self {
-        let mut name = SmolStrBuilder::new();
-        name.push(kind);
-        name.push_str(tenant.as_str());
-        Self(name.finish())
+        Self(GroupKind::Mark.name(tenant).finish())
     }
 
     /// What its keys are.
     #[inline]
     #[must_use]
     pub fn kind(&self) -> GroupKind {
-        GroupKind::of(&self.0)
+        // A name of an unknown kind is refused when it is read.
+        GroupKind::try_of(&self.0).unwrap_or(GroupKind::Ids)
     }
 
     /// The tenant, if this is the group of its mark.
@@ -173,16 +219,16 @@ impl GroupName {
 #[inline]
 #[must_use]
 pub fn is_sightings(name: &str) -> bool {
-    name.as_bytes().first() == Some(&(SIGHTINGS as u8))
+    name.bytes().next() == GroupKind::Sightings.prefix()
 }
 
-/// The tenant in the name of a group.
+/// The tenant in the name of a group; all of a malformed name, which is then no valid tenant.
 #[inline]
 pub(crate) fn tenant_of(name: &str) -> &str {
-    match GroupKind::of(name) {
-        GroupKind::Mark | GroupKind::Voids => &name[1..],
-        GroupKind::Sightings => split(name).map_or(name, |(tenant, _)| tenant),
-        GroupKind::Ids => name,
+    match GroupKind::try_of(name) {
+        Some(GroupKind::Mark | GroupKind::Voids) => &name[1..],
+        Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
+        Some(GroupKind::Ids) | None => name,
     }
 }
 
@@ -196,7 +242,7 @@ fn split(name: &str) -> Option<(&str, Quarter)> {
 #[inline]
 #[must_use]
 pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {
-    let rest = name.strip_prefix(&[SIGHTINGS as u8])?;
+    let rest = name.strip_prefix(&[GroupKind::Sightings.prefix()?])?;
     let (tenant, digits) = rest.split_last_chunk::<DIGITS>()?;
     let number = digits.iter().try_fold(0, |number, digit| {
         let digit = u32::from(digit.wrapping_sub(ZERO));
@@ -253,8 +299,10 @@ impl fmt::Display for GroupName {
         match (self.kind(), self.quarter()) {
             (GroupKind::Mark, _) => f.write_str(" (mark of its erasure)"),
             (GroupKind::Voids, _) => f.write_str(" (voids)"),
-            (_, Some(quarter)) => write!(f, " (events at Unix time {})", quarter.start_seconds()),
-            (_, None) => Ok(()),
+            (GroupKind::Sightings, Some(quarter)) => {
+                write!(f, " (events at Unix time {})", quarter.start_seconds())
+            }
+            (GroupKind::Sightings, None) | (GroupKind::Ids, _) => Ok(()),
         }
     }
 }
@@ -290,6 +338,20 @@ mod tests {
             prop_assert!(TenantName::new(name.as_str()).is_err());
             prop_assert_eq!(name.into_tenant(), None);
         }
+    }
+
+    #[test]
+    fn names_sort_as_their_kinds_do_and_an_unknown_kind_is_none() {
+        let tenants = [TenantName::least(), TenantName::new("é").expect("valid")];
+        let mut names = Vec::new();
+        for &kind in GroupKind::ALL {
+            for name in tenants.iter().flat_map(|it| kind.groups_of(it.tenant())) {
+                assert_eq!(GroupName::new(name.as_str()).map(|it| it.kind()), Ok(kind));
+                names.push(name);
+            }
+        }
+        assert!(names.is_sorted() && GroupKind::ALL.is_sorted());
+        assert_eq!(GroupKind::try_of("\x11a"), None);
     }
 
     #[test]

@@ -30,13 +30,30 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
     hashes
 }
 
-/// Items of one tenant, as hashes: plain ones, or its events of one quarter-hour.
+/// The keys of one group, as hashes: a tenant's ids, its events of one quarter-hour, its voids, or
+/// its mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantItems {
-    /// The tenant of the items, with the quarter-hour if they are events.
+    /// The group. [`Self::kind`] says what its keys are; the field keeps the name of its release.
     pub tenant: GroupName,
     /// The hashes of the items' ids. Duplicates are harmless.
     pub hashes: ItemHashes,
+}
+
+impl TenantItems {
+    /// What the keys are.
+    #[inline]
+    #[must_use]
+    pub fn kind(&self) -> GroupKind {
+        self.tenant.kind()
+    }
+}
+
+/// Whether there are groups, and all of them are marks.
+#[inline]
+#[must_use]
+pub fn only_erases(groups: &[TenantItems]) -> bool {
+    !groups.is_empty() && groups.iter().all(|it| it.kind() == GroupKind::Mark)
 }
 
 /// The number of items in all groups, with duplicates.
@@ -49,7 +66,7 @@ pub fn item_count(groups: &[TenantItems]) -> usize {
 #[inline]
 #[must_use]
 pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
-    groups.first().map_or(GroupKind::Ids, |it| it.tenant.kind())
+    groups.first().map_or(GroupKind::Ids, TenantItems::kind)
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.

@@ -22,7 +22,7 @@ impl TenantRange {
     /// this is true for the first ones.
     #[must_use]
     pub fn begins_after(&self, name: &str) -> bool {
-        GroupKind::of(name) != GroupKind::Ids
+        GroupKind::try_of(name) != Some(GroupKind::Ids)
             || name < self.prefix.as_str()
             || self.after.as_deref().is_some_and(|after| name <= after)
     }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 use super::Quarter;
 
@@ -14,7 +15,9 @@ use super::Quarter;
 pub const BUCKETS_MAX: usize = 10_000;
 
 /// Which ids a bucket counts.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, VariantArray,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Measure {
     /// Those that were seen in it.
@@ -25,6 +28,24 @@ pub enum Measure {
 }
 
 impl Measure {
+    /// All measures. The API, its description and the commands take their names from here.
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The measure with this name in the API.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|it| it.as_str() == name)
+    }
+
+    /// What it counts, for users.
+    #[must_use]
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::Distinct => "the ids that were seen in a bucket",
+            Self::New => "the ids whose earliest time ever is in a bucket",
+        }
+    }
+
     /// Its name in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {

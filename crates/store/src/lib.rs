@@ -25,6 +25,7 @@ mod util;
 pub mod verify;
 
 pub use error::StoreError;
+pub use fs::dir_lock::LOCK as LOCK_FILE;
 pub use fs::open_dir::make_dir;
 pub use state::committed_state::CommittedState;
 pub use state::key::{KEY_BYTES, Key};
@@ -106,11 +107,11 @@ pub trait Store: Send + 'static {
     fn insert(
         &mut self,
         partition: Partition,
-        tenant: &GroupName,
+        group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<u64, StoreError> {
         let items = TenantItems {
-            tenant: tenant.clone(),
+            tenant: group.clone(),
             hashes: hashes.iter().copied().collect(),
         };
         self.insert_all(partition, &[items], None)
@@ -141,13 +142,13 @@ pub trait Store: Send + 'static {
     /// When the store is poisoned.
     fn begin_ingest(&mut self) -> Result<(), StoreError>;
 
-    /// Adds keys of `tenant`, of any partitions, to the open ingest. Memory use is bounded. Keys
+    /// Adds keys of `group`, of any partitions, to the open ingest. Memory use is bounded. Keys
     /// may come in any order, repeatedly, and may already be in the store.
     ///
     /// # Errors
     /// [`StoreError::NoIngest`] when no ingest is open; other errors when the keys cannot be
     /// written or the seen-set cannot be read.
-    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError>;
+    fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError>;
 
     /// Commits the write batch, as [`commit`](Self::commit) does. Then makes the ingested keys
     /// durable and visible, together with the union of the store's position and `position`. If
@@ -301,6 +302,11 @@ impl<T> Reading<T> {
 }
 
 impl<T: Send + 'static> Reading<T> {
+    /// Converts the value, once it is read.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Reading<U> {
+        self.zip_with(Reading::Known(()), |value, ()| convert(value))
+    }
+
     /// Combines two reads of the same commit.
     pub fn zip_with<U: Send + 'static, V>(
         self,
@@ -343,6 +349,18 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         _hash: &ItemHash,
     ) -> Reading<bool> {
         Reading::Known(false)
+    }
+
+    /// Begins to look up whether an id counts, and whether it is voided.
+    fn look_up_both(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> Reading<(bool, bool)> {
+        let is_voided = self.look_up_void(committed, tenant, hash);
+        let counts = self.look_up(committed, tenant, hash);
+        counts.zip_with(is_voided, |counts, is_voided| (counts, is_voided))
     }
 
     /// How far the last [purge](Store::purge) is. Must not be called while a

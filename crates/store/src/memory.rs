@@ -317,10 +317,10 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+    fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         let ingest = self.ingest.as_mut().ok_or(StoreError::NoIngest)?;
         if !hashes.is_empty() {
-            ingest.entry(tenant.clone()).or_default().extend(hashes);
+            ingest.entry(group.clone()).or_default().extend(hashes);
         }
         Ok(())
     }

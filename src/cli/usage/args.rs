@@ -3,10 +3,11 @@
 //! Invariant: a flag means what the parameter with its name means in the API. Only `--from` has a
 //! default of its own.
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
 use headcount_calendar::{Step, zone};
 use headcount_client::UsageRequest;
-use headcount_model::TenantName;
+use headcount_model::{Measure, TenantName};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -24,10 +25,9 @@ pub struct UsageArgs {
     /// Which tenants to list.
     #[command(flatten)]
     pub list: ListArgs,
-    /// What to count in a bucket: the ids that were seen in it, or those whose earliest time ever
-    /// is in it.
-    #[arg(long, value_name = "WHAT", default_value = "distinct",
-          value_parser = ["distinct", "new"])]
+    /// What to count.
+    #[arg(long, value_name = "WHAT", default_value = Measure::default().as_str(),
+          value_parser = measures())]
     pub measure: String,
     /// Format of the output.
     #[arg(
@@ -55,6 +55,11 @@ pub struct UsageArgs {
     #[arg(long, value_name = "ZONE", help_heading = PERIOD, default_value = "UTC",
           value_parser = zone)]
     pub tz: TimeZone,
+}
+
+fn measures() -> PossibleValuesParser {
+    let value = |it: &Measure| PossibleValue::new(it.as_str()).help(it.meaning());
+    PossibleValuesParser::new(Measure::ALL.iter().map(value))
 }
 
 /// A format of `headcount usage`.

@@ -14,7 +14,7 @@ use crate::node::data_dir::consistency::Place;
 use crate::node::data_dir::partition_dirs::{is_used, named_dirs, part_of};
 use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
-use headcount_store::{StoreError, make_dir};
+use headcount_store::{LOCK_FILE, StoreError, make_dir};
 
 /// The file that a backup of all partitions locks.
 const LOCK: &str = ".lock";
@@ -95,7 +95,7 @@ pub(crate) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError
 /// Keeps backups out of a directory, of all partitions or of one store, while the result lives. A
 /// backup on a medium without locks is read nevertheless.
 pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
-    let locks = [LOCK, "LOCK"].map(|name| File::open(dir.join(name)));
+    let locks = [LOCK, LOCK_FILE].map(|name| File::open(dir.join(name)));
     let locks = Vec::from_iter(locks.into_iter().flatten());
     let is_taken = |lock: &File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
     match locks.iter().any(is_taken) {
@@ -113,7 +113,7 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     make_dir(set).map_err(failed)?;
     let names = fs::read_dir(set).map_err(failed)?.flatten();
     let mut names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let harmless = ["lost+found", "LOCK", KEYS_FILE];
+    let harmless = ["lost+found", LOCK_FILE, KEYS_FILE];
     let has = match partitioning(set)? {
         _ if is_used(set) => Some("the data of a node".to_owned()),
         Some(its) if its == of => None,

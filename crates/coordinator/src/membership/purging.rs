@@ -62,8 +62,9 @@ impl Members {
     /// Whether a counter has the mark of a tenant, or does not tell.
     pub(crate) async fn may_have_mark(&self, tenant: &TenantName) -> bool {
         let members = self.member_set();
-        let asked = join_all(members.iter().map(|member| has_mark(member, tenant)));
-        asked.await.into_iter().any(|has| has != Ok(false))
+        let asked = members.iter().map(|it| erased_tenants(&*it.replica));
+        let mut lists = join_all(asked).await.into_iter();
+        !lists.all(|list| list.is_ok_and(|it| !it.contains(tenant.as_str())))
     }
 
     /// Sends a request to each known counter, once it has seen `barriers`.
@@ -115,15 +116,4 @@ async fn ask(
         }
     }
     Ok(member.replica.erasure(request.clone()).await?.purge)
-}
-
-async fn has_mark(member: &Member, tenant: &TenantName) -> Result<bool, QueryError> {
-    let mut after = None;
-    loop {
-        let page = member.replica.erasure(ErasureRequest::List(after)).await?;
-        after = page.tenants.last().filter(|last| *last < tenant).cloned();
-        if after.is_none() {
-            return Ok(page.tenants.contains(tenant));
-        }
-    }
 }

@@ -21,7 +21,7 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupKind, GroupedItems, NewItems, Sequence, Shares,
+    Acceptance, Batch, BatchId, GroupedItems, NewItems, Sequence, Shares, only_erases,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -43,9 +43,7 @@ impl Payload {
     /// Whether it has only marks.
     fn erases(&self) -> bool {
         match self {
-            Self::Items(items) => {
-                !items.is_empty() && items.iter().all(|it| it.tenant.kind() == GroupKind::Mark)
-            }
+            Self::Items(items) => only_erases(items),
             Self::Acceptance(_) => false,
         }
     }

@@ -193,9 +193,8 @@ impl<R: StoreReader> Answers<ContainsQuery> for LocalCounter<R> {
         async move {
             let look_up = |committed: &CommittedGuard<'_>| {
                 let ContainsQuery { tenant, hash } = query;
-                let counted = self.reader.look_up(committed, tenant, hash);
-                let voided = self.reader.look_up_void(committed, tenant, hash);
-                counted.zip_with(voided, |counted, voided| Contains { counted, voided })
+                let both = self.reader.look_up_both(committed, tenant, hash);
+                both.map(|(counted, voided)| Contains { counted, voided })
             };
             self.answer(requirement, look_up).await
         }

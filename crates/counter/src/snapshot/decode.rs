@@ -13,8 +13,8 @@ use super::{
     VERSION_DELETIONS,
 };
 use headcount_model::{
-    Epoch, EpochPosition, Fields, GroupName, ItemHash, Partition, Partitioning, Position, Sequence,
-    Sequences,
+    Epoch, EpochPosition, Fields, GroupKind, GroupName, ItemHash, Partition, Partitioning,
+    Position, Sequence, Sequences,
 };
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
@@ -235,13 +235,15 @@ impl SnapshotDecoder {
     fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
         loop {
             let (tenant, hashes) = fields.take_tenant()?;
-            if tenant.is_sightings() && !self.is_dated {
-                return Err(SnapshotError::Malformed("version 1 has no sightings"));
-            }
-            if tenant.kind().takes_back() && !self.has_deletions {
-                return Err(SnapshotError::Malformed(
-                    "only version 3 has voids and marks",
-                ));
+            let (is_allowed, rule) = match tenant.kind() {
+                GroupKind::Mark | GroupKind::Voids => {
+                    (self.has_deletions, "only version 3 has voids and marks")
+                }
+                GroupKind::Sightings => (self.is_dated, "version 1 has no sightings"),
+                GroupKind::Ids => (true, ""),
+            };
+            if !is_allowed {
+                return Err(SnapshotError::Malformed(rule));
             }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
             let (first, greatest) = (hashes.first(), hashes.last().copied());

@@ -70,7 +70,7 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
 /// The groups of a batch that take something back, and the others.
 fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
     let groups = batch.tenants();
-    let back = groups.iter().take_while(|it| it.tenant.kind().takes_back());
+    let back = groups.iter().take_while(|it| it.kind().takes_back());
     groups.split_at(back.count())
 }
 
@@ -92,16 +92,17 @@ fn insert(
     // First, so that what they take back is not new.
     if !back.is_empty() {
         others += store.insert_all(partition, back, None)?;
-        let voids = back
-            .iter()
-            .filter(|it| it.tenant.kind() == GroupKind::Voids);
+        let voids = back.iter().filter(|it| it.kind().needs_id());
         others += store.insert_all(partition, &ids_of(voids), None)?;
     }
     // Marks go by places in the batch, so the keys that are present by now keep theirs.
     let mut ids = back.to_vec();
     ids.extend(ids_of(added));
     let new = store.insert_all(partition, &ids, marks)?;
-    let dated = added.partition_point(|group| group.tenant.is_sightings());
+    let dated = added.partition_point(|group| match group.kind() {
+        GroupKind::Sightings => true,
+        GroupKind::Ids | GroupKind::Voids | GroupKind::Mark => false,
+    });
     Ok((
         new,
         others + store.insert_all(partition, &added[..dated], None)?,

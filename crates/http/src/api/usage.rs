@@ -47,8 +47,7 @@ pub(super) struct PeriodParams {
     /// An IANA time zone; `UTC` by default.
     #[param(nullable = false, example = "Europe/Berlin")]
     tz: Option<String>,
-    /// `distinct` (default): the ids that were seen in a bucket. `new`: the ids whose earliest time
-    /// ever is in it.
+    /// What to count; `distinct` by default.
     #[param(inline, nullable = false)]
     measure: Option<MeasureParam>,
 }
@@ -65,12 +64,21 @@ impl PartialSchema for StepParam {
     }
 }
 
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-enum MeasureParam {
-    Distinct,
-    New,
+/// Describes [`Measure`] likewise.
+struct MeasureParam;
+
+impl ToSchema for MeasureParam {}
+
+impl PartialSchema for MeasureParam {
+    fn schema() -> RefOr<Schema> {
+        let all = || Measure::ALL.iter();
+        let meanings = all().map(|it| format!("`{}`: {}.", it.as_str(), it.meaning()));
+        ObjectBuilder::new()
+            .schema_type(Type::String)
+            .enum_values(Some(all().map(|it| it.as_str())))
+            .description(Some(Vec::from_iter(meanings).join(" ")))
+            .into()
+    }
 }
 
 /// A part of a period.
@@ -99,7 +107,7 @@ pub(crate) struct Bucket<'a> {
 pub(crate) struct UsageAnswer<'a> {
     /// The tenant.
     tenant: &'a str,
-    /// `distinct` or `new`.
+    /// The measure.
     measure: &'a str,
     /// The time zone.
     tz: &'a str,
@@ -261,14 +269,12 @@ fn key_name(grant: &Grant) -> Option<String> {
 /// Parses the parameters of [`PeriodParams`].
 fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
     let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
-    let measure = match params.one("measure")? {
-        None | Some("distinct") => Measure::Distinct,
-        Some("new") => Measure::New,
-        Some(_) => {
-            return Err(Problem::invalid_parameter(
-                "measure must be distinct or new.",
-            ));
-        }
+    let measure = params.one("measure")?;
+    let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
+        let names = Vec::from_iter(Measure::ALL.iter().map(|it| it.as_str())).join(" or ");
+        return Err(Problem::invalid_parameter(format!(
+            "measure must be {names}."
+        )));
     };
     // A URL turns the + of Etc/GMT+5 into a space.
     let name = params.one("tz")?.unwrap_or("UTC").replace("GMT ", "GMT+");

@@ -30,7 +30,7 @@ use super::vfs::{FileId, Files};
 use crate::StoreError;
 
 /// The name of the lock file.
-pub(crate) const LOCK: &str = "LOCK";
+pub const LOCK: &str = "LOCK";
 
 /// Maximum age of the last check while nothing is committed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);

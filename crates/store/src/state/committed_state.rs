@@ -198,11 +198,11 @@ impl CommittedState {
     }
 
     /// Counts `items` ingested keys of a group.
-    pub(crate) fn add_ingested(&mut self, tenant: &GroupName, items: u64) {
-        self.tenants.add(std::slice::from_ref(tenant));
-        self.totals += KeyTotals::of([(tenant, items)]);
-        if let Some(tenant) = tenant.erased() {
-            Arc::make_mut(&mut self.erased).insert(tenant);
+    pub(crate) fn add_ingested(&mut self, group: &GroupName, items: u64) {
+        self.tenants.add(std::slice::from_ref(group));
+        self.totals += KeyTotals::of([(group, items)]);
+        if let Some(group) = group.erased() {
+            Arc::make_mut(&mut self.erased).insert(group);
         }
     }
 

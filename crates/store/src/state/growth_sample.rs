@@ -135,14 +135,14 @@ impl Window {
         }
     }
 
-    fn add(&mut self, tenant: &GroupName, count: u64, random: &mut Random) {
+    fn add(&mut self, group: &GroupName, count: u64, random: &mut Random) {
         self.items += count;
         let mut left = count;
         if self.sample.len() < SAMPLE_ITEMS {
             let free = (SAMPLE_ITEMS - self.sample.len()) as u64;
             let taken = left.min(free);
             self.sample
-                .extend(std::iter::repeat_n(tenant.clone(), taken as usize));
+                .extend(std::iter::repeat_n(group.clone(), taken as usize));
             left -= taken;
             if taken == free {
                 self.draw(random);
@@ -152,7 +152,7 @@ impl Window {
             left -= self.skip + 1;
             let place = random.below(SAMPLE_ITEMS);
             if let Some(replaced) = self.sample.get_mut(place) {
-                *replaced = tenant.clone();
+                *replaced = group.clone();
             }
             self.draw(random);
         }

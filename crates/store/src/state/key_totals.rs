@@ -20,14 +20,18 @@ impl KeyTotals {
     pub(crate) fn of<'g>(groups: impl IntoIterator<Item = (&'g GroupName, u64)>) -> Self {
         let mut totals = Self::default();
         for (group, keys) in groups {
-            match group.kind() {
-                GroupKind::Mark => totals.marks += keys,
-                GroupKind::Voids => totals.voids += keys,
-                GroupKind::Sightings => totals.sightings += keys,
-                GroupKind::Ids => totals.ids += keys,
-            }
+            *totals.of_kind(group.kind()) += keys;
         }
         totals
+    }
+
+    pub(crate) fn of_kind(&mut self, kind: GroupKind) -> &mut u64 {
+        match kind {
+            GroupKind::Mark => &mut self.marks,
+            GroupKind::Voids => &mut self.voids,
+            GroupKind::Sightings => &mut self.sightings,
+            GroupKind::Ids => &mut self.ids,
+        }
     }
 
     /// The totals of so many ids alone.

@@ -32,16 +32,16 @@ impl WriteBatch {
     pub(crate) fn number_or_new(
         &mut self,
         committed: &Tenants,
-        tenant: &GroupName,
+        group: &GroupName,
     ) -> Result<TenantNumber, StoreError> {
-        if let Some(number) = self.numbers.get(tenant) {
+        if let Some(number) = self.numbers.get(group) {
             return Ok(*number);
         }
         let next = committed.len() + self.tenants.len();
         let number = TenantNumber(u32::try_from(next).map_err(|_| StoreError::TenantsExhausted)?);
-        self.tenants.push(tenant.clone());
-        self.erased.extend(tenant.erased());
-        self.numbers.insert(tenant.clone(), number);
+        self.tenants.push(group.clone());
+        self.erased.extend(group.erased());
+        self.numbers.insert(group.clone(), number);
         Ok(number)
     }
 

@@ -43,31 +43,31 @@ impl CountCache {
     }
 
     /// The counts of a tenant, if they are known.
-    pub(crate) fn get(&mut self, generation: u64, tenant: &GroupName) -> Option<&[u64]> {
-        let (of, counts) = self.counts.get_mut(tenant)?;
+    pub(crate) fn get(&mut self, generation: u64, group: &GroupName) -> Option<&[u64]> {
+        let (of, counts) = self.counts.get_mut(group)?;
         if self.generation != generation {
             return None;
         }
         if *of + 1 == generation {
             // Only now, because a freeze would have to do it for all tenants while reads wait.
             let frozen = self.frozen.upgrade()?;
-            frozen.read().tenants.add_to(counts, tenant.as_str());
+            frozen.read().tenants.add_to(counts, group.as_str());
             *of = generation;
         }
         (*of == generation).then_some(counts)
     }
 
     /// Remembers the counts of a tenant, unless another generation has begun.
-    pub(crate) fn put(&mut self, generation: u64, tenant: &GroupName, counts: &[u64]) {
+    pub(crate) fn put(&mut self, generation: u64, group: &GroupName, counts: &[u64]) {
         if self.generation != generation {
             return;
         }
-        let bytes = TENANT_BYTES_MAX + long_name_bytes(tenant);
-        if self.bytes + bytes > self.bytes_max && !self.counts.contains_key(tenant) {
+        let bytes = TENANT_BYTES_MAX + long_name_bytes(group);
+        if self.bytes + bytes > self.bytes_max && !self.counts.contains_key(group) {
             (self.counts, self.bytes) = Default::default();
         }
         let counts = (generation, counts.into());
-        if self.counts.insert(tenant.clone(), counts).is_none() {
+        if self.counts.insert(group.clone(), counts).is_none() {
             self.bytes += bytes;
         }
     }

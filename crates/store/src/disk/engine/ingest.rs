@@ -29,24 +29,24 @@ impl DiskStore {
     /// finish looks up the keys that are committed later.
     pub(crate) fn stage_ingest(
         &mut self,
-        tenant: &GroupName,
+        group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
-        let done = self.push_ingested(tenant, hashes);
+        let done = self.push_ingested(group, hashes);
         if done.as_ref().is_err_and(StoreError::is_full) {
             self.drop_ingest();
         }
         done
     }
 
-    fn push_ingested(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+    fn push_ingested(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
         self.shared.check_space()?;
         let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
-        let is_hidden = self.shared.committed.read().erased().hides(tenant);
+        let is_hidden = self.shared.committed.read().erased().hides(group);
         let hashes = if is_hidden { &[] } else { hashes };
         let mut chunks = hashes.chunks(KEYS_AT_ONCE);
         let done = chunks.try_for_each(|some| {
-            ingest.arrived.push(tenant, some);
+            ingest.arrived.push(group, some);
             match ingest.is_look_up_due() {
                 true => self.look_up_arrived(&mut ingest),
                 false => Ok(()),

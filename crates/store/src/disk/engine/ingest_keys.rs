@@ -33,10 +33,10 @@ pub(crate) struct KeyBuffer {
 
 impl KeyBuffer {
     /// Adds keys of a tenant.
-    pub(crate) fn push(&mut self, tenant: &GroupName, hashes: &[ItemHash]) {
-        if self.tenants.last() != Some(tenant) {
-            self.tenants.push(tenant.clone());
-            self.names_bytes += tenant.as_str().len();
+    pub(crate) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
+        if self.tenants.last() != Some(group) {
+            self.tenants.push(group.clone());
+            self.names_bytes += group.as_str().len();
         }
         let number = TenantNumber(self.tenants.len().saturating_sub(1) as u32);
         let keys = hashes.iter().map(|hash| Key::new(number, hash));
@@ -96,12 +96,12 @@ impl IngestKeys {
     pub(crate) fn push_absent(
         &mut self,
         shared: &Shared,
-        tenant: &GroupName,
+        group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
         let weight_max = shared.options.memtable_keys_max();
         for some in hashes.chunks(weight_max) {
-            self.absent.push(tenant, some);
+            self.absent.push(group, some);
             if self.absent.weight() >= weight_max {
                 self.spill(shared)?;
             }

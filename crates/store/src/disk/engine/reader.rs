@@ -106,9 +106,19 @@ impl StoreReader for DiskReader {
         tenant: &TenantName,
         hash: &ItemHash,
     ) -> Reading<bool> {
+        let both = self.look_up_both(committed, tenant, hash);
+        both.map(|(counts, _)| counts)
+    }
+
+    fn look_up_both(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> Reading<(bool, bool)> {
         let is_voided = self.look_up_void(committed, tenant, hash);
         let is_known = self.has_key(committed, tenant, hash);
-        is_known.zip_with(is_voided, |is_known, is_voided| is_known && !is_voided)
+        is_known.zip_with(is_voided, |known, voided| (known && !voided, voided))
     }
 
     fn look_up_void(
@@ -267,10 +277,10 @@ impl DiskReader {
     fn has_key(
         &self,
         committed: &CommittedState,
-        tenant: &GroupName,
+        group: &GroupName,
         hash: &ItemHash,
     ) -> Reading<bool> {
-        if committed.erased().hides(tenant) {
+        if committed.erased().hides(group) {
             return Reading::Known(false);
         }
         // No commit and no ingest can end while the committed state is locked. So the keys of this
@@ -280,15 +290,15 @@ impl DiskReader {
         let version = self.shared.version();
         let is_in_memory = version
             .memtables()
-            .any(|memtable| memtable.read().contains(tenant, hash));
+            .any(|memtable| memtable.read().contains(group, hash));
         if is_in_memory {
             return Reading::Known(true);
         }
-        let (tenant, hash) = (tenant.clone(), *hash);
+        let (group, hash) = (group.clone(), *hash);
         self.read_older(version, move |_, version| {
             let mut absent = vec![Key::new(TenantNumber(0), &hash)];
             let newest_first = version.runs.iter().rev().map(|run| &**run);
-            let tenants = [AskedTenant::new(&tenant)];
+            let tenants = [AskedTenant::new(&group)];
             Lookups::default().remove_known(&tenants, &mut absent, newest_first)?;
             Ok(absent.is_empty())
         })
@@ -394,16 +404,16 @@ impl Version {
     /// The counts of a tenant in everything older than the memtable.
     fn older_counts(
         &self,
-        tenant: &GroupName,
+        group: &GroupName,
         partitioning: Partitioning,
     ) -> Result<PartitionCounts, StoreError> {
         let mut counts = partitioning.zeros();
         if let Some(frozen) = &self.frozen {
-            frozen.read().tenants.add_to(&mut counts, tenant.as_str());
+            frozen.read().tenants.add_to(&mut counts, group.as_str());
         }
         let mut loaded = LoadedBlock::default();
         for run in &self.runs {
-            run.add_counts(tenant, partitioning, (&mut counts, &mut loaded))?;
+            run.add_counts(group, partitioning, (&mut counts, &mut loaded))?;
         }
         Ok(counts)
     }

@@ -10,7 +10,7 @@ use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::Tenants;
 use crate::{Key, StoreError, TenantNumber};
-use headcount_model::{GroupKind, Marks, TenantItems};
+use headcount_model::{Marks, TenantItems, only_erases};
 use headcount_telemetry as telemetry;
 
 /// Stands for the number of a tenant that a memtable does not have. No key has it.
@@ -23,8 +23,7 @@ impl DiskStore {
     /// depend on each other, so the processor waits for many cache misses at the same time.
     pub(crate) fn stage(&mut self, items: &[TenantItems]) -> Result<u64, StoreError> {
         if !items.is_empty() && self.only_erases != Some(false) {
-            let is_mark = |group: &TenantItems| group.tenant.kind() == GroupKind::Mark;
-            self.only_erases = Some(items.iter().all(is_mark));
+            self.only_erases = Some(only_erases(items));
         }
         let mut fresh = std::mem::take(&mut self.fresh);
         fresh.clear();

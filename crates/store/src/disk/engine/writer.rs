@@ -189,7 +189,7 @@ impl DiskStore {
 
     pub(crate) fn join(&mut self, stop: Stop) {
         self.shared.stop(stop);
-        #[cfg(any(test, fuzzing, feature = "test-util"))]
+        #[cfg(any(test, feature = "test-util"))]
         if self.shared.background == Background::Waiters {
             crate::disk::sim_disk::step(&self.shared);
         }
@@ -282,8 +282,8 @@ impl Store for DiskStore {
         self.shared.check()
     }
 
-    fn ingest(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
-        self.guarded(|store| store.stage_ingest(tenant, hashes))
+    fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+        self.guarded(|store| store.stage_ingest(group, hashes))
     }
 
     fn finish_ingest(&mut self, position: &Position, complete: bool) -> Result<(), StoreError> {

@@ -115,8 +115,13 @@ impl Manifest {
 
     /// Raises the version to one that allows keys of this kind.
     pub(crate) fn allow(&mut self, kind: GroupKind) {
-        self.is_dated |= kind != GroupKind::Ids;
-        self.has_deletions |= kind.takes_back();
+        match kind {
+            GroupKind::Mark | GroupKind::Voids => {
+                (self.is_dated, self.has_deletions) = (true, true)
+            }
+            GroupKind::Sightings => self.is_dated = true,
+            GroupKind::Ids => {}
+        }
     }
 
     /// Names a new checkpoint, and the file of epochs with its number if one was written.

@@ -64,8 +64,8 @@ impl Memtable {
     }
 
     /// Whether it has this item of a tenant.
-    pub(crate) fn contains(&self, tenant: &GroupName, hash: &ItemHash) -> bool {
-        let number = self.tenants.number(tenant.as_str());
+    pub(crate) fn contains(&self, group: &GroupName, hash: &ItemHash) -> bool {
+        let number = self.tenants.number(group.as_str());
         number.is_some_and(|number| self.keys.contains(&Key::new(number, hash)))
     }
 
@@ -75,13 +75,13 @@ impl Memtable {
     }
 
     /// Adds an item of a tenant. Returns whether it was absent.
-    pub(crate) fn insert(&mut self, tenant: &GroupName, hash: &ItemHash) -> bool {
+    pub(crate) fn insert(&mut self, group: &GroupName, hash: &ItemHash) -> bool {
         let tenants = &mut self.tenants;
-        let known = tenants.number(tenant.as_str());
-        let number = known.unwrap_or_else(|| tenants.add(tenant.clone()));
+        let known = tenants.number(group.as_str());
+        let number = known.unwrap_or_else(|| tenants.add(group.clone()));
         let is_new = self.keys.insert(Key::new(number, hash));
         if is_new {
-            let of_tenant = tenants.partitioning().of_tenant(tenant.as_str());
+            let of_tenant = tenants.partitioning().of_tenant(group.as_str());
             tenants.count(number, of_tenant.of(hash), 1);
         }
         is_new

@@ -45,9 +45,9 @@ impl MemtableView {
     }
 
     /// At least as many as it has keys of a tenant.
-    pub(crate) fn count_max(&self, tenant: &GroupName) -> u64 {
+    pub(crate) fn count_max(&self, group: &GroupName) -> u64 {
         let tenants = &self.memtable.read().tenants;
-        let number = tenants.number(tenant.as_str());
+        let number = tenants.number(group.as_str());
         number.map_or(0, |number| tenants.counts_of(number).iter().sum())
     }
 

@@ -251,11 +251,11 @@ impl Examination {
 }
 
 /// Whether a part of a filter rules out one of these keys.
-fn denies((run, part): (&Run, &FilterPart<'_>), tenant: &GroupName, hashes: &[ItemHash]) -> bool {
-    if let (Filtered::Ids(latest), Some(quarter)) = (run.filtered, tenant.quarter()) {
+fn denies((run, part): (&Run, &FilterPart<'_>), group: &GroupName, hashes: &[ItemHash]) -> bool {
+    if let (Filtered::Ids(latest), Some(quarter)) = (run.filtered, group.quarter()) {
         return quarter > latest;
     }
-    let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
+    let of_tenant = name_hash(group.as_str(), STORED_SEEDS);
     let mut hashes = hashes.iter();
     hashes.any(|hash| part.denies(Fingerprint::of(of_tenant, hash)))
 }

@@ -12,7 +12,7 @@ use crate::disk::run::lookup::Lookups;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::{StoreError, StoreReader};
-use headcount_model::{GroupKind, GroupName, ItemHash};
+use headcount_model::{GroupName, ItemHash};
 
 /// A batch of ids that other keys need, once for each such key.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(super) struct NeededIds(KeyBuffer);
 
 impl NeededIds {
     pub(super) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
-        if group.kind() != GroupKind::Mark {
+        if group.kind().needs_id() {
             self.0.push(&group.tenant().into(), hashes);
         }
     }

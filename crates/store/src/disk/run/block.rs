@@ -55,8 +55,8 @@ impl BlockBuilder {
 
     /// Appends the next keys, which are of one tenant. Returns how many have room, which is at
     /// least one in an empty block.
-    pub(crate) fn push(&mut self, tenant: &GroupName, hashes: &[ItemHash]) -> usize {
-        if self.open.as_ref().is_none_or(|(open, ..)| open != tenant) && !self.begin(tenant) {
+    pub(crate) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) -> usize {
+        if self.open.as_ref().is_none_or(|(open, ..)| open != group) && !self.begin(group) {
             return 0;
         }
         let room = (BLOCK_BYTES - self.bytes.len()) / ITEM_HASH_BYTES;
@@ -71,9 +71,9 @@ impl BlockBuilder {
     }
 
     /// Begins a group, if it has room for a hash.
-    fn begin(&mut self, tenant: &GroupName) -> bool {
+    fn begin(&mut self, group: &GroupName) -> bool {
         let before = self.open.as_ref().map_or("", |(open, ..)| open.as_str());
-        let name = tenant.as_str().as_bytes();
+        let name = group.as_str().as_bytes();
         let shared = common(before.as_bytes(), name);
         let begin = self.bytes.len();
         put_varint(&mut self.bytes, shared as u64);
@@ -86,7 +86,7 @@ impl BlockBuilder {
         }
         self.bytes.extend_from_slice(&[0; COUNT_BYTES]);
         self.groups += 1;
-        self.open = Some((tenant.clone(), at, 0));
+        self.open = Some((group.clone(), at, 0));
         true
     }
 
@@ -176,8 +176,8 @@ pub(crate) struct Place {
 }
 
 /// Finds the place of a key. `None` if the bytes cannot be decoded.
-pub(crate) fn find(bytes: &[u8], tenant: &GroupName, hash: &ItemHash) -> Option<Place> {
-    let (before, hashes) = hashes_of(bytes, tenant)?;
+pub(crate) fn find(bytes: &[u8], group: &GroupName, hash: &ItemHash) -> Option<Place> {
+    let (before, hashes) = hashes_of(bytes, group)?;
     let found = hashes.binary_search_by_key(&number(*hash), |other| number(ItemHash(*other)));
     Some(Place {
         before: before + found.unwrap_or_else(|before| before) as u64,

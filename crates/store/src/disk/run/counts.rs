@@ -51,27 +51,27 @@ impl Run {
     /// Adds the counts of a tenant to `sum`, which has one for each partition.
     pub(crate) fn add_counts(
         &self,
-        tenant: &GroupName,
+        group: &GroupName,
         partitioning: Partitioning,
         (sum, loaded): (&mut [u64], &mut LoadedBlock),
     ) -> Result<(), StoreError> {
-        let first = self.index.block_of(tenant, &ItemHash([0; _]));
+        let first = self.index.block_of(group, &ItemHash([0; _]));
         if let Some(block) = first
-            && first == self.index.block_of(tenant, &LAST_HASH)
+            && first == self.index.block_of(group, &LAST_HASH)
         {
             // Nearly all tenants: one look at one block.
-            let hashes = loaded.hashes_of(self, block, tenant)?;
-            let of_tenant = partitioning.of_tenant(tenant.as_str());
+            let hashes = loaded.hashes_of(self, block, group)?;
+            let of_tenant = partitioning.of_tenant(group.as_str());
             count(hashes.iter().copied().map(ItemHash), of_tenant, sum);
             return Ok(());
         }
-        let mut from = self.place(tenant, &ItemHash([0; _]), loaded)?.before;
-        let mut ranges = partitioning.of_tenant(tenant.as_str()).ranges().peekable();
+        let mut from = self.place(group, &ItemHash([0; _]), loaded)?.before;
+        let mut ranges = partitioning.of_tenant(group.as_str()).ranges().peekable();
         while let Some((partition, _)) = ranges.next() {
             let to = match ranges.peek() {
-                Some((_, first)) => self.place(tenant, first, loaded)?.before,
+                Some((_, first)) => self.place(group, first, loaded)?.before,
                 None => {
-                    let last = self.place(tenant, &LAST_HASH, loaded)?;
+                    let last = self.place(group, &LAST_HASH, loaded)?;
                     last.before + u64::from(last.is_there)
                 }
             };
@@ -87,15 +87,15 @@ impl Run {
     /// The place of a key among all keys of the run.
     pub(crate) fn place(
         &self,
-        tenant: &GroupName,
+        group: &GroupName,
         hash: &ItemHash,
         loaded: &mut LoadedBlock,
     ) -> Result<Place, StoreError> {
-        let Some(number) = self.index.block_of(tenant, hash) else {
+        let Some(number) = self.index.block_of(group, hash) else {
             return Ok(Place::default());
         };
         loaded.load(self, number)?;
-        let place = block::find(&loaded.bytes, tenant, hash);
+        let place = block::find(&loaded.bytes, group, hash);
         let place = place.ok_or_else(|| self.bad_block(number))?;
         Ok(Place {
             before: self.index.before(number) + place.before,

@@ -48,14 +48,14 @@ pub(crate) struct Index {
 /// first key.
 pub(crate) fn between(
     before: Option<&GroupName>,
-    tenant: &GroupName,
+    group: &GroupName,
     hash: ItemHash,
 ) -> (GroupName, ItemHash) {
-    if before == Some(tenant) {
-        return (tenant.clone(), hash);
+    if before == Some(group) {
+        return (group.clone(), hash);
     }
     let before = before.map_or("", GroupName::as_str);
-    let name = tenant.as_str();
+    let name = group.as_str();
     let both = name.bytes().zip(before.bytes());
     let differs_at = both.take_while(|(one, other)| one == other).count();
     // Names are cut at the end of a character.
@@ -64,17 +64,17 @@ pub(crate) fn between(
     let short = end.and_then(|end| GroupName::new(&name[..end]).ok());
     match short {
         Some(short) => (short, ItemHash([0; _])),
-        None => (tenant.clone(), hash),
+        None => (group.clone(), hash),
     }
 }
 
 impl Index {
     /// Adds a block that begins at this key.
-    pub(crate) fn push(&mut self, tenant: &GroupName, hash: ItemHash) {
-        if self.tenants.last() != Some(tenant) {
-            self.tenants.push(tenant.clone());
+    pub(crate) fn push(&mut self, group: &GroupName, hash: ItemHash) {
+        if self.tenants.last() != Some(group) {
+            self.tenants.push(group.clone());
             self.firsts.push(self.begins.len() as u32);
-            self.long_names_bytes += long_name_bytes(tenant);
+            self.long_names_bytes += long_name_bytes(group);
         }
         self.begins.push(Begin {
             tenant: (self.tenants.len() - 1) as u32,
@@ -124,8 +124,8 @@ impl Index {
 
     /// The number of the last block that begins at this key or before: no other block can contain
     /// the key.
-    pub(crate) fn block_of(&self, tenant: &GroupName, hash: &ItemHash) -> Option<u64> {
-        self.blocks_of(&mut [Search::new(tenant, *hash)]).next()?
+    pub(crate) fn block_of(&self, group: &GroupName, hash: &ItemHash) -> Option<u64> {
+        self.blocks_of(&mut [Search::new(group, *hash)]).next()?
     }
 
     /// Finds the [block](Self::block_of) of each of several keys.

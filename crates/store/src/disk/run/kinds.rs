@@ -8,40 +8,37 @@ use super::Run;
 use super::counts::{LAST_HASH, LoadedBlock, TenantsIter};
 use crate::StoreError;
 use crate::state::key_totals::KeyTotals;
-use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, Quarter, TenantName,
-};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, TenantName};
 
 impl Run {
     /// The numbers of all its keys.
     pub(crate) fn totals(&self) -> Result<KeyTotals, StoreError> {
         let (least, mut loaded) = (TenantName::least(), LoadedBlock::default());
-        let mut before = |name: &GroupName| {
-            let place = self.place(name, &ItemHash([0; _]), &mut loaded);
-            place.map(|place| place.before)
-        };
-        let voids_at = before(&least.voids())?;
-        let sightings_at = before(&least.sightings(Quarter::FIRST))?;
-        let ids_at = before(&least)?;
-        Ok(KeyTotals {
-            marks: voids_at,
-            voids: sightings_at.saturating_sub(voids_at),
-            sightings: ids_at.saturating_sub(sightings_at),
-            ids: self.keys.saturating_sub(ids_at),
-        })
+        let (mut totals, mut start) = (KeyTotals::default(), 0);
+        for (at, &kind) in GroupKind::ALL.iter().enumerate() {
+            let end = match GroupKind::ALL.get(at + 1) {
+                Some(next) => {
+                    let [first, _] = next.groups_of(least.tenant());
+                    self.place(&first, &ItemHash([0; _]), &mut loaded)?.before
+                }
+                None => self.keys,
+            };
+            *totals.of_kind(kind) = end.saturating_sub(start);
+            start = end;
+        }
+        Ok(totals)
     }
 
     /// The numbers of its keys that `erased` hides.
     pub(crate) fn hidden(&self, erased: &ErasedTenants) -> Result<KeyTotals, StoreError> {
         let mut hidden = KeyTotals::default();
-        // Tenants ascend, so the next one is often in the same block of each kind.
-        let [mut of_voids, mut of_sightings, mut of_ids] = Default::default();
-        for tenant in erased.iter() {
-            let voids = tenant.voids();
-            let [first, last] = [Quarter::FIRST, Quarter::LAST].map(|it| tenant.sightings(it));
-            hidden.voids += self.keys_between(&voids, &voids, &mut of_voids)?;
-            hidden.sightings += self.keys_between(&first, &last, &mut of_sightings)?;
-            hidden.ids += self.keys_between(tenant, tenant, &mut of_ids)?;
+        for &kind in GroupKind::ALL.iter().filter(|it| **it != GroupKind::Mark) {
+            // Tenants ascend, so the next one is often in the same block.
+            let mut loaded = LoadedBlock::default();
+            for tenant in erased.iter() {
+                let [first, last] = kind.groups_of(tenant.tenant());
+                *hidden.of_kind(kind) += self.keys_between(&first, &last, &mut loaded)?;
+            }
         }
         Ok(hidden)
     }

@@ -346,10 +346,10 @@ impl Drop for Run {
 }
 
 fn sightings_min(index: &Index) -> u64 {
-    let last_before = |kind| index.last_before(|name| GroupKind::of(name) < kind);
-    let start = match first_kind(index).takes_back() {
-        true => index.before(last_before(GroupKind::Sightings) + 1),
-        false => 0,
+    let last_before = |kind| index.last_before(|name| GroupKind::try_of(name) < Some(kind));
+    let start = match first_kind(index) {
+        GroupKind::Mark | GroupKind::Voids => index.before(last_before(GroupKind::Sightings) + 1),
+        GroupKind::Sightings | GroupKind::Ids => 0,
     };
     index
         .before(last_before(GroupKind::Ids))

@@ -80,19 +80,19 @@ impl RunWriter {
     /// Appends the next keys, which are of one tenant.
     pub(crate) fn push(
         &mut self,
-        tenant: &GroupName,
+        group: &GroupName,
         mut hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
-        match (&mut self.filtered, tenant.quarter()) {
+        match (&mut self.filtered, group.quarter()) {
             (Filtered::Ids(latest), Some(quarter)) => *latest = quarter.max(*latest),
-            _ => self.push_to_filter(tenant, hashes),
+            _ => self.push_to_filter(group, hashes),
         }
         while let Some(first) = hashes.first() {
             if self.block.is_empty() {
-                let (name, hash) = between(self.last_tenant.as_ref(), tenant, *first);
+                let (name, hash) = between(self.last_tenant.as_ref(), group, *first);
                 self.index.push(&name, hash);
             }
-            let taken = self.block.push(tenant, hashes);
+            let taken = self.block.push(group, hashes);
             self.index.add_keys(taken);
             hashes = &hashes[taken..];
             if !hashes.is_empty() {
@@ -158,8 +158,8 @@ impl RunWriter {
         Ok(written)
     }
 
-    fn push_to_filter(&mut self, tenant: &GroupName, hashes: &[ItemHash]) {
-        let of_tenant = name_hash(tenant.as_str(), STORED_SEEDS);
+    fn push_to_filter(&mut self, group: &GroupName, hashes: &[ItemHash]) {
+        let of_tenant = name_hash(group.as_str(), STORED_SEEDS);
         for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {
             let fingerprints = hashes.iter().map(|hash| Fingerprint::of(of_tenant, hash));
             self.fingerprints.extend(fingerprints);
