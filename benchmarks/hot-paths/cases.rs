@@ -184,6 +184,7 @@ fn reads(meter: &mut Meter) {
     let read = ReadOptions {
         consistency: Default::default(),
         after: None,
+        also_after: Vec::new(),
         timeout: Duration::from_secs(60),
     };
     let counts = |(runtime, coordinator): &mut (Runtime, Coordinator)| {

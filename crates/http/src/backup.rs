@@ -10,21 +10,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
-use axum::middleware::from_fn_with_state;
+use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 
 use crate::body::message::{message, receive};
 use crate::body::{Bodies, BodyLimits};
-use crate::connection::auth::{self, Guard};
+use crate::connection::auth::Guard;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::request::grant::Needed;
+use crate::route_table::RouteTable;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
 use headcount_model::{CounterName, Partition};
@@ -146,23 +145,22 @@ impl Backups {
     }
 }
 
-/// The route for backups.
-pub(crate) fn routes<S: Clone + Send + Sync + 'static>(backups: Option<Arc<Backups>>) -> Router<S> {
-    match backups {
-        None => Router::new(),
-        Some(backups) => {
-            let signed = from_fn_with_state(backups.guard.clone(), auth::check);
-            let plan = get(plan).layer(signed.clone());
-            let at = match &backups.source {
-                Source::Cluster(_) => get(refer).post(refer).layer(signed),
-                Source::Stores { .. } => get(get_secret_file).merge(post(back_up).layer(signed)),
-            };
-            Router::new()
-                .route(BACKUP_PATH, at)
-                .route(BACKUP_PLAN_PATH, plan)
-                .with_state(backups)
-        }
-    }
+/// Adds the routes for backups.
+pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
+    table: RouteTable<S>,
+    backups: Option<Arc<Backups>>,
+) -> RouteTable<S> {
+    let Some(backups) = backups else { return table };
+    let [get, post] = [Method::GET, Method::POST].map(|method| (method, BACKUP_PATH));
+    let (own, guard) = (RouteTable::new(Default::default()), &backups.guard);
+    let own = match &backups.source {
+        Source::Cluster(_) => own.signed(guard, get, refer).signed(guard, post, refer),
+        Source::Stores { .. } => own
+            .plain(Needed::Nothing, get, get_secret_file)
+            .signed(guard, post, back_up),
+    };
+    let own = own.signed(guard, (Method::GET, BACKUP_PLAN_PATH), plan);
+    table.merge(own, backups)
 }
 
 /// Tells operators on this machine where their secret is.

@@ -11,6 +11,7 @@
 //! | `body` | receiving, decompressing and limiting bodies |
 //! | `request` | headers, parameters, origins and API keys |
 //! | `connection` | a client's connection: TLS, audit, authentication of nodes |
+//! | `route_table` | the declaration of routes, each with its access rule |
 //! | `backup`, `history`, `usage_reads`, `app` | the state that handlers share |
 //! | `api`, `dashboard` | the handlers of a coordinator |
 //! | `routing` | the fast path, the router and their middleware |
@@ -32,12 +33,13 @@ mod body;
 mod connection;
 mod dashboard;
 mod error;
-#[cfg(fuzzing)]
+#[cfg(feature = "test-util")]
 pub mod fuzzing;
 mod history;
 mod internal;
 mod request;
 mod response;
+mod route_table;
 mod routing;
 mod server;
 mod usage_reads;

@@ -72,6 +72,7 @@ mod tests {
             let mut options = ReadOptions {
                 consistency: Consistency::Session,
                 after: None,
+                also_after: Vec::new(),
                 timeout: 5 * second,
             };
             let permit = reads.admit(Share::Key(key.to_owned()), &mut options).await;

@@ -3,6 +3,7 @@
 //! Invariant: every token that decodes was made by a coordinator. The checksum rejects a damaged or
 //! invented token, so no read waits for one.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use data_encoding::BASE64URL_NOPAD;
@@ -137,6 +138,24 @@ impl Token {
         })
     }
 
+    /// The fewest tokens that together require what `tokens` do: one for each epoch.
+    #[must_use]
+    pub fn merged(tokens: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut epochs = BTreeMap::<Epoch, BTreeMap<Partition, Sequence>>::new();
+        for token in tokens {
+            let highest = epochs.entry(token.epoch).or_default();
+            for (partition, sequence) in token.sequences {
+                let known = highest.entry(partition).or_default();
+                *known = sequence.max(*known);
+            }
+        }
+        let tokens = epochs.into_iter().map(|(epoch, highest)| Self {
+            epoch,
+            sequences: highest.into_iter().collect(),
+        });
+        tokens.collect()
+    }
+
     /// The requirement that an answer must meet to include the items of the token's request.
     #[must_use]
     pub fn requirement(&self) -> Requirement {
@@ -227,6 +246,27 @@ mod tests {
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
             prop_assert!(Token::decode(&BASE64URL_NOPAD.encode(&bytes)).is_err());
+        }
+
+        #[test]
+        fn merged_tokens_require_the_same(
+            posts in prop::collection::vec(
+                (0_u128..3, prop::collection::btree_map(0_u16..4, 1_u64..9, 0..4)),
+                0..8,
+            ),
+        ) {
+            let tokens = Vec::from_iter(posts.into_iter().map(|(epoch, sequences)| Token {
+                epoch: Epoch(epoch),
+                sequences: sequences.into_iter().map(|(p, s)| (Partition(p), s)).collect(),
+            }));
+            let required = |tokens: &[Token]| {
+                let mut all = Requirement::default();
+                tokens.iter().for_each(|token| all.union_with(&token.requirement()));
+                all
+            };
+            let merged = Token::merged(tokens.clone());
+            prop_assert_eq!(required(&merged), required(&tokens));
+            prop_assert!(merged.is_sorted_by(|one, next| one.epoch < next.epoch));
         }
 
         #[test]

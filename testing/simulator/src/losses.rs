@@ -121,6 +121,7 @@ pub(crate) async fn read_strong(cluster: &SimCluster, face: usize) -> Option<boo
     let strong = ReadOptions {
         consistency: Consistency::Strong,
         after: None,
+        also_after: Vec::new(),
         timeout: SHOWN_MAX,
     };
     let (node, nobody) = (cluster.coordinator(face)?, CountsQuery(Arc::new([])));

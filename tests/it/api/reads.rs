@@ -4,7 +4,47 @@
 
 use serde_json::json;
 
-use crate::node::{Node, items};
+use crate::node::{ApiResponse, Node, items};
+
+/// A directory that never had a post stands for a counter that lacks it.
+#[tokio::test]
+async fn a_read_needs_each_of_its_tokens_and_a_write_merges_them() {
+    for partitions in ["1", "4"] {
+        let [node, other] = [(); 2].map(|()| Node::start(&["--partitions", partitions]));
+        let mut tokens = Vec::new();
+        for (at, first) in [(&node, 0), (&node, 1), (&other, 2)] {
+            let token = &at.post(&items("a", first, 1)).await.json["token"];
+            tokens.push(token.as_str().expect("a token").to_owned());
+        }
+        let is_exact = async |after: String| {
+            let path = format!("/items/a/count?timeout_ms=300&after={after}");
+            node.get(&path).await.json["exact"].as_bool()
+        };
+        let [first, second, foreign] = &tokens[..] else {
+            unreachable!()
+        };
+        for after in [
+            format!("{first}&after={foreign}"),
+            format!("{foreign},{first}"),
+        ] {
+            assert_eq!(is_exact(after).await, Some(false));
+        }
+        let both = format!("/items/a/count?after={first}&after={second}");
+        assert_eq!(node.get(&both).await.json["exact"], true);
+
+        let merged = async |held: String| {
+            let post = node
+                .request(reqwest::Method::POST, "/items")
+                .json(&items("a", 3, 1));
+            let posted = ApiResponse::of(post.header("Headcount-After", held)).await;
+            assert_eq!(posted.status, 200, "{}", posted.text);
+            serde_json::from_value::<Option<Vec<String>>>(posted.json["after"].clone()).unwrap()
+        };
+        assert_eq!(merged(format!("{first},damaged")).await, None);
+        let after = merged(tokens.join(", ")).await.expect("merged");
+        assert!(after.len() == 2 && after.contains(foreign), "{after:?}");
+    }
+}
 
 #[tokio::test]
 async fn reads_honour_their_options() {

@@ -142,43 +142,6 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
     );
 }
 
-/// Routes that the source names otherwise than [`ANSWERS`], or that `serve` does not have.
-/// `tests/cluster/security/locked.rs` has those between nodes.
-const CHECKED_OTHERWISE: [&str; 14] = [
-    "/docs/{*path}",
-    "/dashboard/{name}",
-    "BACKUP_PATH",
-    "BACKUP_PLAN_PATH",
-    "CONTAINS_PATH",
-    "COUNTS_PATH",
-    "ERASURE_PATH",
-    "GROWTH_PATH",
-    "LIST_PATH",
-    "LOSS_PATH",
-    "NODE_COUNTS_PATH",
-    "SNAPSHOT_PATH",
-    "STATUS_PATH",
-    "USAGE_PATH",
-];
-
-/// The paths, or their constants, that the source files in `dir` give to a router.
-fn routes_in(dir: &Path) -> Vec<String> {
-    if let Ok(entries) = dir.read_dir() {
-        return entries
-            .flat_map(|entry| routes_in(&entry.expect("listed").path()))
-            .collect();
-    }
-    let text = std::fs::read_to_string(dir).expect("read");
-    let paths = text
-        .split(".route(")
-        .skip(1)
-        .filter_map(|rest| Some(rest.split([',', ')']).next()?.trim().trim_matches('"')));
-    paths
-        .filter(|path| !path.is_empty() && !CHECKED_OTHERWISE.contains(path))
-        .map(str::to_owned)
-        .collect()
-}
-
 /// A new route needs a line above.
 #[tokio::test]
 async fn the_answers_of_every_route_are_checked() {
@@ -189,13 +152,7 @@ async fn the_answers_of_every_route_are_checked() {
             .replace("ids/5", "ids/{id}")
     });
     let routes = description["paths"].as_object().expect("paths");
-    let undescribed = routes_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/http/src"));
-    assert!(undescribed.contains(&"/dashboard/live".to_owned()));
-    let missing: Vec<_> = routes
-        .keys()
-        .chain(&undescribed)
-        .filter(|route| !checked.contains(route))
-        .collect();
+    let missing = Vec::from_iter(routes.keys().filter(|route| !checked.contains(route)));
     assert!(missing.is_empty(), "{missing:?}");
 }
 

@@ -217,10 +217,11 @@ impl PartitionedCoordinator {
             .each()
             .filter(|(partition, _)| query.concerns(self.partitioning, *partition));
         let reads = concerned.map(async |(partition, part)| {
-            let token = options.after.as_ref();
+            let mut tokens = options.tokens().filter_map(|it| it.in_partition(partition));
             let options = ReadOptions {
-                after: token.and_then(|token| token.in_partition(partition)),
-                ..options.clone()
+                after: tokens.next(),
+                also_after: tokens.collect(),
+                ..*options
             };
             let read = match part.read(query, &options).await {
                 Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,

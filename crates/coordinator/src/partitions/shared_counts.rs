@@ -125,7 +125,7 @@ impl PartitionedCoordinator {
     /// Reads counts, together with other reads if their options allow it.
     pub(super) async fn read_counts(&self, query: &CountsQuery, options: &ReadOptions) -> Outcome {
         // A token may require what never comes, and strong reads are limited one by one.
-        if options.after.is_some() || options.consistency == Consistency::Strong {
+        if options.has_token() || options.consistency == Consistency::Strong {
             return self.read_each(query, options).await;
         }
         let began = Instant::now();
@@ -172,6 +172,7 @@ mod tests {
         let options = ReadOptions {
             consistency: Consistency::Session,
             after: None,
+            also_after: Vec::new(),
             timeout: Duration::ZERO,
         };
         // Places are free again once their reads have ended.

@@ -63,8 +63,21 @@ pub struct ReadOptions {
     pub consistency: Consistency,
     /// A token of a post. The answer must also include the items of that post.
     pub after: Option<Token>,
+    /// Further such tokens.
+    pub also_after: Vec<Token>,
     /// How long to wait for such an answer.
     pub timeout: Duration,
+}
+
+impl ReadOptions {
+    /// All tokens of the read.
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Token> {
+        self.after.iter().chain(&self.also_after)
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.tokens().next().is_some()
+    }
 }
 
 /// An answer, and whether it is exact.
@@ -193,7 +206,7 @@ impl Reader {
         };
         // A token from a client may require anything, so such a read shows nothing about the
         // session.
-        let is_session = floor.is_some() && options.after.is_none();
+        let is_session = floor.is_some() && !options.has_token();
         let members = self.members.member_set();
         let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
         let timed = Q::IS_LISTING.then_some(&self.listing_time);

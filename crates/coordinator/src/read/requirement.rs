@@ -29,10 +29,10 @@ impl Reader {
                 self.session.requirement(&self.writer.batchers)
             }
         };
-        if let Some(token) = &options.after {
+        for token in options.tokens() {
             batches.union_with(&token.requirement());
         }
-        let wait = match (options.consistency, &options.after) {
+        let wait = match (options.consistency, options.has_token()) {
             (Consistency::Strong, _) => {
                 let permit = self.strong_reads.try_acquire();
                 let _permit = permit.map_err(|_| ReadError::TooManyStrong)?;
@@ -41,7 +41,7 @@ impl Reader {
                 batches.union_with(&everything);
                 deadline.saturating_duration_since(Instant::now())
             }
-            (Consistency::Eventual, None) => Duration::ZERO,
+            (Consistency::Eventual, false) => Duration::ZERO,
             _ => options.timeout,
         };
         Ok(ReadRequirement {

@@ -87,6 +87,7 @@ async fn a_read_waits_for_a_hole_to_be_filled() {
     let options = ReadOptions {
         consistency: Consistency::Session,
         after: None,
+        also_after: Vec::new(),
         timeout: Duration::from_secs(60),
     };
     let query = CountsQuery(Arc::new([tenant()]));
@@ -111,6 +112,7 @@ async fn a_strong_read_of_what_no_counter_has_is_an_error() {
             epoch: Epoch(4711),
             sequences: [(Partition(0), 1)].into_iter().collect(),
         }),
+        also_after: Vec::new(),
         timeout: Duration::from_millis(200),
     };
     let query = CountsQuery(Arc::new([tenant()]));

@@ -16,6 +16,7 @@ async fn list(world: &World, timeout: Duration) {
     let options = ReadOptions {
         consistency: Consistency::Session,
         after: None,
+        also_after: Vec::new(),
         timeout,
     };
     let read = world.coordinator.read(&ListQuery { range }, &options).await;

@@ -157,6 +157,7 @@ impl World {
         let options = ReadOptions {
             consistency,
             after: None,
+            also_after: Vec::new(),
             timeout: Duration::from_millis(100),
         };
         let query = CountsQuery(Arc::new([tenant()]));

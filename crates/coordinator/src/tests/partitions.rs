@@ -51,6 +51,7 @@ fn begin<'a>(
     let options = ReadOptions {
         consistency,
         after: None,
+        also_after: Vec::new(),
         timeout: Duration::from_secs(60),
     };
     let mut read = Box::pin(async move {

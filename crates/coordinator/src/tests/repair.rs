@@ -335,6 +335,7 @@ async fn only_in_its_first_seconds_reads_wait_for_the_start_of_a_coordinator() {
     let options = crate::ReadOptions {
         consistency: Consistency::Session,
         after: None,
+        also_after: Vec::new(),
         timeout: 2 * SOON,
     };
     let query = headcount_rpc::CountsQuery(Arc::default());

@@ -13,6 +13,7 @@ async fn total(world: &World) -> Result<(u64, bool), ReadError> {
     let options = ReadOptions {
         consistency: Consistency::Session,
         after: None,
+        also_after: Vec::new(),
         timeout: Duration::from_millis(100),
     };
     let read = world.coordinator.read(&query, &options).await?;

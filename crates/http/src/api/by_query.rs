@@ -18,6 +18,7 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
+use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 
@@ -93,7 +94,7 @@ pub(crate) async fn get_usage_by_query(
     delete,
     path = "/tenant",
     tag = "taking back",
-    params(TenantQuery, EraseParams),
+    params(TenantQuery, EraseParams, super::HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
@@ -103,10 +104,10 @@ pub(crate) async fn get_usage_by_query(
 )]
 pub(crate) async fn erase_by_query(
     app: State<Arc<App>>,
-    grant: Grant,
+    by: (Grant, HeldTokens),
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erasure::erase_tenant(app, grant, PathParams(query.take("tenant")?), query).await
+    erasure::erase_tenant(app, by, PathParams(query.take("tenant")?), query).await
 }
 
 /// Gives the name of an erased tenant back, for names that a proxy would change in a path.

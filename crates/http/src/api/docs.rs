@@ -7,11 +7,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Bytes;
-use axum::http::{HeaderValue, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::get;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::{Modify, OpenApi, openapi};
 use utoipa_swagger_ui::Config;
@@ -19,8 +17,10 @@ use utoipa_swagger_ui::Config;
 use super::counts;
 use crate::app::App;
 use crate::error::Problem;
+use crate::request::grant::Needed;
 use crate::request::params::PathParams;
 use crate::response::JSON;
+use crate::route_table::RouteTable;
 
 /// The OpenAPI description of the public API, without its routes.
 #[derive(OpenApi)]
@@ -67,21 +67,18 @@ impl Modify for KeyScheme {
     }
 }
 
-/// The routes of `description` and of the page that renders it.
-pub(crate) fn routes(description: &openapi::OpenApi) -> Router<Arc<App>> {
+/// Adds the description of the routes in `table`, and the page that renders it.
+pub(crate) fn routes(mut table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
     // Their own method: serializing here would compile all of their types' code again.
-    let description = Bytes::from(description.to_json().unwrap_or_default());
-    Router::new()
-        .route(
-            "/openapi.json",
-            get(async move || ([(header::CONTENT_TYPE, JSON)], description)),
-        )
-        .route("/docs", get(async || Redirect::permanent("/docs/")))
-        .route("/docs/", get(async || file("")))
-        .route(
-            "/docs/{*path}",
-            get(async |PathParams(path): PathParams<String>| file(&path)),
-        )
+    let description = Bytes::from(table.take_description().to_json().unwrap_or_default());
+    let description = async move || ([(header::CONTENT_TYPE, JSON)], description);
+    let named = async |PathParams(path): PathParams<String>| file(&path);
+    let (open, get) = (Needed::Nothing, |path| (Method::GET, path));
+    table
+        .plain(open, get("/openapi.json"), description)
+        .plain(open, get("/docs"), async || Redirect::permanent("/docs/"))
+        .plain(open, get("/docs/"), async || file(""))
+        .plain(open, get("/docs/{*path}"), named)
 }
 
 /// A file of the page.
@@ -120,7 +117,7 @@ mod tests {
     };
 
     fn description() -> Value {
-        serde_json::to_value(crate::api::public_routes().into_openapi()).expect("JSON")
+        serde_json::to_value(crate::api::public_routes().take_description()).expect("JSON")
     }
 
     /// The routes of the fast path are answered without the router.

@@ -13,6 +13,7 @@ use utoipa::{IntoParams, IntoResponses, ToSchema};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
+use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{ERASE_PARAMS, PathParams, QueryParams};
 use crate::response::{Whole, json};
 use headcount_coordinator::{EraseError, WriteError};
@@ -65,6 +66,10 @@ pub(crate) struct EraseAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String, required = false, nullable = false)]
     token: Option<Token>,
+    /// Only with the header `Headcount-After`: the tokens that replace those in it and `token`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Vec<String>, required = false, nullable = false)]
+    after: Option<Vec<Token>>,
     /// Only in a dry run: whether this service can reopen names. A cluster cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -90,7 +95,7 @@ pub(crate) struct ReopenAnswer {
     delete,
     path = "/tenants/{tenant}",
     tag = "taking back",
-    params(super::TenantParam, EraseParams),
+    params(super::TenantParam, EraseParams, super::HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
@@ -100,7 +105,7 @@ pub(crate) struct ReopenAnswer {
 )]
 pub(crate) async fn erase_tenant(
     State(app): State<Arc<App>>,
-    grant: Grant,
+    (grant, earlier): (Grant, HeldTokens),
     PathParams(name): PathParams<String>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -112,6 +117,7 @@ pub(crate) async fn erase_tenant(
             tenant: name,
             erased,
             token: None,
+            after: None,
             can_reopen: Some(app.coordinator.is_alone()),
         }));
     }
@@ -120,6 +126,7 @@ pub(crate) async fn erase_tenant(
     Ok(json(&EraseAnswer {
         tenant: name,
         erased: true,
+        after: earlier.merged_with(&receipt.token),
         token: Some(receipt.token),
         can_reopen: None,
     }))
@@ -132,7 +139,7 @@ pub(crate) async fn erase_tenant(
     delete,
     path = "/tenants/growing",
     tag = "taking back",
-    params(EraseParams),
+    params(EraseParams, super::HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
@@ -142,10 +149,10 @@ pub(crate) async fn erase_tenant(
 )]
 pub(crate) async fn erase_growing(
     app: State<Arc<App>>,
-    grant: Grant,
+    by: (Grant, HeldTokens),
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erase_tenant(app, grant, PathParams("growing".to_owned()), query).await
+    erase_tenant(app, by, PathParams("growing".to_owned()), query).await
 }
 
 /// Gives the name of an erased tenant back, without items and voids.

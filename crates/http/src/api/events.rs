@@ -34,6 +34,7 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
     path = EVENTS_ROUTE,
     tag = "items",
     params(
+        super::HeldParam,
         (
             "partial" = Option<bool>,
             Query,

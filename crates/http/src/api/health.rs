@@ -312,8 +312,7 @@ pub(crate) fn metrics_text(rendered: String) -> Response {
 #[cfg(test)]
 mod tests {
     use crate::Routes;
-    use crate::routing::fast_path::tests::{app, call};
-    use crate::routing::router;
+    use crate::routing::fast_path::tests::{app, by_router, call};
     use headcount_coordinator::LogState;
 
     /// The statuses of `/readyz` without a parameter, for writes and for reads.
@@ -330,7 +329,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_can_be_ready_for_writes_or_for_reads_alone() {
         let app = app().await;
-        let routes = Routes::new(router(app.clone(), &Default::default()), Default::default());
+        let routes = by_router(app.clone());
         let [coordinator] = app.coordinator.parts() else {
             panic!("one partition");
         };
@@ -363,7 +362,7 @@ mod tests {
 
     #[tokio::test]
     async fn another_purpose_is_refused() {
-        let routes = Routes::new(router(app().await, &Default::default()), Default::default());
+        let routes = by_router(app().await);
         for query in ["for=both", "for=", "for=writes&for=writes", "fro=writes"] {
             let path = format!("/readyz?{query}");
             let answer = call(&routes, "GET", &path, &[], "").await;

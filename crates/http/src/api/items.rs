@@ -108,6 +108,7 @@ pub(crate) struct ItemAnswer {
     path = ITEMS_ROUTE,
     tag = "items",
     params(
+        super::HeldParam,
         (
             "partial" = Option<bool>,
             Query,

@@ -5,18 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::middleware::from_fn_with_state;
+use axum::http::{HeaderMap, Method};
 use axum::response::Response;
-use axum::routing::get;
 
 use crate::app::App;
 use crate::body::message::{message, receive};
-use crate::connection::auth::{self, Guard};
+use crate::connection::auth::Guard;
 use crate::error::Problem;
+use crate::route_table::RouteTable;
 use headcount_coordinator::{AcceptLossError, Aftermath};
 use headcount_rpc::messages::{LOSS_PATH, LossReceipt, LossRequest};
 
@@ -27,14 +25,12 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(20);
 /// then.
 const AFTERMATH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The routes for operators; none without a guard.
-pub(crate) fn routes(guard: Option<&Guard>) -> Router<Arc<App>> {
-    match guard {
-        None => Router::new(),
-        Some(guard) => Router::new()
-            .route(LOSS_PATH, get(get_plan).post(accept))
-            .route_layer(from_fn_with_state(guard.clone(), auth::check)),
-    }
+/// Adds the routes for operators; none without a guard.
+pub(crate) fn routes(table: RouteTable<Arc<App>>, guard: Option<&Guard>) -> RouteTable<Arc<App>> {
+    let Some(guard) = guard else { return table };
+    table
+        .signed(guard, (Method::GET, LOSS_PATH), get_plan)
+        .signed(guard, (Method::POST, LOSS_PATH), accept)
 }
 
 async fn get_plan(State(app): State<Arc<App>>) -> Result<Response, Problem> {

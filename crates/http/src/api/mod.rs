@@ -25,11 +25,13 @@ pub(crate) mod voids;
 use std::sync::Arc;
 
 use utoipa::{IntoParams, IntoResponses, OpenApi};
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
+use crate::request::grant::Needed;
+use crate::route_table::{Fast, RouteTable};
+use headcount_keys::Scope;
 
 /// The problems with which any read can be answered.
 #[derive(IntoResponses)]
@@ -110,6 +112,23 @@ pub(crate) struct IdParam {
     id: IdText,
 }
 
+/// A token.
+#[derive(utoipa::ToSchema)]
+#[schema(min_length = 28, pattern = "^[A-Za-z0-9_,-]+$")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct TokenText(String);
+
+/// The tokens that a write merges with its own.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct HeldParam {
+    /// Up to 128 tokens of earlier writes, with commas between them. The response then has `after`:
+    /// fewer tokens that stand for these and for this write. It lacks that if one is invalid.
+    #[param(rename = "Headcount-After", nullable = false)]
+    after: Option<String>,
+}
+
 /// The options of a read.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -119,9 +138,10 @@ pub(crate) struct IdParam {
 )]
 pub(crate) struct ReadParams {
     /// The `token` of a response to a post, a void or an erasure. An exact answer includes the
-    /// effect of that request.
-    #[param(nullable = false, min_length = 28, pattern = "^[A-Za-z0-9_-]+$")]
-    after: Option<String>,
+    /// effect of that request. Up to 128 tokens can be given: repeat the parameter, or put commas
+    /// between them.
+    #[param(inline, nullable = false, max_items = 128)]
+    after: Option<Vec<TokenText>>,
     /// What an answer must include to be exact. `session` (default): every item that this
     /// coordinator acknowledged before, and nothing less than its earlier answers. `strong`: every
     /// item that any coordinator acknowledged before. `eventual`: no requirement; the answer is
@@ -147,27 +167,32 @@ pub(crate) enum ConsistencyParam {
 }
 
 /// The public API.
-pub(crate) fn public_routes() -> OpenApiRouter<Arc<App>> {
-    OpenApiRouter::with_openapi(docs::Description::openapi())
-        .routes(routes!(items::post_items))
-        .routes(routes!(events::post_events))
-        .routes(routes!(items::get_item, voids::void_item))
-        .routes(routes!(voids::post_voids))
-        .routes(routes!(counts::get_count))
-        .routes(routes!(counts::get_counts))
-        .routes(routes!(tenants::get_tenants))
-        .routes(routes!(usage::get_usage))
-        .routes(routes!(usage::get_all_usage))
-        .routes(routes!(growth::get_growing, erasure::erase_growing))
-        .routes(routes!(erasure::erase_tenant))
-        .routes(routes!(erasure::reopen_tenant))
-        .routes(routes!(by_query::get_item_by_query))
-        .routes(routes!(by_query::get_usage_by_query))
-        .routes(routes!(by_query::erase_by_query))
-        .routes(routes!(by_query::reopen_by_query))
-        .routes(routes!(purge::post_purge, purge::get_purge))
-        .routes(routes!(counters::get_counters))
-        .routes(routes!(health::healthz))
-        .routes(routes!(health::readyz))
-        .routes(routes!(health::get_metrics))
+pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
+    let [write, read, delete, metrics] =
+        [Scope::Write, Scope::Read, Scope::Delete, Scope::Metrics].map(Needed::One);
+    RouteTable::new(docs::Description::openapi())
+        .fast(write, Fast::Items, routes!(items::post_items))
+        .fast(write, Fast::Events, routes!(events::post_events))
+        .fast(read, Fast::Count, routes!(counts::get_count))
+        .described(read, routes!(items::get_item))
+        .described(read, routes!(counts::get_counts))
+        .described(read, routes!(tenants::get_tenants))
+        .described(read, routes!(usage::get_usage))
+        .described(read, routes!(usage::get_all_usage))
+        .described(read, routes!(growth::get_growing))
+        .described(read, routes!(by_query::get_item_by_query))
+        .described(read, routes!(by_query::get_usage_by_query))
+        .described(delete, routes!(voids::void_item))
+        .described(delete, routes!(voids::post_voids))
+        .described(delete, routes!(erasure::erase_growing))
+        .described(delete, routes!(erasure::erase_tenant))
+        .described(delete, routes!(erasure::reopen_tenant))
+        .described(delete, routes!(by_query::erase_by_query))
+        .described(delete, routes!(by_query::reopen_by_query))
+        .described(delete, routes!(purge::post_purge))
+        .described(delete, routes!(purge::get_purge))
+        .described(metrics, routes!(counters::get_counters))
+        .described(metrics, routes!(health::get_metrics))
+        .described(Needed::Nothing, routes!(health::healthz))
+        .described(Needed::Nothing, routes!(health::readyz))
 }

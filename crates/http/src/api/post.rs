@@ -19,6 +19,7 @@ use crate::body::sniff;
 use crate::connection::audit::Voids;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
+use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{POST_PARAMS, QueryParams};
 use crate::response::{Whole, whole};
 use headcount_model::Token;
@@ -53,6 +54,10 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String, required = false, nullable = false)]
     token: Option<Token>,
+    /// Only with the header `Headcount-After`: the tokens that replace those in it and `token`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Vec<String>, required = false, nullable = false)]
+    after: Option<Vec<Token>>,
     /// Only with `partial`: the errors of all items that were not accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -61,10 +66,11 @@ pub(crate) struct Accepted {
 
 impl Accepted {
     /// The response to the void of one id.
-    pub(super) fn one(token: Token) -> Self {
+    pub(super) fn one(token: Token, earlier: HeldTokens) -> Self {
         Self {
             accepted: 1,
             new: None,
+            after: earlier.merged_with(&token),
             token: Some(token),
             errors: None,
         }
@@ -113,7 +119,7 @@ where
 {
     // A key that is over its limit must not cost the parsing of a body.
     grant.take_items(0)?;
-    let asked = (grant, posted, partial);
+    let (asked, earlier) = ((grant, posted, partial), HeldTokens::of(&headers));
     let (items, permit) = receive_items(app, asked, &mut headers, body).await?;
     // The key may have been revoked while the body arrived.
     if !grant.is_valid(&app.keys) {
@@ -134,13 +140,15 @@ where
             grant.give_back(items.count);
         }
     })?;
+    let token = (!partial || items.count > 0).then_some(receipt.token);
     let answer = Accepted {
         accepted: items.count,
         // It tells whether ids were counted before.
         new: receipt
             .new
             .filter(|_| posted != Posted::Voids && grant.may_read()),
-        token: (!partial || items.count > 0).then_some(receipt.token),
+        after: token.as_ref().and_then(|it| earlier.merged_with(it)),
+        token,
         errors: partial.then_some(items.left_out),
     };
     let json = match held {

@@ -155,6 +155,7 @@ pub(super) async fn page(
         if !read.exact && read.missing.is_empty() {
             // Each further part would wait as long for the same, in vain.
             (options.consistency, options.after) = (Consistency::Eventual, None);
+            options.also_after.clear();
         }
         missing_partitions.extend(read.missing);
         let (found, has_more) = read.value;

@@ -14,6 +14,7 @@ use super::post::{Accepted, Posted, partial, post};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
+use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
 use headcount_model::TenantItems;
@@ -28,6 +29,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
     path = "/voids",
     tag = "taking back",
     params(
+        super::HeldParam,
         (
             "partial" = Option<bool>,
             Query,
@@ -72,7 +74,7 @@ pub(crate) async fn post_voids(
     delete,
     path = "/items/{tenant}/ids/{id}",
     tag = "taking back",
-    params(super::TenantParam, super::IdParam),
+    params(super::TenantParam, super::IdParam, super::HeldParam),
     responses(
         (status = 200, description = "The void is durable.", body = Accepted),
         (
@@ -87,7 +89,7 @@ pub(crate) async fn post_voids(
 )]
 pub(crate) async fn void_item(
     State(app): State<Arc<App>>,
-    grant: Grant,
+    (grant, earlier): (Grant, HeldTokens),
     PathParams((name, id)): PathParams<(String, String)>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -115,5 +117,5 @@ pub(crate) async fn void_item(
             grant.give_back(1);
         }
     })?;
-    Ok(json(&Accepted::one(receipt.token)))
+    Ok(json(&Accepted::one(receipt.token, earlier)))
 }

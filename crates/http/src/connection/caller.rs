@@ -441,6 +441,7 @@ mod tests {
         ReadOptions {
             consistency: Consistency::Session,
             after: None,
+            also_after: Vec::new(),
             timeout: 2 * TEST_TIMEOUT,
         }
     }

@@ -11,16 +11,17 @@ pub(crate) use live::record;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::Path;
-use axum::http::{HeaderValue, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use bytes::Bytes;
 
 use crate::api::docs::NO_REFERRER;
 use crate::app::App;
 use crate::error::Problem;
+use crate::request::grant::Needed;
+use crate::route_table::RouteTable;
+use headcount_keys::Scope;
 
 const JS: &str = "text/javascript; charset=utf-8";
 
@@ -75,20 +76,20 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 /// A browser asks whether the files have changed, so that a page fits its service after an upgrade.
 const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// The routes of the page.
-pub(crate) fn routes() -> Router<Arc<App>> {
-    Router::new()
-        .route("/", get(async || file("")))
-        .route("/dashboard/live", get(live::get_live))
-        .route("/dashboard/history", get(live::get_history))
-        .route(
-            "/dashboard/session",
-            get(session::show).post(session::begin).delete(session::end),
-        )
-        .route(
-            "/dashboard/{name}",
-            get(async |Path(name): Path<String>| file(&name)),
-        )
+/// Adds the routes of the page.
+pub(crate) fn routes(table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
+    const SESSION: &str = "/dashboard/session";
+    let named = async |Path(name): Path<String>| file(&name);
+    let (open, metrics) = (Needed::Nothing, Needed::One(Scope::Metrics));
+    let get = |path| (Method::GET, path);
+    table
+        .plain(open, get("/"), async || file(""))
+        .plain(open, get("/dashboard/{name}"), named)
+        .plain(metrics, get("/dashboard/live"), live::get_live)
+        .plain(metrics, get("/dashboard/history"), live::get_history)
+        .plain(Needed::Any, get(SESSION), session::show)
+        .plain(Needed::Any, (Method::POST, SESSION), session::begin)
+        .plain(open, (Method::DELETE, SESSION), session::end)
 }
 
 /// A file of the page.

@@ -11,13 +11,10 @@ pub(crate) mod served;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
-use axum::middleware::from_fn_with_state;
+use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
@@ -28,13 +25,14 @@ use crate::app::BrokerRefusal;
 use crate::backup::{self, Backups};
 use crate::body::message::{message, receive};
 use crate::body::{Bodies, BodyLimits};
-use crate::connection::auth::{self, Guard};
+use crate::connection::auth::Guard;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::request::grant::Needed;
 use crate::request::params::QueryParams;
 use crate::response::Whole;
+use crate::route_table::RouteTable;
 use crate::routing::fast_path::Routes;
-use crate::routing::framed;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
@@ -140,28 +138,22 @@ impl CounterApp {
 /// The routes of a node that runs a counter.
 #[must_use]
 pub fn counter_routes(app: CounterApp) -> Routes {
-    let backups = backup::routes(app.backups.clone());
-    let guard = app.guard.clone();
-    let app = Arc::new(app);
-    let internal = Router::new()
-        .route(COUNTS_PATH, post(post_counts))
-        .route(NODE_COUNTS_PATH, post(post_node_counts))
-        .route(CONTAINS_PATH, post(post_query::<ContainsQuery>))
-        .route(LIST_PATH, post(post_query::<ListQuery>))
-        .route(USAGE_PATH, post(post_query::<UsageQuery>))
-        .route(ERASURE_PATH, post(post_erasure))
-        .route(STATUS_PATH, get(get_status))
-        .route(GROWTH_PATH, get(get_growth))
-        .route(SNAPSHOT_PATH, get(get_snapshot))
-        .route_layer(from_fn_with_state(guard, auth::check));
-    let router = Router::new()
-        .merge(internal)
-        .merge(backups)
-        .route("/healthz", get(health::healthz))
-        .route("/readyz", get(readyz))
-        .route("/metrics", get(get_metrics));
-    let measures = Arc::default();
-    Routes::new(framed(router, &measures).with_state(app), measures)
+    let (get, post) = (|path| (Method::GET, path), |path| (Method::POST, path));
+    let guard = &app.guard;
+    let table = RouteTable::new(Default::default())
+        .signed(guard, post(COUNTS_PATH), post_counts)
+        .signed(guard, post(NODE_COUNTS_PATH), post_node_counts)
+        .signed(guard, post(CONTAINS_PATH), post_query::<ContainsQuery>)
+        .signed(guard, post(LIST_PATH), post_query::<ListQuery>)
+        .signed(guard, post(USAGE_PATH), post_query::<UsageQuery>)
+        .signed(guard, post(ERASURE_PATH), post_erasure)
+        .signed(guard, get(STATUS_PATH), get_status)
+        .signed(guard, get(GROWTH_PATH), get_growth)
+        .signed(guard, get(SNAPSHOT_PATH), get_snapshot)
+        .plain(Needed::Nothing, get("/healthz"), health::healthz)
+        .plain(Needed::Nothing, get("/readyz"), readyz)
+        .plain(Needed::Nothing, get("/metrics"), get_metrics);
+    Routes::new(backup::routes(table, app.backups.clone()), Arc::new(app))
 }
 
 async fn post_query<Q: Query>(

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use axum::http::Method;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 
 use super::headers::{bearer, key_of};
@@ -23,73 +23,20 @@ use headcount_telemetry as telemetry;
 
 /// What a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Needed {
+pub(crate) enum Needed {
     /// No key.
     Nothing,
     /// A key with this scope.
     One(Scope),
-    /// Any key: nothing is there.
+    /// Any key.
     Any,
 }
 
-/// What the routes require, by method and path. A path that ends in `*` stands for all that begin
-/// like it. Nodes and operators show the cluster's secret to the internal routes.
-const ROUTES: [(&str, &str, Needed); 31] = [
-    ("POST", "/items", Needed::One(Scope::Write)),
-    ("POST", "/events", Needed::One(Scope::Write)),
-    ("GET", "/items/*", Needed::One(Scope::Read)),
-    ("GET", "/counts", Needed::One(Scope::Read)),
-    ("GET", "/usage", Needed::One(Scope::Read)),
-    ("GET", "/tenants", Needed::One(Scope::Read)),
-    ("GET", "/tenants/growing", Needed::One(Scope::Read)),
-    ("GET", "/tenant/*", Needed::One(Scope::Read)),
-    ("DELETE", "/tenant", Needed::One(Scope::Delete)),
-    ("POST", "/tenant/reopen", Needed::One(Scope::Delete)),
-    ("POST", "/voids", Needed::One(Scope::Delete)),
-    ("DELETE", "/items/*", Needed::One(Scope::Delete)),
-    ("DELETE", "/tenants/*", Needed::One(Scope::Delete)),
-    ("POST", "/tenants/*", Needed::One(Scope::Delete)),
-    ("POST", "/purge", Needed::One(Scope::Delete)),
-    ("GET", "/purge", Needed::One(Scope::Delete)),
-    ("GET", "/counters", Needed::One(Scope::Metrics)),
-    ("GET", "/metrics", Needed::One(Scope::Metrics)),
-    ("GET", "/healthz", Needed::Nothing),
-    ("GET", "/readyz", Needed::Nothing),
-    ("GET", "/", Needed::Nothing),
-    ("GET", "/dashboard/live", Needed::One(Scope::Metrics)),
-    ("GET", "/dashboard/history", Needed::One(Scope::Metrics)),
-    ("GET", "/dashboard/session", Needed::Any),
-    ("POST", "/dashboard/session", Needed::Any),
-    ("DELETE", "/dashboard/session", Needed::Nothing),
-    ("GET", "/dashboard/*", Needed::Nothing),
-    ("GET", "/docs*", Needed::Nothing),
-    ("GET", "/openapi.json", Needed::Nothing),
-    ("GET", "/internal/*", Needed::Nothing),
-    ("POST", "/internal/*", Needed::Nothing),
-];
-
-fn needed(method: &Method, path: &str) -> Needed {
-    // `OPTIONS` shows which methods a path has, and a browser sends it without a key.
-    if method == Method::OPTIONS {
-        return Needed::Nothing;
+impl Needed {
+    /// Whether the route has the scope `delete`, also if the service needs no keys.
+    pub(crate) fn takes_back(self) -> bool {
+        self == Self::One(Scope::Delete)
     }
-    let method = if method == Method::HEAD {
-        "GET"
-    } else {
-        method.as_str()
-    };
-    let is_at = |route: &str| match route.strip_suffix('*') {
-        Some(beginning) => path.starts_with(beginning),
-        None => path == route,
-    };
-    let mut routes = ROUTES.iter();
-    let found = routes.find(|(of, route, _)| *of == method && is_at(route));
-    found.map_or(Needed::Any, |(.., needed)| *needed)
-}
-
-/// Whether the route of a request has the scope `delete`, also if the service needs no keys.
-pub(crate) fn takes_back(parts: &Parts) -> bool {
-    needed(&parts.method, parts.uri.path()) == Needed::One(Scope::Delete)
 }
 
 /// Counts a request without a valid key, and returns its answer.
@@ -110,17 +57,17 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// Checks the key of a request from `address` against its route.
-    pub(crate) fn of(keys: &Keys, parts: &Parts, address: Option<IpAddr>) -> Result<Self, Problem> {
+    /// Checks the key of a request from `address` against what its route needs.
+    pub(crate) fn of(
+        keys: &Keys,
+        needed: Needed,
+        headers: &HeaderMap,
+        address: Option<IpAddr>,
+    ) -> Result<Self, Problem> {
         let open = Self { key: None, address };
-        if !keys.are_needed() {
+        if !keys.are_needed() || needed == Needed::Nothing {
             return Ok(open);
         }
-        let needed = needed(&parts.method, parts.uri.path());
-        if needed == Needed::Nothing {
-            return Ok(open);
-        }
-        let headers = &parts.headers;
         let found = bearer(headers).or_else(|| key_of(headers));
         let found = found.and_then(|text| keys.find(text, now_ms));
         let Some(key) = found else {
@@ -227,34 +174,5 @@ impl<S: Sync> FromRequestParts<S> for Grant {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         Ok(parts.extensions.remove().unwrap_or_default())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::api::public_routes;
-
-    /// A route that is added needs a line in [`ROUTES`].
-    #[test]
-    fn every_route_has_a_line() {
-        let description = serde_json::to_value(public_routes().into_openapi()).expect("JSON");
-        for (path, operations) in description["paths"].as_object().expect("paths") {
-            for method in operations.as_object().expect("methods").keys() {
-                let method = method.to_uppercase().parse().expect("a method");
-                assert_ne!(needed(&method, path), Needed::Any, "{method} {path}");
-            }
-        }
-    }
-
-    #[test]
-    fn nothing_but_listed_routes_is_open() {
-        let scope = |method: Method, path| needed(&method, path);
-        assert_eq!(scope(Method::HEAD, "/metrics"), Needed::One(Scope::Metrics));
-        assert_eq!(scope(Method::OPTIONS, "/items"), Needed::Nothing);
-        for path in ["/Items", "//items", "/metrics/", "/healthz/x", "/tenant"] {
-            assert_eq!(scope(Method::GET, path), Needed::Any, "{path}");
-        }
-        assert_eq!(scope(Method::POST, "/items/a/count"), Needed::Any);
     }
 }

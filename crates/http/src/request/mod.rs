@@ -4,5 +4,6 @@
 
 pub(crate) mod grant;
 pub(crate) mod headers;
+pub(crate) mod held_tokens;
 pub(crate) mod origin;
 pub(crate) mod params;

@@ -27,6 +27,9 @@ pub(crate) const TIMEOUT_MS_DEFAULT: u64 = 5_000;
 /// The maximum of `timeout_ms`.
 pub(crate) const TIMEOUT_MS_MAX: u64 = 30_000;
 
+/// The maximum number of tokens in a request.
+pub(crate) const TOKENS_MAX: usize = 128;
+
 /// The parameters of `GET /readyz`.
 pub(crate) const READY_PARAMS: &[&str] = &["for"];
 /// The parameters of `DELETE /tenants/{tenant}`.
@@ -122,7 +125,7 @@ impl QueryParams {
     }
 
     /// Returns all parameters with their values.
-    #[cfg(fuzzing)]
+    #[cfg(feature = "test-util")]
     pub(crate) fn pairs(self) -> Vec<(String, String)> {
         self.0
     }
@@ -186,8 +189,8 @@ impl QueryParams {
         }
     }
 
-    /// Returns the options of a read: `consistency`, `after` and `timeout_ms`. The token in `after`
-    /// may name only partitions of `partitioning`.
+    /// Returns the options of a read: `consistency`, `after` and `timeout_ms`. The tokens may
+    /// name only partitions of `partitioning`.
     pub(crate) fn read_options(&self, partitioning: Partitioning) -> Result<ReadOptions, Problem> {
         let consistency = match self.one("consistency")? {
             None | Some("session") => Consistency::Session,
@@ -198,13 +201,27 @@ impl QueryParams {
                 return Err(Problem::invalid_parameter(detail));
             }
         };
-        let after = self.one("after")?.map(|text| after(text, partitioning));
+        let mut tokens = self.tokens(partitioning)?.into_iter();
         let timeout_ms = self.number("timeout_ms", 0, TIMEOUT_MS_MAX)?;
         Ok(ReadOptions {
             consistency,
-            after: after.transpose()?,
+            after: tokens.next(),
+            also_after: tokens.collect(),
             timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT)),
         })
+    }
+
+    /// Decodes `after`, which may be repeated, and may have commas between tokens.
+    fn tokens(&self, partitioning: Partitioning) -> Result<Vec<Token>, Problem> {
+        let mut texts = self.all("after").flat_map(|value| value.split(','));
+        let tokens = texts.by_ref().take(TOKENS_MAX);
+        let tokens = tokens.map(|text| after(text, partitioning)).collect();
+        match texts.next() {
+            None => tokens,
+            Some(_) => Err(Problem::invalid_parameter(format!(
+                "after may have at most {TOKENS_MAX} tokens. Use consistency=strong instead."
+            ))),
+        }
     }
 }
 
@@ -414,6 +431,20 @@ mod tests {
                 "{bad}"
             );
         }
+    }
+
+    #[test]
+    fn a_read_takes_several_tokens_up_to_a_limit() {
+        let [a, b, c] = [1, 2, 3].map(|epoch| Token {
+            epoch: Epoch(epoch),
+            sequences: [(Partition(0), 1)].into(),
+        });
+        let read = |text: &str| query(text).read_options(Partitioning::SINGLE);
+        assert!(read(&format!("after={a}&after={b},x")).is_err());
+        let most = format!("after={a}&").repeat(TOKENS_MAX);
+        assert!(read(&most).is_ok() && read(&format!("{most}after={a}")).is_err());
+        let options = read(&format!("after={a}&after={b},{c}")).expect("valid");
+        assert_eq!((options.after, options.also_after), (Some(a), vec![b, c]));
     }
 
     #[test]

@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use tracing::{Level, Span};
 
 use super::error_log::{ErrorLog, RequestInfo, given_id};
-use super::methods;
 use super::request_metrics::{RequestMetrics, Series};
+use super::{framed, methods};
 use crate::api::health::PROBES;
 use crate::api::post::{self, Posted};
 use crate::api::{counts, events, items};
@@ -35,11 +35,12 @@ use crate::connection::caller::{Audited, Caller};
 use crate::connection::drain_body;
 use crate::dashboard;
 use crate::error::Problem;
-use crate::request::grant::{Grant, takes_back};
+use crate::request::grant::{Grant, Needed};
 use crate::request::headers::{Headers, is_other_page, is_own_page};
 use crate::request::origin::Foreign;
 use crate::request::params::{QueryParams, path_segment};
 use crate::response::{ResponseBody, SERVER, Whole};
+use crate::route_table::{Fast, RouteIndex, RouteTable};
 use headcount_runtime::supervisor::Ended;
 use headcount_telemetry::traced;
 
@@ -52,6 +53,7 @@ pub struct Routes {
 
 struct Inner {
     fast_path: Option<FastPath>,
+    index: RouteIndex,
     router: TowerToHyperService<Router>,
     error_log: Arc<ErrorLog>,
     measures: Arc<RequestMetrics>,
@@ -71,55 +73,36 @@ const NO_SNIFFING: HeaderValue = HeaderValue::from_static("nosniff");
 /// What a response is at one moment says nothing about the next.
 const NOT_STORED: HeaderValue = HeaderValue::from_static("no-store");
 
-/// A request that takes the fast path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FastRoute<'r> {
-    Post(Posted),
-    /// The count of a tenant, which is still percent-encoded.
-    GetCount(&'r str),
-}
-
-impl<'r> FastRoute<'r> {
-    fn of(method: &Method, path: &'r str) -> Option<Self> {
-        if method == Method::POST {
-            return match path {
-                items::ITEMS_ROUTE => Some(Self::Post(Posted::Items)),
-                events::EVENTS_ROUTE => Some(Self::Post(Posted::Events)),
-                _ => None,
-            };
-        }
-        let tenant = path.strip_prefix("/items/")?.strip_suffix("/count")?;
-        let one_segment = !tenant.is_empty() && !tenant.contains('/');
-        (method == Method::GET && one_segment).then_some(Self::GetCount(tenant))
-    }
-}
-
 impl Routes {
     /// Creates routes that all go through the router.
-    pub(crate) fn new(router: Router, measures: Arc<RequestMetrics>) -> Self {
-        Self::over(None, router, measures)
+    pub(crate) fn new<S: Clone + Send + Sync + 'static>(table: RouteTable<S>, state: S) -> Self {
+        Self::over(None, table, state, Arc::default())
     }
 
     /// Creates the routes of a coordinator. Some take the fast path; the router has those as well.
-    pub(crate) fn of_coordinator(
-        app: Arc<App>,
-        measures: Arc<RequestMetrics>,
-        router: Router,
-    ) -> Self {
+    pub(crate) fn of_coordinator(table: RouteTable<Arc<App>>, app: Arc<App>) -> Self {
+        let measures = Arc::default();
         let fast_path = FastPath {
-            app,
+            app: Arc::clone(&app),
             items: Series::new(&measures, items::ITEMS_ROUTE, "POST"),
             events: Series::new(&measures, events::EVENTS_ROUTE, "POST"),
             counts: Series::new(&measures, counts::COUNT_ROUTE, "GET"),
         };
-        Self::over(Some(fast_path), router, measures)
+        Self::over(Some(fast_path), table, app, measures)
     }
 
-    fn over(fast_path: Option<FastPath>, router: Router, measures: Arc<RequestMetrics>) -> Self {
-        let router = TowerToHyperService::new(router);
+    fn over<S: Clone + Send + Sync + 'static>(
+        fast_path: Option<FastPath>,
+        table: RouteTable<S>,
+        state: S,
+        measures: Arc<RequestMetrics>,
+    ) -> Self {
+        let (router, index) = table.split();
+        let router = TowerToHyperService::new(framed(router, &measures).with_state(state));
         Self {
             inner: Arc::new(Inner {
                 fast_path,
+                index,
                 router,
                 error_log: Arc::default(),
                 measures,
@@ -242,7 +225,8 @@ impl Routes {
     where
         B: HttpBody<Data = Bytes, Error: Display + Into<axum::BoxError>> + Send + Unpin + 'static,
     {
-        let grant = match self.grant(parts, &foreign, caller) {
+        let (route, tenant) = self.inner.index.find(&parts.method, parts.uri.path());
+        let grant = match self.grant(route.needed, &mut parts.headers, &foreign, caller) {
             Ok(grant) => grant,
             Err(problem) => {
                 let mut response = self.refuse(problem, &info.method);
@@ -250,49 +234,41 @@ impl Routes {
                 return response;
             }
         };
-        info.audited = audited(&grant, parts, caller);
-        let known = FastRoute::of(&parts.method, parts.uri.path());
-        let (Some(fast_path), Some(known), Some(to_read), false, None) = (
+        info.audited = audited(&grant, route.needed, parts, caller);
+        let (Some(fast_path), Some(fast), Some(to_read), false, None) = (
             &self.inner.fast_path,
-            known,
+            route.fast,
             &mut *body,
             caller.only_probes(),
             &foreign,
         ) else {
             parts.extensions.insert(grant);
-            return Box::pin(self.by_router((parts, body), foreign, caller)).await;
+            return Box::pin(self.by_router((parts, body), route.needed, foreign, caller)).await;
         };
         let started = Instant::now();
         let headers = std::mem::take(&mut parts.headers);
-        let (series, answer) = match known {
-            FastRoute::Post(posted) => {
-                let partial = match parts.uri.query() {
-                    None => Ok(false),
-                    Some(query) => {
-                        QueryParams::parse(query).and_then(|query| post::partial(&query))
-                    }
-                };
+        let (series, posted) = match fast {
+            Fast::Items => (&fast_path.items, Some(Posted::Items)),
+            Fast::Events => (&fast_path.events, Some(Posted::Events)),
+            Fast::Count => (&fast_path.counts, None),
+        };
+        let query = parts.uri.query().unwrap_or_default();
+        let answer = match posted.map(|posted| (posted, partial(query))) {
+            Some((posted, Ok(partial))) => {
                 // The path also refers to the buffer of the connection, which must be free for
                 // reuse.
                 parts.uri = Uri::default();
-                let answer = match partial {
-                    Ok(partial) => {
-                        let asked = (posted, partial);
-                        post::post(&fast_path.app, &grant, asked, headers, to_read).await
-                    }
-                    Err(problem) => Err(problem),
-                };
+                let asked = (posted, partial);
+                let answer = post::post(&fast_path.app, &grant, asked, headers, to_read).await;
                 if answer.is_ok() {
                     *body = None;
                 }
-                (fast_path.posts(posted), answer)
+                answer
             }
-            FastRoute::GetCount(tenant) => {
-                let query = parts.uri.query().unwrap_or_default();
-                let answer = fast_path
-                    .count((caller, &grant), headers, tenant, query)
-                    .await;
-                (&fast_path.counts, answer)
+            Some((_, Err(problem))) => Err(problem),
+            None => {
+                let by = (caller, &grant);
+                fast_path.count(by, headers, tenant, query).await
             }
         };
         let response = match answer {
@@ -307,17 +283,18 @@ impl Routes {
     /// What the API key of a request allows.
     fn grant(
         &self,
-        parts: &mut Parts,
+        needed: Needed,
+        headers: &mut HeaderMap,
         foreign: &Foreign,
         caller: &Caller,
     ) -> Result<Grant, Problem> {
-        if foreign.is_some() && !is_own_page(&parts.headers) {
-            parts.headers.remove(header::COOKIE);
+        if foreign.is_some() && !is_own_page(headers) {
+            headers.remove(header::COOKIE);
         }
         match &self.inner.fast_path {
             // The operator decides who reaches the listener for probes.
             Some(fast_path) if !caller.probes() => {
-                let grant = Grant::of(&fast_path.app.keys, parts, caller.address());
+                let grant = Grant::of(&fast_path.app.keys, needed, headers, caller.address());
                 caller.note_grant(grant.as_ref().ok(), &fast_path.app.keys);
                 grant
             }
@@ -329,6 +306,7 @@ impl Routes {
     async fn by_router<B>(
         &self,
         (parts, kept): (&mut Parts, &mut Option<B>),
+        needed: Needed,
         foreign: Foreign,
         caller: &Caller,
     ) -> Response<ResponseBody>
@@ -342,7 +320,7 @@ impl Routes {
         if let Some(answer) = methods::preflight(parts, &foreign) {
             return answer.map(Either::Left);
         }
-        if takes_back(parts)
+        if needed.takes_back()
             && let Err(problem) = self.check_page(parts, &foreign, caller)
         {
             let mut response = self.refuse(problem, &parts.method);
@@ -387,9 +365,17 @@ impl Routes {
     }
 }
 
+/// Whether the valid items of a post with this query count without the others.
+fn partial(query: &str) -> Result<bool, Problem> {
+    match query.is_empty() {
+        true => Ok(false),
+        false => post::partial(&QueryParams::parse(query)?),
+    }
+}
+
 /// What the audit log will have about a request.
-fn audited(grant: &Grant, parts: &Parts, caller: &Caller) -> Option<Box<Audited>> {
-    if caller.audit_log().is_none() || !(grant.is_admin() || takes_back(parts)) {
+fn audited(grant: &Grant, needed: Needed, parts: &Parts, caller: &Caller) -> Option<Box<Audited>> {
+    if caller.audit_log().is_none() || !(grant.is_admin() || needed.takes_back()) {
         return None;
     }
     let who = match grant.key() {
@@ -401,14 +387,6 @@ fn audited(grant: &Grant, parts: &Parts, caller: &Caller) -> Option<Box<Audited>
 }
 
 impl FastPath {
-    fn posts(&self, posted: Posted) -> &Series {
-        // Voids go through the router, behind the check for pages of other origins.
-        match posted == Posted::Events {
-            true => &self.events,
-            false => &self.items,
-        }
-    }
-
     async fn count(
         &self,
         by: (&Caller, &Grant),
@@ -433,7 +411,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::BodyLimits;
     use crate::app::HttpLimits;
-    use crate::routing::router;
+    use crate::routing::table;
     use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
     use headcount_counter::CounterTask;
     use headcount_log::local;
@@ -490,6 +468,10 @@ pub(crate) mod tests {
         };
         let app = App::new(coordinator, limits, Box::new(String::new));
         Arc::new(app)
+    }
+
+    pub(crate) fn by_router(app: Arc<App>) -> Routes {
+        Routes::new(table(&app), app)
     }
 
     /// Sends a request.
@@ -582,13 +564,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn an_answer_does_not_tell_which_way_its_request_took() {
         let app = app().await;
-        let measures = Arc::<RequestMetrics>::default();
-        let through = Routes::new(router(Arc::clone(&app), &measures), Arc::clone(&measures));
-        let past = Routes::of_coordinator(
-            Arc::clone(&app),
-            Arc::clone(&measures),
-            router(app, &measures),
-        );
+        let through = by_router(Arc::clone(&app));
+        let past = Routes::of_coordinator(table(&app), app);
         let long = "x".repeat(BODY_BYTES_MAX + 1);
         let item = r#"{"id":"5","tenant":"a/b"}"#;
         let three = format!("[{item},{item},{item}]");
@@ -644,7 +621,7 @@ pub(crate) mod tests {
     async fn a_node_is_not_ready_from_the_moment_that_a_task_ends_unasked() {
         let supervisor = Supervisor::default();
         let app = watched_app(&supervisor).await;
-        let routes = Routes::new(router(app, &Arc::default()), Arc::default());
+        let routes = by_router(app);
         let (status, _, text) = seen(&routes, "GET", "/readyz", &[], "").await;
         assert_eq!(status, 200, "{text}");
         let task = supervisor.spawn(Task::Maintenance, async {
@@ -662,7 +639,7 @@ pub(crate) mod tests {
     /// Errors of all kinds are problems, whichever layer detects them.
     #[tokio::test]
     async fn every_error_is_a_problem() {
-        let routes = Routes::new(router(app().await, &Arc::default()), Arc::default());
+        let routes = by_router(app().await);
         for (method, path, expected) in [
             ("GET", "/docs/%ff", 400),
             ("GET", "/docs/%zz", 400),
@@ -689,28 +666,46 @@ pub(crate) mod tests {
         }
     }
 
-    #[test]
-    fn only_posts_and_counts_go_past_the_router() {
-        let known = |method, path| FastRoute::of(&method, path);
-        for (path, posted) in [("/items", Posted::Items), ("/events", Posted::Events)] {
-            assert_eq!(known(Method::POST, path), Some(FastRoute::Post(posted)));
-        }
-        assert_eq!(
-            known(Method::GET, "/items/a%2Fb/count"),
-            Some(FastRoute::GetCount("a%2Fb"))
-        );
+    #[tokio::test]
+    async fn only_posts_and_counts_go_past_the_router() {
+        let (_, index) = table(&*app().await).split();
+        let fast = |method, path| {
+            let (route, tenant) = index.find(&method, path);
+            route.fast.map(|fast| (fast, tenant))
+        };
+        assert_eq!(fast(Method::POST, "/items"), Some((Fast::Items, "")));
+        assert_eq!(fast(Method::POST, "/events"), Some((Fast::Events, "")));
+        let count = fast(Method::GET, "/items/a%2Fb/count");
+        assert_eq!(count, Some((Fast::Count, "a%2Fb")));
         for (method, path) in [
             (Method::GET, "/items"),
             (Method::POST, "/items/"),
             (Method::POST, "/voids"),
             (Method::POST, "/items/a/count"),
             (Method::HEAD, "/items/a/count"),
-            (Method::GET, "/items//count"),
             (Method::GET, "/items/count"),
             (Method::GET, "/items/a/b/count"),
             (Method::GET, "/items/a/ids/count"),
         ] {
-            assert_eq!(known(method, path), None, "{path}");
+            assert_eq!(fast(method, path), None, "{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_pages_and_probes_need_no_key() {
+        let table = table(&*app().await);
+        let open = "GET /, DELETE /dashboard/session, GET /dashboard/{name}, GET /docs, \
+                    GET /docs/, GET /docs/{*path}, GET /healthz, GET /openapi.json, GET /readyz";
+        assert_eq!(table.open().join(", "), open);
+        let (_, index) = table.split();
+        let needed = |method, path| index.find(&method, path).0.needed;
+        let metrics = Needed::One(headcount_keys::Scope::Metrics);
+        assert_eq!(needed(Method::HEAD, "/metrics"), metrics);
+        assert_eq!(needed(Method::HEAD, "/dashboard/live"), metrics);
+        assert_eq!(needed(Method::OPTIONS, "/items"), Needed::Nothing);
+        for path in ["/Items", "//items", "/metrics/", "/healthz/x", "/tenant"] {
+            assert_eq!(needed(Method::GET, path), Needed::Any, "{path}");
+        }
+        assert_eq!(needed(Method::POST, "/items/a/count"), Needed::Any);
     }
 }

@@ -6,29 +6,29 @@
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::{Method, Request, header};
 use bytes::Bytes;
 use futures_util::Stream;
 use http_body_util::BodyExt;
 
-use super::framed;
 use crate::Routes;
 use crate::api::public_routes;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::response::JSON;
+use crate::route_table::RouteTable;
 
 impl Routes {
     /// The routes of the public API, without the API page and the dashboard. They are made quickly.
     #[must_use]
     pub fn in_process(app: App) -> Self {
-        static API: LazyLock<Router<Arc<App>>> =
-            LazyLock::new(|| public_routes().split_for_parts().0);
-        let (app, measures) = (Arc::new(app), Arc::default());
-        let router = framed(API.clone(), &measures).with_state(Arc::clone(&app));
-        Self::of_coordinator(app, measures, router)
+        static API: LazyLock<RouteTable<Arc<App>>> = LazyLock::new(|| {
+            let mut table = public_routes();
+            table.take_description();
+            table
+        });
+        Self::of_coordinator(API.clone(), Arc::new(app))
     }
 
     /// Sends a GET. Returns the status and the body of the response.

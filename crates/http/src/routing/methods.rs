@@ -17,9 +17,9 @@ const METHODS: &str = "GET, HEAD, POST, DELETE, OPTIONS";
 /// The methods that a page of another origin may use.
 const SHARED: &str = "GET, HEAD, POST, OPTIONS";
 /// The headers that a page may send; the last are the attributes of a CloudEvent.
-const HEADERS: &str = "authorization, content-encoding, content-type, x-request-id, \
-                       ce-dataschema, ce-id, ce-source, ce-specversion, ce-subject, ce-time, \
-                       ce-type";
+const HEADERS: &str = "authorization, content-encoding, content-type, headcount-after, \
+                       x-request-id, ce-dataschema, ce-id, ce-source, ce-specversion, ce-subject, \
+                       ce-time, ce-type";
 /// The response headers that a page may read, in addition to the default ones.
 const SHOWN: &str = "retry-after, x-request-id";
 /// How long a browser may cache a preflight response, in seconds.

@@ -13,33 +13,29 @@ use std::sync::Arc;
 
 use axum::Router;
 
-use crate::api::public_routes;
+use crate::api::{docs, loss, public_routes};
 use crate::app::App;
 use crate::error::Problem;
+use crate::route_table::RouteTable;
+use crate::{backup, dashboard};
 use fast_path::Routes;
 use request_metrics::{RequestMetrics, measure};
 
 /// The routes of a node that runs a coordinator.
 #[must_use]
 pub fn routes(app: App) -> Routes {
-    let (app, measures) = (Arc::new(app), Arc::default());
-    let router = router(Arc::clone(&app), &measures);
-    Routes::of_coordinator(app, measures, router)
+    Routes::of_coordinator(table(&app), Arc::new(app))
 }
 
-pub(crate) fn router(app: Arc<App>, measures: &Arc<RequestMetrics>) -> Router {
-    let (router, description) = public_routes().split_for_parts();
-    let router = router
-        .merge(crate::api::docs::routes(&description))
-        .merge(crate::dashboard::routes())
-        .merge(crate::api::loss::routes(app.loss.as_ref()))
-        .merge(crate::backup::routes(app.backups.clone()));
-    framed(router, measures).with_state(app)
+pub(crate) fn table(app: &App) -> RouteTable<Arc<App>> {
+    let table = dashboard::routes(docs::routes(public_routes()));
+    let table = loss::routes(table, app.loss.as_ref());
+    backup::routes(table, app.backups.clone())
 }
 
 /// Adds what every node has: answers to unknown paths and methods, the check of paths, and the
 /// metrics of requests.
-pub(crate) fn framed<S: Clone + Send + Sync + 'static>(
+fn framed<S: Clone + Send + Sync + 'static>(
     router: Router<S>,
     measures: &Arc<RequestMetrics>,
 ) -> Router<S> {

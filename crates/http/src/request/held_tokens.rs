@@ -1,0 +1,46 @@
+//! The header `Headcount-After`, with which a client has its tokens merged with that of a write.
+//!
+//! Invariant: the merged tokens require exactly what the given ones and the new one do. The header
+//! never fails a write: if it can't be read, the response has no merged tokens.
+
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName};
+
+use super::params::TOKENS_MAX;
+use headcount_model::Token;
+
+const HEADER: HeaderName = HeaderName::from_static("headcount-after");
+
+/// The tokens of a client's earlier writes; none if it does not ask to have them merged.
+#[derive(Debug)]
+pub(crate) struct HeldTokens(Vec<Token>);
+
+impl HeldTokens {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let values = headers.get_all(HEADER).into_iter();
+        let mut texts = values.flat_map(|it| it.to_str().unwrap_or_default().split(','));
+        let tokens = texts.by_ref().take(TOKENS_MAX);
+        let tokens = tokens.map(|text| Token::decode(text.trim())).collect();
+        match (tokens, texts.next()) {
+            (Ok(tokens), None) => Self(tokens),
+            _ => Self(Vec::new()),
+        }
+    }
+
+    /// The tokens that replace these and that of the write.
+    pub(crate) fn merged_with(self, token: &Token) -> Option<Vec<Token>> {
+        let Self(held) = self;
+        (!held.is_empty()).then(|| Token::merged(held.into_iter().chain([token.clone()])))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for HeldTokens {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self::of(&parts.headers))
+    }
+}
