@@ -135,26 +135,20 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
         check_item_id(id).map_err(|why| AddError::Invalid("id", id.clone(), why))?;
     }
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let (mut accepted, mut new) = (0, Some(0));
-    let target = Target::adding(args.time.is_some());
     let item = |id| match args.time {
         Some(seconds) => json!({"id": id, "tenant": tenant, "time": seconds}),
         None => json!({"id": id, "tenant": tenant}),
     };
-    for ids in args.ids.chunks(REQUEST_ITEMS_MAX) {
-        let items = Vec::from_iter(ids.iter().map(item));
-        let (posted, in_doubt) = post(&client, target, &items, args.retry, args.json).await;
-        let told = posted.map_err(|error| AddError::Stopped {
-            accepted,
-            ids: args.ids.len(),
-            in_doubt,
-            error,
-        })?;
-        accepted += ids.len() as u64;
-        // If a failed attempt counted the ids, its retry reports them as known.
-        let told = told.filter(|&told| !in_doubt || told == ids.len() as u64);
-        new = new.zip(told).map(|(sum, told)| told.saturating_add(sum));
-    }
+    let items = Vec::from_iter(args.ids.iter().map(item));
+    let to = (&client, Target::adding(args.time.is_some()));
+    let posted = post(to, &items, REQUEST_ITEMS_MAX, args.retry, args.json).await;
+    let new = posted.map_err(|stop| AddError::Stopped {
+        accepted: stop.accepted as u64,
+        ids: items.len(),
+        in_doubt: stop.in_doubt,
+        error: stop.error,
+    })?;
+    let accepted = items.len() as u64;
     Ok(match (args.json, new) {
         (true, _) => print_json(&Added { accepted, new }),
         (false, Some(new)) => print(&format!("{accepted} accepted, {new} new\n")),
@@ -162,33 +156,57 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
     })
 }
 
-/// Posts one request until it is acknowledged. Returns the number of new ids if the service tells
-/// it, and whether the outcome of an attempt is unknown.
+/// Why not all items were acknowledged.
+pub(super) struct Stop {
+    /// The number of those that were.
+    pub accepted: usize,
+    /// Whether others may count.
+    pub in_doubt: bool,
+    pub error: ClientError,
+}
+
+/// Posts items in requests of at most `size` until all are acknowledged. Returns the number of new
+/// ids if that is known.
 pub(super) async fn post(
-    client: &PublicClient,
-    target: Target,
+    (client, target): (&PublicClient, Target),
     items: &[Value],
-    retry: RetryArgs,
+    mut size: usize,
+    args: RetryArgs,
     json: bool,
-) -> (Result<Option<u64>, ClientError>, bool) {
-    let lines = items.iter().map(|item| item.to_string() + "\n");
-    let (body, sent) = (Bytes::from(lines.collect::<String>()), items.len() as u64);
-    let (mut retry, mut in_doubt) = (Retry::new(retry), false);
-    loop {
-        let error = match target.post(client, body.clone(), false).await {
-            Ok(posted) if posted.accepted == sent => return (Ok(posted.new), in_doubt),
+) -> Result<Option<u64>, Stop> {
+    // The items before `doubted` were in an attempt whose outcome is unknown.
+    let (mut accepted, mut doubted, mut new) = (0, 0, Some(0_u64));
+    let mut retry = Retry::new(args);
+    while let Some(part) = items[accepted..].chunks(size).next() {
+        let lines = part.iter().map(|item| item.to_string() + "\n");
+        let (body, sent) = (Bytes::from(lines.collect::<String>()), part.len() as u64);
+        let (error, may_count) = match target.post(client, body, false).await {
+            Ok(posted) if posted.accepted == sent => {
+                // If a failed attempt counted the ids, its retry reports them as known.
+                let told = posted.new.filter(|&it| doubted <= accepted || it == sent);
+                new = new.zip(told).map(|(sum, told)| sum.saturating_add(told));
+                (accepted, retry) = (accepted + part.len(), Retry::new(args));
+                continue;
+            }
             Ok(posted) => {
-                in_doubt = true;
-                let accepted = posted.accepted;
-                ClientError::Unexpected(format!("it accepted {accepted} of {sent} items"))
+                let why = format!("it accepted {} of {sent} items", posted.accepted);
+                (ClientError::Unexpected(why), true)
             }
-            Err(failed) => {
-                in_doubt |= failed.may_count;
-                failed.error
-            }
+            Err(failed) => (failed.error, failed.may_count),
         };
-        if let Err(error) = retry.after(error, |text| warn(text, json)).await {
-            return (Err(error), in_doubt);
+        if may_count {
+            doubted = doubted.max(accepted + part.len());
         }
+        if error.asks_for_halves() && part.len() > 1 {
+            size = part.len() / 2;
+            continue;
+        }
+        let waited = retry.after(error, |text| warn(text, json)).await;
+        waited.map_err(|error| Stop {
+            accepted,
+            in_doubt: doubted > accepted,
+            error,
+        })?;
     }
+    Ok(new)
 }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use clap::{Args, ValueEnum};
 use headcount_loadgen::BenchOptions;
 
+use super::retry::RetryArgs;
 use headcount_net::SocketAddress;
 
 /// The node that a client command addresses.
@@ -73,9 +74,12 @@ pub struct CountArgs {
     /// What the counts must include.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     pub consistency: Option<String>,
-    /// Token of a post that the counts must include.
+    /// Token of a post that the counts must include; several with commas between them.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,
+    /// How long to retry.
+    #[command(flatten)]
+    pub retry: RetryArgs,
 }
 
 /// The arguments of `headcount health`.

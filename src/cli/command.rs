@@ -26,8 +26,8 @@ Start the service, alone on this machine:
   headcount serve
 
 Count an item, and ask for the count:
-  curl -X POST http://localhost:3000/items -H 'Content-Type: application/json' \
--d '{\"id\":\"5\",\"tenant\":\"asd\"}'
+  curl -X POST http://localhost:3000/items -H 'Content-Type: application/json' \\
+    -d '{\"id\":\"5\",\"tenant\":\"asd\"}'
   curl http://localhost:3000/items/asd/count
 
 Load a file, and ask again:
@@ -53,7 +53,8 @@ pub(super) struct CommandLine {
 pub enum Command {
     /// Run the whole service in this process.
     ///
-    /// It accepts items, counts them and stores them on disk.
+    /// It accepts items, counts them and stores them in its data directory, which it creates if it
+    /// is missing.
     ///
     /// Each setting is a flag, an environment variable or a key of the settings file (with _ for
     /// -), in this order of precedence. On SIGTERM or Ctrl-C the service answers the requests in

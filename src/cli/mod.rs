@@ -15,6 +15,7 @@ mod command;
 mod demo;
 mod error_format;
 mod export;
+mod help;
 mod keys;
 mod listing;
 mod load;
@@ -27,7 +28,6 @@ mod queries;
 mod repartition;
 mod retry;
 mod status;
-mod step;
 mod table;
 mod taking_back;
 mod target;
@@ -95,7 +95,7 @@ pub(crate) fn with_command(mut args: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String> {
-    let parser = sources.layer(CommandLine::command());
+    let parser = help::laid_out(sources.layer(CommandLine::command()));
     let parsed = parser
         .try_get_matches_from(sources.args())
         .and_then(|matches| CommandLine::from_arg_matches(&matches));

@@ -4,12 +4,14 @@
 //! exact is marked, and every difference of a recount is listed.
 
 use std::fmt::Write;
+use std::io::IsTerminal;
 use std::path::Path;
 
 use serde::Serialize;
 use serde_json::json;
 
 use super::print::{print, print_json};
+use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
 use crate::node::{self, NodeError, Recount};
@@ -42,10 +44,15 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
         consistency: args.consistency,
         after: args.after,
     };
-    let counts = PublicClient::new(&args.node.url)?
-        .with_key(&args.key.key)?
-        .counts_and_erased(&request)
-        .await?;
+    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let read = async || client.counts_and_erased(&request).await;
+    // Scripts rely on a failure being one line.
+    let tell = |text: &str| {
+        if std::io::stderr().is_terminal() {
+            warn(text, args.json);
+        }
+    };
+    let counts = retried(args.retry, tell, read).await?;
     let exact = counts.iter().all(|(row, _)| row.exact);
     let is_whole = counts
         .iter()

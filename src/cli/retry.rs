@@ -1,14 +1,13 @@
-//! Retries of the requests of client commands. Batches from files have their own.
+//! The flag for retries, and what a command says about them.
 //!
-//! Invariant: only a request that may succeed later is sent again, and only for a limited time.
+//! Invariant: the client's [`Retries`] alone decides whether and when a request is sent again.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 
 use super::print::{print_error, print_json_error};
-use super::step::{BACKOFF_MIN, longer, retry_after, wait};
-use headcount_client::ClientError;
+use headcount_client::{ClientError, Retries};
 use headcount_units::time;
 
 /// How long a command retries.
@@ -20,47 +19,49 @@ pub struct RetryArgs {
     pub retry_for_s: Duration,
 }
 
-/// The attempts of one request.
+/// The attempts of one request of a command, which tells its user of the first failure.
 pub(super) struct Retry {
-    limit: Duration,
-    backoff: Duration,
-    /// The limit runs from the first failure, so that a request that timed out is retried too.
-    failed_at: Option<Instant>,
+    retries: Retries,
+    /// Until the first failure, the time that it tells.
+    untold: Option<Duration>,
 }
 
 impl Retry {
     pub(super) fn new(args: RetryArgs) -> Self {
         Self {
-            limit: args.retry_for_s,
-            backoff: BACKOFF_MIN,
-            failed_at: None,
+            retries: Retries::new(args.retry_for_s),
+            untold: Some(args.retry_for_s),
         }
     }
 
-    /// Waits until the next attempt is due, or returns `error` if there is none. `tell` gets a
-    /// line about the first failure.
+    /// Waits until the next attempt is due, or returns `error` if there is none.
     pub(super) async fn after(
         &mut self,
         error: ClientError,
         tell: impl FnOnce(&str),
     ) -> Result<(), ClientError> {
-        let is_first = self.failed_at.is_none();
-        let passed = self.failed_at.get_or_insert_with(Instant::now).elapsed();
-        let Some(delay) = delay(&error, self.backoff, self.limit.saturating_sub(passed)) else {
-            return Err(error);
-        };
-        if is_first {
-            tell(&format!("{error}; retrying for up to {:?}", self.limit));
+        let delay = self.retries.after(error.clone())?;
+        if let Some(limit) = self.untold.take() {
+            tell(&format!("{error}; retrying for up to {limit:?}"));
         }
         tokio::time::sleep(delay).await;
-        self.backoff = longer(self.backoff);
         Ok(())
     }
 }
 
-/// The delay before the next attempt, if there is one.
-fn delay(error: &ClientError, backoff: Duration, left: Duration) -> Option<Duration> {
-    (error.is_retryable() && !left.is_zero()).then(|| wait(backoff, retry_after(error), 1.0, left))
+/// Sends a request until it succeeds, or the time for retries is over.
+pub(super) async fn retried<T>(
+    args: RetryArgs,
+    tell: impl Fn(&str),
+    request: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut retry = Retry::new(args);
+    loop {
+        match request().await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => retry.after(error, &tell).await?,
+        }
+    }
 }
 
 /// What to do about an error that does not say it, as the end of its line.

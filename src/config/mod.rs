@@ -211,7 +211,7 @@ pub struct CommonArgs {
 /// Where the data of a service are.
 #[derive(Debug, Args)]
 pub struct DataDirArgs {
-    /// Data directory; created if missing.
+    /// Data directory.
     #[arg(long, env, value_name = "DIRECTORY", default_value = "./headcount-data",
           value_parser = values::directory)]
     pub data_dir: PathBuf,

@@ -9,6 +9,7 @@ mod input;
 mod poster;
 mod report;
 mod source;
+mod step;
 mod summary;
 
 use std::sync::Arc;

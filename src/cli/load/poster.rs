@@ -5,18 +5,15 @@
 //! until it is acknowledged or named as invalid.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
 use indicatif::HumanCount;
 use tokio::sync::watch;
 
 use super::batch::SourceBatch;
 use super::report::SHOWN_ROWS_MAX;
+use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use crate::cli::step::{
-    BACKOFF_MIN, ItemErrors, Step, TOO_LARGE, indexes, longer, retry_after, step, wait,
-};
-use headcount_client::{ClientError, PublicClient};
+use headcount_client::{ClientError, PublicClient, Retries};
 
 /// Posts several batches concurrently.
 pub(super) struct Poster<'a> {
@@ -82,7 +79,7 @@ impl<'a> Poster<'a> {
         part: &SourceBatch,
         in_doubt: &mut bool,
     ) -> Result<Settled, ClientError> {
-        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        let mut retries = Retries::new(self.load.args.retry_for_s);
         while !*self.has_failed.borrow() {
             let error = match self.attempt(part, in_doubt).await {
                 Step::Done { refused, .. } => {
@@ -94,15 +91,10 @@ impl<'a> Poster<'a> {
                 Step::Again(error) => error,
                 Step::Refuse(error) => return Err(error),
             };
-            let left = self.load.args.retry_for_s.saturating_sub(started.elapsed());
-            if left.is_zero() {
-                return Err(error);
-            }
+            let delay = retries.after(error.clone())?;
             self.load.totals.retries.add(1);
             self.load.report.retry(&error);
-            let asked = retry_after(&error);
-            let _ = tokio::time::timeout(wait(backoff, asked, spread(), left), self.failed()).await;
-            backoff = longer(backoff);
+            let _ = tokio::time::timeout(delay, self.failed()).await;
         }
         Ok(Settled::Done)
     }
@@ -174,14 +166,6 @@ enum Settled {
     Leave(ItemErrors),
 }
 
-/// A random factor between 0.5 and 1.5, so that many clients do not retry at the same time.
-fn spread() -> f64 {
-    let mut byte = [0_u8];
-    // If random bytes are unavailable, the factor is 0.5.
-    let _ = getrandom::fill(&mut byte);
-    0.5 + f64::from(byte[0]) / 256.0
-}
-
 fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
     if let ClientError::Refused { detail, .. } | ClientError::Unavailable { detail, .. } =
         &mut error
@@ -224,19 +208,5 @@ fn without_index(detail: &str) -> &str {
     match rest {
         Some((index, rest)) if index.bytes().all(|byte| byte.is_ascii_digit()) => rest,
         _ => detail,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashSet;
-
-    use super::*;
-
-    #[test]
-    fn waits_spread() {
-        let waits: HashSet<u64> = (0..64).map(|_| (spread() * 1e6) as u64).collect();
-        assert!(waits.len() > 8);
-        assert!(waits.iter().all(|wait| (500_000..1_500_000).contains(wait)));
     }
 }

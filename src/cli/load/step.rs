@@ -3,17 +3,9 @@
 //! Invariant: a batch is done only if each of its items was accepted or is reported as rejected.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use headcount_client::{ClientError, PostOutcome};
 
-/// Delay before the first retry of a batch; it doubles with each retry.
-pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// Maximum delay before a retry, unless the response asks for a longer one.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-
-/// Statuses that a smaller body may avoid: too slow, and too large.
-const REQUEST_TIMEOUT: u16 = 408;
 pub(super) const TOO_LARGE: u16 = 413;
 /// Statuses of responses that list faulty items: invalid JSON, and invalid items.
 const NAMING: [u16; 2] = [400, 422];
@@ -48,13 +40,7 @@ pub(super) fn step(
         Err(error) => error,
     };
     match error {
-        ClientError::Unavailable {
-            status: REQUEST_TIMEOUT,
-            ..
-        }
-        | ClientError::Refused {
-            status: TOO_LARGE, ..
-        } if items > 1 => Step::Halve,
+        error if error.asks_for_halves() && items > 1 => Step::Halve,
         ClientError::Refused {
             status: TOO_LARGE,
             detail,
@@ -98,31 +84,6 @@ fn names_items(item_errors: &ItemErrors, items: usize) -> bool {
 /// The indexes of the faulty items, each once.
 pub(super) fn indexes(item_errors: &ItemErrors) -> BTreeSet<usize> {
     item_errors.iter().map(|(index, _)| *index).collect()
-}
-
-/// The delay that a response asks for.
-pub(super) fn retry_after(error: &ClientError) -> Option<Duration> {
-    match error {
-        ClientError::Unavailable { retry_after, .. } => *retry_after,
-        _ => None,
-    }
-}
-
-/// The delay before a retry: `backoff`, or what the response asks for if that is longer, but at
-/// most the time that is `left` for retries. `spread` is 0.5 to 1.5.
-pub(super) fn wait(
-    backoff: Duration,
-    retry_after: Option<Duration>,
-    spread: f64,
-    left: Duration,
-) -> Duration {
-    let wait = backoff.mul_f64(spread);
-    wait.max(retry_after.unwrap_or_default()).min(left)
-}
-
-/// The delay after `backoff`.
-pub(super) fn longer(backoff: Duration) -> Duration {
-    (backoff * 2).min(BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -230,21 +191,5 @@ mod tests {
         ] {
             assert_eq!(word(wrong, 3, true), "refuse");
         }
-    }
-
-    #[test]
-    fn waits_grow_and_obey_the_answer_and_end_in_time() {
-        let ms = Duration::from_millis;
-        let mut waits = vec![BACKOFF_MIN];
-        while waits.len() < 9 {
-            waits.push(longer(waits[waits.len() - 1]));
-        }
-        assert_eq!(waits[1], ms(200));
-        assert_eq!(waits[8], BACKOFF_MAX);
-        let long = ms(300_000);
-        assert_eq!(wait(ms(200), None, 0.5, long), ms(100));
-        assert_eq!(wait(ms(200), Some(ms(7_000)), 1.5, long), ms(7_000));
-        assert_eq!(wait(ms(200), Some(ms(0)), 1.0, long), ms(200));
-        assert_eq!(wait(ms(200), Some(ms(7_000)), 1.0, ms(30)), ms(30));
     }
 }

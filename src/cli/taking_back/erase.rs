@@ -12,11 +12,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::HumanCount;
 use thiserror::Error;
 
-use super::retried;
 use crate::cli::listing::visible;
 use crate::cli::operator::confirm;
 use crate::cli::print::{print, print_error};
-use crate::cli::retry::{RetryArgs, remedy};
+use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{
@@ -131,8 +130,11 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
         None => named(client, args).await?,
     };
     let names = Vec::from_iter(chosen.iter().map(|(name, _)| name.as_str()));
-    let previews = stream::iter(&names)
-        .map(|name| retried(args.retry, async move || client.preview_erasure(name).await));
+    let previews = stream::iter(&names).map(|name| {
+        retried(args.retry, print_error, async move || {
+            client.preview_erasure(name).await
+        })
+    });
     let previews: Vec<_> = previews.buffered(REQUESTS_MAX).try_collect().await?;
     let can_reopen = previews.iter().all(|it| it.can_reopen);
     if args.reopen && !can_reopen {
@@ -161,7 +163,11 @@ async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, C
         tenants: names.iter().cloned().collect(),
         ..CountsRequest::default()
     };
-    let mut counts = match retried(args.retry, async || client.counts(&request).await).await {
+    let mut counts = match retried(args.retry, print_error, async || {
+        client.counts(&request).await
+    })
+    .await
+    {
         Ok(counts) => counts.into_iter(),
         // Erasing needs neither the scope read nor a counter that answers.
         Err(ClientError::Refused { status: 403, .. } | ClientError::Unavailable { .. }) => {
@@ -184,7 +190,8 @@ async fn listed(
     };
     let mut chosen = Vec::new();
     loop {
-        let page = match retried(retry, async || client.tenants(&request).await).await {
+        let page = match retried(retry, print_error, async || client.tenants(&request).await).await
+        {
             Err(error @ ClientError::Refused { status: 403, .. }) => {
                 return Err(EraseError::MayNotList(error));
             }
@@ -250,13 +257,13 @@ async fn carry_out(
     args: &EraseArgs,
 ) -> Result<(), EraseError> {
     let erase = async |name: &str| {
-        let erased = retried(args.retry, async || client.erase(name).await).await;
+        let erased = retried(args.retry, print_error, async || client.erase(name).await).await;
         erased.map_err(|error| EraseError::Erase(name.to_owned(), error))
     };
     in_groups(names, REQUESTS_MAX, "erased", erase).await?;
     // The name is open also if it "was not erased": an attempt without an answer reopened it.
     let reopen = async |name: &str| {
-        let reopened = retried(args.retry, async || client.reopen(name).await).await;
+        let reopened = retried(args.retry, print_error, async || client.reopen(name).await).await;
         reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))
     };
     match args.reopen {

@@ -10,9 +10,8 @@ use clap::Args;
 use indicatif::{HumanCount, ProgressBar};
 use thiserror::Error;
 
-use super::retried;
 use crate::cli::print::{print, print_error};
-use crate::cli::retry::{RetryArgs, remedy};
+use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{ClientError, CounterPurge, PublicClient};
 
@@ -119,7 +118,7 @@ async fn follow(
     progress: &ProgressBar,
 ) -> Result<Vec<CounterPurge>, ClientError> {
     progress.set_message("waiting for the counters to begin");
-    let begun = retried(retry, async || client.begin_purge().await).await?;
+    let begun = retried(retry, print_error, async || client.begin_purge().await).await?;
     let (mut counters, mut pause, mut noticed_at) = (begun.counters, POLL_MIN, None::<Instant>);
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|it| is_purging(it));
@@ -135,7 +134,7 @@ async fn follow(
         progress.tick();
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(2 * pause);
-        let now = retried(retry, async || client.purge_status().await).await?;
+        let now = retried(retry, print_error, async || client.purge_status().await).await?;
         update(&mut counters, &now.counters);
     }
     Ok(counters)

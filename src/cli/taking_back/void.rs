@@ -202,18 +202,15 @@ async fn post_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), V
         ..CountsRequest::default()
     };
     let before = client.counts(&request).await.unwrap_or_default();
-    let mut accepted = 0;
-    for part in ids.chunks(args.batch_items.clamp(1, REQUEST_ITEMS_MAX)) {
-        let items = Vec::from_iter(part.iter().map(|id| json!({"id": id, "tenant": tenant})));
-        let (posted, in_doubt) = post(&client, Target::Voids, &items, retry, args.json).await;
-        posted.map_err(|error| VoidError::Stopped {
-            accepted,
-            ids: ids.len(),
-            in_doubt,
-            error,
-        })?;
-        accepted += part.len();
-    }
+    let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
+    let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
+    let posted = post((&client, Target::Voids), &items, size, retry, args.json).await;
+    posted.map_err(|stop| VoidError::Stopped {
+        accepted: stop.accepted,
+        ids: ids.len(),
+        in_doubt: stop.in_doubt,
+        error: stop.error,
+    })?;
     if before.iter().any(|it| it.exact && it.count == 0) {
         warn(
             &format!("the tenant {tenant:?} had no items: check its name"),

@@ -1,0 +1,97 @@
+//! The layout of `--help`: commands in groups, and examples that can be pasted.
+//!
+//! Invariant: every command is in one group, and no line of an example is wrapped.
+
+use clap::Command;
+use clap::builder::StyledStr;
+
+/// The headings, each with its commands.
+const GROUPS: [(&str, &str); 5] = [
+    ("Run", "serve demo coordinator counter"),
+    (
+        "Count",
+        "add load count usage tenants export void erase purge",
+    ),
+    (
+        "Operate",
+        "status health key backup restore placement repartition cluster bench",
+    ),
+    (
+        "Repair",
+        "verify salvage accept-loss skip-poison remake-queue remove-counter",
+    ),
+    ("Get help", "completions man help"),
+];
+
+const HEAD: &str = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n";
+
+/// Gives the parser of the whole command line its layout.
+pub(super) fn laid_out(parser: Command) -> Command {
+    let bold = parser.get_styles().get_header();
+    let mut body = String::new();
+    for (heading, names) in GROUPS {
+        body += &format!(
+            "{bold}{heading}:{bold:#}\n{}\n",
+            list(&parser, names).ansi()
+        );
+    }
+    body += &format!("{bold}Options:{bold:#}\n{{options}}");
+    with_examples(parser, &body)
+}
+
+/// The commands with these names, as clap would list them.
+fn list(parser: &Command, names: &'static str) -> StyledStr {
+    let commands = names.split(' ').map(|name| {
+        let about = parser.find_subcommand(name).and_then(Command::get_about);
+        let about = about.cloned();
+        Command::new(name).about(about.unwrap_or("Print the help of a command".into()))
+    });
+    let mut group = Command::new("headcount")
+        .subcommands(commands)
+        .disable_help_subcommand(true)
+        .help_template("{subcommands}");
+    group.render_help()
+}
+
+/// Moves the examples of all commands into their templates, which clap does not wrap.
+fn with_examples(command: Command, body: &str) -> Command {
+    let command = command.mut_subcommands(|it| with_examples(it, "{all-args}"));
+    match command.get_after_help().map(ToString::to_string) {
+        Some(examples) => command.help_template(format!("{HEAD}{body}\n\n{examples}")),
+        None => command,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::command::CommandLine;
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let mut parser = CommandLine::command();
+        parser.build();
+        let mut all = Vec::from_iter(parser.get_subcommands().map(Command::get_name));
+        let mut grouped = Vec::from_iter(GROUPS.iter().flat_map(|(_, names)| names.split(' ')));
+        all.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, all);
+    }
+
+    #[test]
+    fn examples_stay_whole_on_a_narrow_terminal() {
+        let mut commands = vec![laid_out(CommandLine::command())];
+        let mut checked = 0;
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            if let Some(examples) = command.get_after_help().map(ToString::to_string) {
+                let help = command.term_width(40).render_long_help().to_string();
+                assert!(help.contains(examples.trim_end()), "{help}");
+                checked += 1;
+            }
+        }
+        assert!(checked > 5);
+    }
+}
