@@ -184,13 +184,13 @@ mod with_partitions {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "the gate has no time for it: by hand"]
+    #[ignore = "long: cargo xtask test --all"]
     async fn stalled_and_cut_links_lose_and_double_nothing() {
         stall_links(Setup::new().divided()).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "the gate has no time for it: by hand"]
+    #[ignore = "long: cargo xtask test --all"]
     async fn swallowed_confirms_and_deliveries_lose_and_double_nothing() {
         swallow_frames(Setup::new().divided()).await;
     }
@@ -201,13 +201,13 @@ mod with_partitions {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "the gate has no time for it: by hand"]
+    #[ignore = "long: cargo xtask test --all"]
     async fn a_killed_and_a_restarted_broker_and_a_memory_alarm_lose_and_double_nothing() {
         disturb_the_broker(Setup::on(Broker::private()).divided()).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "the gate has no time for it: by hand"]
+    #[ignore = "long: cargo xtask test --all"]
     async fn a_broker_of_three_nodes_goes_on_with_two() {
         lose_broker_nodes(Setup::on(Broker::of_three()).divided()).await;
     }

@@ -1,5 +1,5 @@
-//! Infrastructure for the tasks of a node: the clock, and the supervisor of tasks that a node
-//! requires.
+//! Infrastructure for the tasks of a node: the clock, the timers, and the supervisor of tasks that
+//! a node requires.
 //!
 //! Invariant: nothing here depends on what the tasks do.
 
@@ -7,3 +7,4 @@ pub mod clock;
 #[cfg(feature = "test-util")]
 pub mod pause;
 pub mod supervisor;
+pub mod timers;

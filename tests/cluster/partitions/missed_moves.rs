@@ -3,7 +3,6 @@
 //! Invariant: what such a coordinator acknowledges is in every later exact answer.
 
 use std::os::unix::fs::symlink;
-use std::time::Duration;
 
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, items, run};
@@ -128,7 +127,7 @@ async fn a_coordinator_that_was_paused_for_a_whole_move_acknowledges_nothing() {
     let url = format!("{}/items", cluster.coordinator(1).process.url());
     cluster.coordinator(1).process.pause();
     // The pause itself is the fault: a former replica stops waiting after this time.
-    let away = tokio::time::sleep(Duration::from_secs(60));
+    let away = tokio::time::sleep(headcount_runtime::timers::Timers::SHORT.settled_min);
     move_counters(&mut cluster).await;
     cluster.coordinator(0).process.terminate();
     cluster.coordinator(0).process.restart();

@@ -23,7 +23,9 @@ const COUNTERS: [&str; 4] = ["c1", "c2", "c3", "c4"];
 
 /// Four counters with four partitions, each of them on two counters.
 pub(crate) fn setup() -> Setup {
-    Setup::new().counters(&COUNTERS).partitions(4, 2)
+    let mut setup = Setup::new().counters(&COUNTERS).partitions(4, 2);
+    setup.short_timers = true;
+    setup
 }
 
 /// The items of each replica, by its name.
@@ -61,7 +63,7 @@ async fn each_counter_holds_its_share_of_one_tenant() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "128 queues take minutes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
     let names = ["c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8"];
     check_shares(Setup::new().counters(&names).partitions(64, 2), 2_000_000).await;

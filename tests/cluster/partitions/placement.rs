@@ -23,8 +23,7 @@ const AWAITED: [&str; 3] = [
 ];
 
 pub fn setup() -> Setup {
-    let counters = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
-    counters.partitions(PARTITIONS, 2).counters_file()
+    super::setup().counters_file()
 }
 
 /// The command `placement` with these words, and the settings of the cluster as variables.

@@ -1,5 +1,5 @@
 //! Changes of the counters during which something else goes wrong, or that take a detour. Each
-//! waits for replicas to retire, so they run by hand (docs/testing/partitions.md).
+//! waits for replicas to retire, so only `cargo xtask test --all` runs them.
 //!
 //! Invariant: each does what docs/partitions.md tells an operator to do, and nothing else.
 
@@ -41,7 +41,7 @@ async fn leaving(cluster: &mut Cluster) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn every_process_is_killed_in_each_stage_of_a_change() {
     let followers = ["c1", "c2", "c3", "c4", "c5", "coordinator-1"];
     let (mut cluster, mut load, mut held) = adding(setup().followers(&followers)).await;
@@ -54,7 +54,7 @@ async fn every_process_is_killed_in_each_stage_of_a_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_counter_that_joined_and_died_is_taken_back() {
     let (mut cluster, mut load, _) = adding(setup()).await;
     leaving(&mut cluster).await;
@@ -67,7 +67,7 @@ async fn a_counter_that_joined_and_died_is_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_counter_that_dies_during_a_change_is_removed() {
     let (mut cluster, mut load, _) = adding(setup()).await;
     let former = leaving(&mut cluster).await;
@@ -80,7 +80,7 @@ async fn a_counter_that_dies_during_a_change_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_disk_is_lost_during_a_change() {
     let (mut cluster, mut load, mut held) = adding(setup().followers(&FIVE)).await;
     let former = leaving(&mut cluster).await;
@@ -103,7 +103,7 @@ async fn a_disk_is_lost_during_a_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn the_broker_is_replaced_during_a_change() {
     let (mut cluster, load, mut held) = adding(setup().followers(&FIVE)).await;
     leaving(&mut cluster).await;
@@ -123,7 +123,7 @@ async fn the_broker_is_replaced_during_a_change() {
 
 /// From the setting to a file on one coordinator and to none on the other nodes, one by one.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_cluster_goes_over_to_one_file() {
     let mut setup = setup().coordinators(2).followers(&["c5"]);
     setup.counters_file = false;

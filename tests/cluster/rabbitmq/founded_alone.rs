@@ -4,7 +4,7 @@
 //! Invariant: the warning comes before the loss, the command repairs the queue after it, and no
 //! exact answer lacks an acknowledged item.
 //!
-//! Run these tests by hand, like those of [`super::three_nodes`].
+//! Only `cargo xtask test --all` runs these tests, like those of [`super::three_nodes`].
 
 use serde_json::json;
 
@@ -122,7 +122,7 @@ async fn says_what_to_do(cluster: &mut Cluster, who: &str, counter: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn queues_that_are_grown_as_told_survive_the_first_node() {
     let mut cluster = founded_on_one_node().await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
@@ -172,7 +172,7 @@ async fn queues_that_are_grown_as_told_survive_the_first_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn queues_whose_only_node_is_lost_are_made_again_and_nothing_is_exact_before_it_is_accepted()
 {
     let mut cluster = founded_on_one_node().await;
@@ -240,7 +240,7 @@ fn remake(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_queue_of_two_members_that_lost_one_is_made_again() {
     let mut cluster = founded_on_one_node().await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;

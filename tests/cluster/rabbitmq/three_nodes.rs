@@ -4,9 +4,7 @@
 //! Invariant: the invariant of every load, and at the end each counter, while all others are
 //! killed, has everything that was acknowledged.
 //!
-//! These tests take minutes on an idle machine, so run them by hand: `cargo test --test cluster
-//! three_nodes -- --ignored --test-threads=1 --nocapture`. docs/testing/three-nodes.md has the
-//! report.
+//! These tests take minutes, so only `cargo xtask test --all` runs them.
 
 use std::time::{Duration, Instant};
 
@@ -122,19 +120,19 @@ async fn finish(load: Load, cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_paused_node_goes_on_with_old_bindings_when_partitions_are_ignored() {
     joiners_meet_a_node_that_was_paused("ignore").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_paused_node_goes_on_with_old_bindings_until_a_minority_is_paused() {
     joiners_meet_a_node_that_was_paused("pause_minority").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_paused_node_goes_on_with_old_bindings_until_partitions_are_healed() {
     joiners_meet_a_node_that_was_paused("autoheal").await;
 }
@@ -142,7 +140,7 @@ async fn a_paused_node_goes_on_with_old_bindings_until_partitions_are_healed() {
 /// Each node in turn loses its disk, and with one of them the leaders of the queues. The node comes
 /// back under its name with an empty disk.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn a_node_that_lost_its_disk_joins_again() {
     let broker = Broker::of_three_with(nodes("pause_minority"));
     let mut cluster = Cluster::start(Setup::on(broker).coordinators(2)).await;
@@ -166,7 +164,7 @@ async fn a_node_that_lost_its_disk_joins_again() {
 
 /// Prints for how long no post is acknowledged while the node hangs that leads most queues.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement of minutes with three broker nodes: by hand"]
+#[ignore = "long: cargo xtask test --all"]
 async fn writes_resume_while_a_node_hangs() {
     for net_ticktime_s in [60, 20, 10] {
         let broker = Broker::of_three_with(Nodes {

@@ -5,18 +5,11 @@
 //! then checks that they have everything that it has ([`Handover`](headcount_counter::Handover)),
 //! before it ends.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use headcount_log_amqp::{Nodes, Role};
 use headcount_model::CounterName;
-
-/// How long a node may be silent and still counts as heard.
-const SILENT_MAX: Duration = Duration::from_secs(5);
-/// How long the others must have had everything. After half of it, they have renewed their
-/// generations, without which a counter can't be removed.
-const SETTLED_MIN: Duration = Duration::from_secs(60);
+use headcount_runtime::timers::TIMERS;
 
 /// The move of a partition away from a counter.
 pub struct PartitionMove {
@@ -49,14 +42,14 @@ impl PartitionMove {
     /// this every second with the nodes that the former replica hears.
     pub fn is_settled(&mut self, nodes: &Nodes, now: Instant) -> bool {
         let before = self.checked_at.replace(now);
-        if before.is_none_or(|before| now.duration_since(before) > SILENT_MAX) {
+        if before.is_none_or(|before| now.duration_since(before) > TIMERS.silent_max) {
             // Much may have happened meanwhile.
             self.settled_since = None;
         }
         let is_quiet = self.why_needed(nodes, now).is_none();
         self.settled_since = is_quiet.then(|| self.settled_since.unwrap_or(now));
         self.settled_since
-            .is_some_and(|since| now.duration_since(since) >= SETTLED_MIN)
+            .is_some_and(|since| now.duration_since(since) >= TIMERS.settled_min)
     }
 
     /// Begins the minute again, because the former replica is needed for another reason.
@@ -69,7 +62,7 @@ impl PartitionMove {
     #[must_use]
     pub fn why_needed(&self, nodes: &Nodes, now: Instant) -> Option<String> {
         let heard = nodes.values();
-        let heard = heard.filter(|node| now.duration_since(node.seen_at) <= SILENT_MAX);
+        let heard = heard.filter(|node| now.duration_since(node.seen_at) <= TIMERS.silent_max);
         let heard: Vec<_> = heard.map(|node| &node.announcement).collect();
         let is_complete = |name: &&CounterName| is_heard_complete(nodes, name, now);
         if let Some(name) = self.successors.iter().find(|name| !is_complete(name)) {
@@ -99,7 +92,7 @@ pub(super) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant)
     nodes.values().any(|sighting| {
         let node = &sighting.announcement;
         let is_it = node.role == Role::Counter && node.name == name.as_str();
-        let is_heard = now.duration_since(sighting.seen_at) <= SILENT_MAX && !node.is_unmet;
+        let is_heard = now.duration_since(sighting.seen_at) <= TIMERS.silent_max && !node.is_unmet;
         is_it && is_heard && node.complete && node.started == Some(true)
     })
 }
@@ -107,6 +100,7 @@ pub(super) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant)
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use super::*;
     use headcount_log_amqp::{Announcement, Sighting};

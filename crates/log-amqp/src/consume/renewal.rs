@@ -18,10 +18,8 @@ use crate::identity::generation::{Author, GenerationMessage};
 use crate::identity::generation_queue::{NO_QUEUE, draw, inspect, keep_only, publish};
 use headcount_log::{Delivered, StoreStatus};
 use headcount_model::{CounterName, Generation, KeptGeneration};
+use headcount_runtime::timers::TIMERS;
 
-/// The interval of renewals. An older copy of the broker or of the data directory is detected if it
-/// is older than this.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause after a failed renewal.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The longest time that the first delivery of an incarnation waits for the first renewal, which
@@ -124,7 +122,7 @@ impl Renewals {
     fn note(&mut self, renewed: Result<(), RenewalError>) -> bool {
         let counter = &self.counter;
         self.pause = match &renewed {
-            Ok(()) => RENEWAL_INTERVAL,
+            Ok(()) => TIMERS.renewal_interval,
             Err(_) => RETRY_PAUSE,
         };
         match renewed {

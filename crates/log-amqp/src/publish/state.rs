@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use lapin::Connection;
 use parking_lot::Mutex;
@@ -15,11 +14,8 @@ use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::Nodes;
 use headcount_log::{Agreement, AppendError};
 use headcount_model::{Batch, CounterName, Partition};
+use headcount_runtime::timers::TIMERS;
 use headcount_telemetry as telemetry;
-
-/// How long a coordinator may be out of touch with the broker while no partition moves away: a
-/// former counter waits for a minute in which it hears no coordinator with earlier settings.
-const AWAY_MAX: Duration = Duration::from_secs(55);
 
 /// The role of the node that appends.
 #[derive(Clone)]
@@ -141,7 +137,9 @@ impl Publishing {
 
     /// Whether a partition may have moved away from the counters of this node since `attended_at`.
     pub(super) fn was_away(&self, attended_at: Instant) -> bool {
-        self.is_coordinator && self.options.layout.is_some() && attended_at.elapsed() > AWAY_MAX
+        self.is_coordinator
+            && self.options.layout.is_some()
+            && attended_at.elapsed() > TIMERS.away_max
     }
 
     /// Waits until a coordinator that was away has checked its settings.

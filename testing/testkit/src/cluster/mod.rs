@@ -206,6 +206,9 @@ impl Cluster {
         command
             .env("RUST_BACKTRACE", "1")
             .args([role, "--log", "info"]);
+        if self.setup.short_timers {
+            command.env(headcount_runtime::timers::SHORT_VARIABLE, "1");
+        }
         if self.setup.address_files {
             let urls: Vec<String> = self.urls_by(links).collect();
             let file = self

@@ -34,6 +34,8 @@ pub struct Setup {
     pub division: Vec<String>,
     /// The program of another release, with which all nodes start.
     pub program: Option<PathBuf>,
+    /// Whether a move settles in a third of the usual time.
+    pub short_timers: bool,
 }
 
 impl Default for Setup {
@@ -64,6 +66,7 @@ impl Setup {
             followers: Vec::new(),
             division: Vec::new(),
             program: None,
+            short_timers: false,
         }
     }
 
