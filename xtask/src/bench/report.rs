@@ -4,7 +4,7 @@
 //! its rounds. A goal that was not measured is left out.
 
 use super::plan::{Goal, Plan};
-use super::results::{Results, Summary, difference, ratio, summary};
+use super::results::{Results, difference, ratio, summary};
 
 /// The complete report.
 pub fn markdown(plan: &Plan, results: &Results) -> String {
@@ -78,18 +78,10 @@ fn goal_line(goal: &Goal, results: &Results) -> Option<String> {
         true => "yes",
         false => "**no**",
     };
-    let (row, what, measured) = (goal.row, &goal.what, spread(measured, number));
+    let (row, what, measured) = (goal.row, &goal.what, measured.written(number, number));
     Some(format!(
         "| {row} | {what} | {bound} | {measured} | {met} |\n"
     ))
-}
-
-fn spread(summary: Summary, write: impl Fn(f64) -> String) -> String {
-    let Summary { median, min, max } = summary;
-    match min < max {
-        true => format!("{} ({}–{})", write(median), write(min), write(max)),
-        false => write(median),
-    }
 }
 
 /// A number with its unit.
@@ -186,7 +178,7 @@ fn table(results: &Results, keys: &[&str]) -> Option<String> {
                 Some("bytes") => grouped(value / 1e6),
                 _ => grouped(value),
             };
-            let written = cell(key, fields).map(|summary| spread(summary, write));
+            let written = cell(key, fields).map(|summary| summary.written(write, write));
             text += &format!(" {} |", written.unwrap_or_default());
         }
         text += "\n";

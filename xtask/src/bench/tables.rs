@@ -4,7 +4,7 @@
 //! peer wherever it is ahead by more than the noise.
 
 use super::plan::{Line, Plan, Table};
-use super::results::{Results, Series, Summary, ratio, summary};
+use super::results::{Results, Summary, summary};
 
 /// The pages that have tables.
 pub const PAGES: [&str; 2] = ["README.md", "docs/performance/README.md"];
@@ -75,11 +75,10 @@ pub fn markdown(table: &Table, results: &Results) -> String {
 fn cell(of: &str, found: Summary, spread: bool) -> String {
     let (scale, unit) = unit(of, found.median);
     let number = |value: f64| digits(value / scale);
-    let median = format!("{}{unit}", number(found.median));
-    let (min, max) = (number(found.min), number(found.max));
-    match spread && min != max {
-        true => format!("{median} ({min}–{max})"),
-        false => median,
+    let with_unit = |value| format!("{}{unit}", number(value));
+    match spread {
+        true => found.written(with_unit, number),
+        false => with_unit(found.median),
     }
 }
 
@@ -124,13 +123,10 @@ fn ahead(table: &Table, line: &Line, results: &Results) -> String {
     };
     let of = line.of(key);
     let own = results.series(&of);
-    let lead = |peer: &Series| match is_rate(&of) {
-        true => ratio(&own, peer),
-        false => ratio(peer, &own),
-    };
+    // Of the medians that the table shows, so that a reader can check it.
     let leads = peers.iter().filter_map(|(peer, key)| {
-        let lead = summary(&lead(&results.series(&line.of(key))))?;
-        Some((lead.median, peer))
+        let lead = summary(&own)?.median / summary(&results.series(&line.of(key)))?.median;
+        Some((if is_rate(&of) { lead } else { 1.0 / lead }, peer))
     });
     match leads.min_by(|a, b| a.0.total_cmp(&b.0)) {
         None => String::new(),
