@@ -36,11 +36,24 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The oldest Ubuntu, because the program needs the C library that it was built with.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm, macos-15-intel, macos-15]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15-intel, macos-15]
     runs-on: ${{ matrix.runner }}
+    # The program needs the C library that it was built with, so an old system builds it: glibc 2.35. The test of the
+    # .deb mounts file systems.
+    container:
+      image: ${{ startsWith(matrix.runner, 'ubuntu') && 'ubuntu:22.04' || '' }}
+      options: --init --privileged
     timeout-minutes: 90
     steps:
+      - name: Install what the container lacks
+        if: runner.os == 'Linux'
+        run: |
+          apt-get update
+          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
+            build-essential ca-certificates curl git python3 python3-venv
+          curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --default-toolchain none
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+          git config --global --add safe.directory '*'
       - uses: actions/checkout@v5
         with:
           # The test of the packages installs the Python client from this clone.
@@ -50,6 +63,7 @@ jobs:
         with:
           node-version: 22
       - uses: actions/setup-python@v6
+        if: runner.os == 'macOS'
         with:
           python-version: "3.12"
       - name: Check that the tag is the version
