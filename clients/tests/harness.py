@@ -15,7 +15,7 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qs, parse_qsl, urlsplit
 
 import httpx
 
@@ -85,6 +85,7 @@ class Proxy(ThreadingHTTPServer):
     def __init__(self, service):
         super().__init__(("127.0.0.1", 0), Handler)
         self.service, self.faults, self.seen = service, [], []
+        self.headers = ["Authorization", "Content-Type", "Headcount-After"]
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
@@ -103,9 +104,10 @@ class Handler(BaseHTTPRequestHandler):
         query = dict(parse_qsl(urlsplit(self.path).query))
         seen = SimpleNamespace(body=body, query=query, at=time.monotonic(), peer=self.client_address, response=None)
         seen.path = urlsplit(self.path).path
+        seen.tokens = parse_qs(urlsplit(self.path).query).get("after", [])
         fault = proxy.faults.pop(0) if proxy.faults else lambda forward: forward()
         proxy.seen.append(seen)
-        headers = {name: self.headers[name] for name in ("Authorization", "Content-Type") if name in self.headers}
+        headers = {name: self.headers[name] for name in proxy.headers if name in self.headers}
         with contextlib.suppress(httpx.TransportError):
             seen.response = fault(
                 lambda: proxy.service.http.request(self.command, self.path, content=body, headers=headers)

@@ -127,6 +127,13 @@ def test_413_splits_down_to_the_item_that_is_too_large(client, proxy, service):
     assert client("count", "a") == 102
 
 
+def test_408_halves_a_batch_and_repeats_a_single_item(client, proxy):
+    proxy.faults = [answer(408)] * 3
+    client("fill", "a", 4)
+    assert client("count", "a") == 4
+    assert [len(seen.body.splitlines()) for seen in proxy.seen[:4]] == [4, 2, 1, 1]
+
+
 def test_long_items_make_smaller_batches(client, proxy):
     client("fill", "a" * 256, 4000)
     assert client("count", "a" * 256) == 4000
@@ -141,8 +148,8 @@ def test_kill_9_loses_nothing(client, proxy, service):
     service.start()
     assert client.result() is None
     assert client("count", "a") == 1000
-    # No token covers the posts of both runs.
-    assert proxy.seen[-1].query["consistency"] == "strong"
+    # One token for each run of the service.
+    assert len(proxy.seen[-1].tokens) == 2 and "consistency" not in proxy.seen[-1].query
 
 
 def test_failover_carries_the_token(client, proxy, second):
@@ -168,13 +175,35 @@ def test_a_coordinator_that_hangs_is_left(client, proxy, second):
     release.set()
 
 
-def test_a_token_that_lacks_partitions_is_not_enough(client, proxy, service):
+def test_tokens_are_merged_over_partitions(client, proxy, service):
     service.data += "-partitioned"
     service.start("--partitions", "2")
-    client("fill", "a", 100)
-    assert client("count", "a") == 100 and "consistency" not in proxy.seen[-1].query
-    client("add", "a", "1")
-    assert client("count", "a") == 101 and proxy.seen[-1].query["consistency"] == "strong"
+    client.open(proxy, batch_size=1)
+    client("fill", "a", 120)
+    assert client("count", "a") == 120 and "consistency" not in proxy.seen[-1].query
+    last = proxy.seen[-2].response.json()
+    assert proxy.seen[-1].tokens == last["after"] and len(last["after"][0]) > len(last["token"])
+
+
+def test_an_earlier_release_gets_strong_reads(client, proxy):
+    proxy.headers.remove("Headcount-After")
+    client.open(proxy, batch_size=1)
+    client("fill", "a", 2)
+    client("flush")
+    # A read that is wrong in itself changes nothing.
+    assert client("counts", [""]) == {"status": 400}
+    proxy.faults = [answer(400, json={"detail": "after must not be repeated."})]
+    assert [client("count", "a") for _ in range(2)] == [2, 2]
+    asked = [(len(seen.tokens), seen.query.get("consistency")) for seen in proxy.seen[-3:]]
+    assert asked == [(2, None), (1, "strong"), (1, "strong")]
+
+
+def test_tokens_that_are_not_merged_do_not_pile_up(client, proxy):
+    proxy.headers.remove("Headcount-After")
+    client.open(proxy, batch_size=1)
+    client("fill", "a", 120)
+    assert client("count", "a") == 120
+    assert proxy.seen[-1].query == {"after": proxy.seen[-2].response.json()["token"], "consistency": "strong"}
 
 
 def test_invalid_items_come_back_alone(client):
@@ -257,7 +286,8 @@ def test_a_token_that_a_void_overtakes_is_not_enough(client, proxy):
     until(committed.is_set)
     assert client("void", "a", "1") is None
     release.set()
-    assert client("count", "a") == 0 and proxy.seen[-1].query["consistency"] == "strong"
+    assert client("count", "a") == 0
+    assert set(proxy.seen[-1].tokens) == {seen.response.json()["token"] for seen in proxy.seen[:2]}
 
 
 def test_erase_and_reopen_come_after_what_is_queued(client, proxy):

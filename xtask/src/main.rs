@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask test` runs every check that a change must pass.
+//! Development tasks: `cargo xtask test` and `check` run everything that a change must pass.
 //!
 //! Invariant: the exit status is 0 only if the task did everything that it was asked to do.
 
@@ -41,8 +41,10 @@ const SCALE_LIMIT: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
-    /// Run every check, cheapest first; stop at the first failure
+    /// Build once, and run the main tests; stop at the first failure
     Test(stages::Options),
+    /// Run the rest of CI: lints, clients, browser, more clusters, RabbitMQ 4 and the simulator
+    Check(stages::How),
     /// Run RabbitMQ, a coordinator and three counters as plain processes, until Ctrl-C
     Cluster(cluster::Options),
     /// Build the archive, the wheel, the .deb and the clients' packages into target/packages
@@ -84,7 +86,8 @@ enum Task {
 fn main() -> ExitCode {
     let task = Task::parse();
     let outcome = Workspace::find().and_then(|workspace| match task {
-        Task::Test(options) => stages::run(&workspace, &options),
+        Task::Test(options) => stages::test(&workspace, &options),
+        Task::Check(how) => stages::check(&workspace, &how),
         Task::Cluster(options) => cluster::run(&workspace, &options),
         Task::Dist(options) => dist::run(&workspace, &options),
         Task::Instructions { install, renew } => {

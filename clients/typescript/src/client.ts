@@ -4,6 +4,7 @@ import { deliver } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { Queue } from "./queue.js";
 import { route } from "./routes.js";
+import type { Written } from "./session.js";
 import { Transport } from "./transport.js";
 import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } from "./types.js";
 
@@ -16,10 +17,9 @@ const PURGE_TIMEOUT_MS = 3_600_000;
 
 type Answer<T> = T & { exact: boolean };
 
-interface Change {
+interface Change extends Written {
   erased?: boolean;
   reopened?: boolean;
-  token?: string;
 }
 
 /**
@@ -90,7 +90,6 @@ export class Client {
   async erase(tenant: string): Promise<void> {
     const { erased, token } = await this.#change("DELETE", tenant);
     if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200 });
-    this.#transport.session.record(token);
   }
 
   /**
@@ -165,12 +164,28 @@ export class Client {
   async #read<T>(path: string, query = new URLSearchParams()): Promise<Answer<T>> {
     this.#checkOpen();
     await this.flush();
-    const { session, coordinators } = this.#transport;
-    if (session.token) query.set("after", session.token);
-    if (session.needsStrong || this.#strong) query.set("consistency", "strong");
+    const { session } = this.#transport;
+    const { tokens, needsStrong } = session;
+    try {
+      return await this.#ask(path, query, tokens, needsStrong || this.#strong);
+    } catch (error) {
+      // An earlier release takes only one token.
+      if (!(error instanceof RequestError && error.status === 400 && tokens.length > 1)) throw error;
+      const answer = await this.#ask<T>(path, query, tokens.slice(-1), true);
+      session.fallBack();
+      return answer;
+    }
+  }
+
+  /** Asks one coordinator after another until an answer is exact. */
+  async #ask<T>(path: string, given: URLSearchParams, tokens: readonly string[], strong: boolean): Promise<Answer<T>> {
+    const { coordinators } = this.#transport;
+    const query = new URLSearchParams(given);
+    for (const token of tokens) query.append("after", token);
+    if (strong) query.set("consistency", "strong");
     const extraTimeMs = query.has("from") ? SCAN_TIMEOUT_MS : 0;
     for (let asked = 1; ; asked++) {
-      const answer = await this.#transport.request("GET", `${path}?${query.toString()}`, undefined, extraTimeMs);
+      const answer = await this.#transport.request("GET", `${path}?${query.toString()}`, { extraTimeMs });
       if (!("exact" in answer)) throw new RequestError("the response is not from Headcount", { status: 200 });
       if (answer.exact || asked === coordinators.length) return answer as Answer<T>;
       this.#transport.demote(0);
@@ -182,7 +197,10 @@ export class Client {
     const target = query.has("tenant") ? `${path}?${query.toString()}` : path;
     this.#checkOpen();
     await this.#queue.drain();
-    return this.#transport.request(method, target, undefined, extraTimeMs);
+    const held = this.#transport.session.held();
+    const change: Change = await this.#transport.request(method, target, { held, extraTimeMs });
+    this.#transport.session.record(held, change);
+    return change;
   }
 
   #checkOpen(): void {

@@ -1,13 +1,13 @@
 import { RequestError, type Failure } from "./errors.js";
+import type { Written } from "./session.js";
 import type { Transport } from "./transport.js";
 import type { Item } from "./types.js";
 
 /** For ASCII, the default limit of nginx. */
 const BODY_CHARS_MAX = 1024 * 1024;
 
-interface Receipt {
+interface Receipt extends Written {
   accepted?: number;
-  token?: string;
   errors?: { index: number; detail: string }[];
 }
 
@@ -23,12 +23,12 @@ export async function deliver(transport: Transport, items: Item[], size: number,
       } catch (cause) {
         const error = cause instanceof RequestError ? cause : new RequestError(String(cause), { cause });
         const fail = (item: Item) => ({ item, error });
-        // The other items have waited as long as those that were retried.
-        if (error.retryable) return failures.flat().concat([group.slice(done), ...groups].flat().map(fail));
-        if (error.status === 413 && batch.length > 1) {
+        if ((error.status === 408 || error.status === 413) && batch.length > 1) {
           size = Math.floor(batch.length / 2);
           continue;
         }
+        // The other items have waited as long as those that were retried.
+        if (error.retryable) return failures.flat().concat([group.slice(done), ...groups].flat().map(fail));
         const half = new Set([...new Set(batch.map((item) => item.tenant))].filter((_, index) => index % 2));
         if (error.status === 403 && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
         else failures.push(batch.map(fail));
@@ -57,8 +57,11 @@ async function post(transport: Transport, batch: Item[], asVoids: boolean): Prom
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const path = asVoids ? "/voids" : batch[0]?.time === undefined ? "/items" : "/events";
-  const { accepted, token, errors = [] }: Receipt = await transport.request("POST", `${path}?partial=true`, body);
-  if (token) transport.session.record(token);
+  const held = transport.session.held();
+  const extras = { body, held, hasHalves: batch.length > 1 };
+  const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, extras);
+  transport.session.record(held, receipt);
+  const { accepted, errors = [] } = receipt;
   const invalid = [...new Map(errors.map((it) => [it.index, it.detail]))].flatMap(([index, detail]) => {
     const item = batch[index];
     return item ? [{ item, error: new RequestError(detail, { status: 422 }) }] : [];

@@ -14,6 +14,15 @@ interface Coordinator {
   error?: RequestError;
 }
 
+interface Extras {
+  body?: string;
+  /** The tokens to merge with that of a write. */
+  held?: readonly string[];
+  /** Whether a 408 is thrown, instead of sending the same bytes again. */
+  hasHalves?: boolean;
+  extraTimeMs?: number;
+}
+
 type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
 
 /** Retries a request, at one coordinator after another. */
@@ -41,8 +50,11 @@ export class Transport {
     this.#fetch = options.fetch;
   }
 
-  async request(method: string, path: string, body?: string, extraTimeMs = 0): Promise<object> {
-    const headers = body ? { ...this.#headers, "Content-Type": "application/x-ndjson" } : this.#headers;
+  async request(method: string, path: string, extras: Extras = {}): Promise<object> {
+    const { body, held = [], hasHalves = false, extraTimeMs = 0 } = extras;
+    const headers = { ...this.#headers };
+    if (body) headers["Content-Type"] = "application/x-ndjson";
+    if (held.length > 0) headers["Headcount-After"] = held.join();
     const deadline = performance.now() + this.#retryForMs;
     for (let attempts = 0; ; attempts++) {
       const now = performance.now();
@@ -56,7 +68,7 @@ export class Transport {
       const outcome = await this.#attempt(node.url + path, { method, headers, body }, this.#timeoutMs + extraTimeMs);
       if ("answer" in outcome) return outcome.answer;
       const { error, retryAfterMs } = outcome;
-      if (!error.retryable) throw explain(path, error);
+      if (!error.retryable || (hasHalves && error.status === 408)) throw explain(path, error);
       const backoff = Math.min(BACKOFF_MIN_MS * 2 ** attempts, BACKOFF_MAX_MS) * (0.5 + Math.random() / 2);
       const pause = { error, readyAt: performance.now() + Math.max(backoff, retryAfterMs) };
       // A rate limit is meant for the key, so failing over would evade it.

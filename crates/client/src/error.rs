@@ -86,6 +86,16 @@ impl ClientError {
         matches!(self, Self::NoAnswer(_) | Self::Unavailable { .. })
     }
 
+    /// Whether a post was too large (413) or too slow (408). If it has several items, they are then
+    /// posted in two halves instead of again.
+    #[must_use]
+    pub fn asks_for_halves(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused { status: 413, .. } | Self::Unavailable { status: 408, .. }
+        )
+    }
+
     /// Whether a read of usage was refused because it has too many events.
     #[must_use]
     pub fn is_scan_too_large(&self) -> bool {

@@ -8,6 +8,7 @@ mod error;
 mod node_url;
 mod post;
 mod public;
+mod retries;
 mod route;
 mod taking_back;
 mod tenants;
@@ -22,6 +23,7 @@ pub use post::{FailedPost, PostOutcome};
 pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
 };
+pub use retries::Retries;
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};
 pub use usage::{Bucket, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};

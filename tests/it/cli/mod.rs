@@ -49,8 +49,44 @@ async fn count_prints_a_line_a_tenant() {
 }
 
 #[test]
+fn count_is_retried_as_the_other_commands_are() {
+    let counts = json!({"counts": [{"tenant": "a", "count": 7}], "exact": true}).to_string();
+    let flaky = load::server(move |_, before| match before {
+        0 => load::answer("503 Service Unavailable", "", ""),
+        1 => load::answer("408 Request Timeout", "", ""),
+        _ => load::answer("200 OK", "", &counts),
+    });
+    let once = run(&["count", "--url", &flaky.url, "--retry-for-s=0", "a"]);
+    assert_eq!(once.status.code(), Some(1));
+    assert_eq!(run(&["count", "--url", &flaky.url, "a"]).stdout, "a\t7\n");
+}
+
+#[test]
+fn add_and_void_halve_what_is_too_slow_or_too_large() {
+    for command in ["add", "void"] {
+        let strict = load::server(|(_, body), _| match body.lines().count() {
+            4 => load::answer("408 Request Timeout", "", ""),
+            2 => load::answer("413 Content Too Large", "", ""),
+            _ => load::answer("200 OK", "", r#"{"accepted":1}"#),
+        });
+        let ran = run(&[command, "--url", &strict.url, "t", "1", "2", "3", "4"]);
+        assert!(ran.stdout.starts_with("4 "), "{}", ran.stderr);
+        let requests = strict.requests.lock();
+        let posts = requests.iter().filter(|(line, _)| line.starts_with("POST"));
+        let sizes = Vec::from_iter(posts.map(|(_, body)| body.lines().count()));
+        assert_eq!(sizes, [4, 2, 1, 1, 1, 1]);
+    }
+}
+
+#[test]
 fn a_coordinator_that_is_not_there_is_said_in_one_line() {
-    let gone = run(&["count", "--url", "http://127.0.0.1:1", "a"]);
+    let gone = run(&[
+        "count",
+        "--url",
+        "http://127.0.0.1:1",
+        "--retry-for-s=1",
+        "a",
+    ]);
     assert_eq!(gone.status.code(), Some(1));
     assert!(
         gone.stderr.starts_with("headcount: no response: "),

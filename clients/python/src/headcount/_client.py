@@ -63,7 +63,7 @@ class _Base:
 
     def _request(self, read: _reads.Read[T]) -> Json:
         self._queue.check_open()
-        params = {**read.params, "consistency": self._consistency, **self._transport.session.params}
+        params = {**read.params, "consistency": self._consistency, **self._transport.session.params()}
         return {
             "params": {name: value for name, value in params.items() if value is not None},
             "timeout": self._transport.timeout + (SCAN_TIMEOUT_S if "from" in params else 0),
@@ -78,10 +78,18 @@ class _Base:
         self._queue.check_open()
         return _reads.route("/tenants/{tenant}" + action, "/tenant" + action, tenant=tenant)
 
-    def _accept_erasure(self, answer: Json) -> None:
+    def _accept_erasure(self, headers: dict[str, str], answer: Json) -> None:
         if answer.get("erased") is not True or not answer.get("token"):
             raise RequestError("the response is not from Headcount", 200)
-        self._transport.session.record(answer["token"])
+        self._transport.session.record(headers, answer)
+
+
+def _with_one_token(request: Json, error: RequestError) -> Json:
+    """Return a refused read as an earlier release takes it, or raise if it was refused for another reason."""
+    tokens = request["params"]["after"]
+    if error.status != 400 or len(tokens) < 2:
+        raise error
+    return {**request, "params": {**request["params"], "after": tokens[-1], "consistency": "strong"}}
 
 
 def _reopened(answer: Json) -> bool:
@@ -154,7 +162,8 @@ class Client(_Base):
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
         path, names = self._tenant_route(tenant)
         self._queue.drain()
-        self._accept_erasure(self._transport.request("DELETE", path, params=names))
+        headers = self._transport.session.headers()
+        self._accept_erasure(headers, self._transport.request("DELETE", path, params=names, headers=headers))
 
     def reopen(self, tenant: str) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
@@ -217,7 +226,12 @@ class Client(_Base):
     def _read(self, read: _reads.Read[T]) -> T:
         self.flush()
         for _ in self._transport.urls:
-            answer = self._transport.request("GET", read.path, **self._request(read))
+            request = self._request(read)
+            try:
+                answer = self._transport.request("GET", read.path, **request)
+            except RequestError as error:
+                answer = self._transport.request("GET", read.path, **_with_one_token(request, error))
+                self._transport.session.fall_back()
             if answer.get("exact"):
                 break
             self._transport.prefer_next()
@@ -265,7 +279,8 @@ class AsyncClient(_Base):
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
         path, names = self._tenant_route(tenant)
         await self._queue.adrain()
-        self._accept_erasure(await self._transport.arequest("DELETE", path, params=names))
+        headers = self._transport.session.headers()
+        self._accept_erasure(headers, await self._transport.arequest("DELETE", path, params=names, headers=headers))
 
     async def reopen(self, tenant: str) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
@@ -329,7 +344,12 @@ class AsyncClient(_Base):
     async def _read(self, read: _reads.Read[T]) -> T:
         await self.flush()
         for _ in self._transport.urls:
-            answer = await self._transport.arequest("GET", read.path, **self._request(read))
+            request = self._request(read)
+            try:
+                answer = await self._transport.arequest("GET", read.path, **request)
+            except RequestError as error:
+                answer = await self._transport.arequest("GET", read.path, **_with_one_token(request, error))
+                self._transport.session.fall_back()
             if answer.get("exact"):
                 break
             self._transport.prefer_next()

@@ -26,12 +26,12 @@ def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = Fa
             try:
                 failures += _post(transport, batch, void)
             except RequestError as error:
+                if error.status in (408, 413) and len(batch) > 1:
+                    size = len(batch) // 2
+                    continue
                 if error.retryable:
                     # The other items have waited as long as those that were retried.
                     return failures + fail([row for rest in (group[done:], *groups) for row in rest], error)
-                if error.status == 413 and len(batch) > 1:
-                    size = len(batch) // 2
-                    continue
                 if error.status == 403 and (half := set(sorted({row[0] for row in batch})[1::2])):
                     groups += [[row for row in batch if row[0] in half], [row for row in batch if row[0] not in half]]
                 else:
@@ -55,9 +55,10 @@ def _post(transport: Transport, batch: list[Row], void: bool) -> list[Failure]:
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
     path = ("/voids" if void else "/events" if batch[0][2] else "/items") + "?partial=true"
-    receipt = transport.request("POST", path, content=body, headers={"Content-Type": "application/x-ndjson"})
-    if token := receipt.get("token"):
-        transport.session.record(token)
+    headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
+    receipt = transport.request("POST", path, has_halves=len(batch) > 1, content=body, headers=headers)
+    if receipt.get("token"):
+        transport.session.record(headers, receipt)
     invalid = {error["index"]: error["detail"] for error in receipt.get("errors", ())}
     if receipt.get("accepted") != len(batch) - len(invalid):
         raise RequestError("the response does not account for every item; check the URL", 200)

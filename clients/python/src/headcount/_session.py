@@ -1,50 +1,48 @@
-"""What a read must ask for to include all posts of a client."""
+"""What a read must ask for to include all writes of a client."""
 
 from __future__ import annotations
 
 import threading
-from base64 import urlsafe_b64decode
+from typing import Any
 
-VERSION = b"\x01"
-HEADER_BYTES = 17
-ENTRY_BYTES = 10
-CHECKSUM_BYTES = 4
+# The length of all tokens with their commas. Proxies limit headers and URLs to about 8 KiB.
+TOKENS_CHARS_MAX = 4000
 
 
 class Session:
-    """A token names one run (epoch) of one coordinator and the partitions of its post, and a read takes one token.
-
-    So reads are strong whenever the latest token does not cover all earlier ones.
-    """
+    """Tokens are opaque. One is dropped only once the service has merged it into another, or reads are strong."""
 
     def __init__(self) -> None:
-        self.params: dict[str, str] = {}
-        self._epoch: bytes | None = None
-        self._has_other_epochs = False
-        # The highest sequence of each partition.
-        self._sequences: dict[bytes, int] = {}
+        # The latest is last.
+        self._tokens: list[str] = []
+        self._needs_strong = False
         self.reset_lock()
 
     def reset_lock(self) -> None:
         """After a fork, a thread of the parent may hold the old one."""
         self._lock = threading.RLock()
 
-    def record(self, token: str) -> None:
-        """Take the token of a write. Those of concurrent writes may come in any order."""
-        try:
-            data = urlsafe_b64decode(token + "==")
-        except ValueError:
-            data = b""
-        epoch = data[:HEADER_BYTES] if data.startswith(VERSION) else None
-        sequences = {
-            data[at : at + 2]: int.from_bytes(data[at + 2 : at + ENTRY_BYTES], "little")
-            for at in range(HEADER_BYTES, len(data) - CHECKSUM_BYTES, ENTRY_BYTES)
-        }
+    def params(self) -> dict[str, Any]:
+        """Return the parameters of a read."""
         with self._lock:
-            if self.params and (epoch is None or epoch != self._epoch):
-                self._has_other_epochs = True
-            self._epoch = epoch
-            for partition, sequence in sequences.items():
-                self._sequences[partition] = max(sequence, self._sequences.get(partition, 0))
-            covers = not self._has_other_epochs and sequences == self._sequences
-            self.params = {"after": token} if covers else {"after": token, "consistency": "strong"}
+            return {"after": self._tokens, "consistency": "strong"} if self._needs_strong else {"after": self._tokens}
+
+    def headers(self) -> dict[str, str]:
+        """Return the headers with which a write asks to have the tokens merged with its own."""
+        with self._lock:
+            return {"Headcount-After": ",".join(self._tokens)} if self._tokens and not self._needs_strong else {}
+
+    def record(self, headers: dict[str, str], answer: dict[str, Any]) -> None:
+        """Take the answer to a write with these headers. Those to concurrent writes may come in any order."""
+        fresh = answer.get("after") or [answer["token"]]
+        replaced = headers.get("Headcount-After", "").split(",") if answer.get("after") else []
+        with self._lock:
+            self._tokens = [token for token in self._tokens if token not in replaced and token not in fresh] + fresh
+            if self._needs_strong or len(",".join(self._tokens)) > TOKENS_CHARS_MAX:
+                self.fall_back()
+
+    def fall_back(self) -> None:
+        """Go over to strong reads with the latest token."""
+        with self._lock:
+            self._needs_strong = True
+            self._tokens = self._tokens[-1:]

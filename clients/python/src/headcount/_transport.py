@@ -51,7 +51,8 @@ class Transport:
         # The first pool and this codec import modules. If the thread did that during a fork, the child would hang.
         codecs.lookup("idna")
 
-    def request(self, method: str, path: str, **request: Any) -> Json:
+    def request(self, method: str, path: str, *, has_halves: bool = False, **request: Any) -> Json:
+        """With `has_halves`, raise a 408 instead of sending the same bytes again."""
         pid = os.getpid()
         http = self._pools.get(pid) or self._pools.setdefault(pid, httpx.Client(**self._settings))
         attempts = self._attempts()
@@ -64,7 +65,7 @@ class Transport:
                 outcome = http.request(method, self.urls[node] + path, **request)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if answer := self._judge(node, backoff, path, outcome):
+            if answer := self._judge(node, backoff, path, outcome, has_halves):
                 return answer
 
     async def arequest(self, method: str, path: str, **request: Any) -> Json:
@@ -111,7 +112,9 @@ class Transport:
             yield node, waits[node], backoff * random.SystemRandom().uniform(0.5, 1)
             attempts, backoff = attempts + 1, min(2 * backoff, BACKOFF_MAX_S)
 
-    def _judge(self, node: int, backoff: float, path: str, outcome: httpx.Response | Exception) -> Json | None:
+    def _judge(
+        self, node: int, backoff: float, path: str, outcome: httpx.Response | Exception, has_halves: bool = False
+    ) -> Json | None:
         """Return the answer, or None for a retry. Raise a refusal."""
         if isinstance(outcome, httpx.InvalidURL):
             raise RequestError(f"{outcome}; ask for fewer or shorter names", 414)
@@ -124,7 +127,7 @@ class Transport:
                 return body
             detail = body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount")
             error = RequestError(explain(path, outcome.status_code, detail), outcome.status_code, body.get("type"))
-            if not error.retryable:
+            if not error.retryable or (has_halves and error.status == 408):
                 raise error
             backoff = max(backoff, _retry_after(outcome.headers.get("Retry-After", "")))
         pause = (time.monotonic() + backoff, error)

@@ -19,6 +19,7 @@ const BODY_BYTES_MAX: usize = 1024 * 1024;
 struct Receipt {
     accepted: usize,
     token: Option<String>,
+    after: Option<Vec<String>>,
     #[serde(default)]
     errors: Vec<ItemError>,
 }
@@ -46,7 +47,7 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item
             };
             match outcome {
                 Ok(invalid) => failures.extend(invalid),
-                Err(ClientError::Refused { status: 413, .. }) if batch.len() > 1 => {
+                Err(error) if error.asks_for_halves() && batch.len() > 1 => {
                     size = batch.len() / 2;
                     continue;
                 }
@@ -106,15 +107,17 @@ async fn post(
         (Action::Add, Some(_)) => "events?partial=true",
         (Action::Add, None) => "items?partial=true",
     };
-    let posted = transport.request(path, |http, url| {
-        let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
-        request
+    let held = transport.session.lock().held();
+    let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;
+    let posted = transport.request_until(is_halved, path, |http, url| {
+        held.add_to(http.post(url))
+            .header(CONTENT_TYPE, "application/x-ndjson")
             .body(body.clone())
             .timeout(transport.options.timeout)
     });
     let receipt: Receipt = posted.await?;
     if let Some(token) = receipt.token {
-        transport.session.lock().record(token);
+        transport.session.lock().record(&held, token, receipt.after);
     }
     let invalid: Vec<_> = BTreeMap::from_iter(by_index(receipt.errors))
         .into_iter()

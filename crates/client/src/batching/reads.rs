@@ -2,6 +2,7 @@
 //!
 //! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
 
+use std::slice;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -138,17 +139,40 @@ impl Client {
     async fn read<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
         self.flush().await?;
         let transport = &self.queue.transport;
-        {
+        let (mut tokens, needs_strong) = {
             let session = transport.session.lock();
-            // A caller's token takes the place of this client's.
-            let has_token = has(&query, "after");
-            if transport.options.strong || session.needs_strong || has_token {
-                query.retain(|(name, _)| *name != "consistency");
-                query.push(("consistency", "strong".to_owned()));
-            }
-            if !has_token {
-                query.extend(session.token.clone().map(|token| ("after", token)));
-            }
+            (session.tokens.clone(), session.needs_strong)
+        };
+        let own = tokens.len();
+        let given = query.extract_if(.., |(name, _)| *name == "after");
+        tokens.extend(given.map(|(_, token)| token));
+        let strong = transport.options.strong || needs_strong;
+        let answer = self.ask(path, &query, &tokens, strong).await;
+        let (Err(ClientError::Refused { status: 400, .. }), [_, .., last]) = (&answer, &*tokens)
+        else {
+            return Ok(answer?);
+        };
+        // An earlier release takes only one token.
+        let answer = self.ask(path, &query, slice::from_ref(last), true).await?;
+        if own > 1 {
+            transport.session.lock().fall_back();
+        }
+        Ok(answer)
+    }
+
+    /// Asks one coordinator after another until an answer is exact.
+    async fn ask(
+        &self,
+        path: &str,
+        query: &Query,
+        tokens: &[String],
+        strong: bool,
+    ) -> Result<Value, ClientError> {
+        let (transport, mut query) = (&self.queue.transport, query.clone());
+        query.extend(tokens.iter().map(|token| ("after", token.clone())));
+        if strong {
+            query.retain(|(name, _)| *name != "consistency");
+            query.push(("consistency", "strong".to_owned()));
         }
         let timeout = match has(&query, "from") {
             true => transport.options.timeout.saturating_add(SCAN_TIMEOUT),

@@ -1,46 +1,55 @@
-//! What a read must ask for to include all posts of a client.
+//! What a read must ask for to include all writes of a client.
 //!
-//! Invariant: the latest token stands alone only if it covers all earlier ones. A token names one
-//! run (epoch) of one coordinator and the partitions of its post, and a read takes one token.
+//! Invariant: a token is dropped only for tokens that the service has merged it into, or once reads
+//! are strong. Tokens are opaque.
 
-use std::collections::BTreeMap;
+use reqwest::RequestBuilder;
 
-use data_encoding::BASE64URL_NOPAD;
-
-const VERSION: u8 = 1;
-const EPOCH_BYTES: usize = 16;
-const ENTRY_BYTES: usize = 10;
+/// Maximum length of all tokens with their commas: proxies limit headers and URLs to about 8 KiB.
+const TOKENS_CHARS_MAX: usize = 4_000;
 
 #[derive(Default)]
 pub(super) struct Session {
-    pub token: Option<String>,
-    /// Whether only a strong read includes all posts.
+    /// The latest is last.
+    pub tokens: Vec<String>,
+    /// Whether tokens were dropped, so that only a strong read includes all writes.
     pub needs_strong: bool,
-    epoch: Option<[u8; EPOCH_BYTES]>,
-    has_other_epochs: bool,
-    /// The highest sequence of each partition.
-    sequences: BTreeMap<[u8; 2], u64>,
+}
+
+/// The tokens that a write asks to have merged with its own.
+pub(super) struct Held(Vec<String>);
+
+impl Held {
+    pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.0.is_empty() {
+            true => request,
+            false => request.header("Headcount-After", self.0.join(",")),
+        }
+    }
 }
 
 impl Session {
-    /// Takes the token of a write. Those of concurrent writes may come in any order.
-    pub(super) fn record(&mut self, token: String) {
-        let bytes = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap_or_default();
-        let known = bytes.strip_prefix(&[VERSION]).unwrap_or_default();
-        let (epoch, entries) = known.split_first_chunk().unzip();
-        self.has_other_epochs |=
-            self.token.is_some() && (epoch.is_none() || epoch != self.epoch.as_ref());
-        // The checksum at the end is shorter than an entry.
-        let (entries, _) = entries.unwrap_or_default().as_chunks::<ENTRY_BYTES>();
-        let mut covered = 0;
-        for &[low, high, ref sequence @ ..] in entries {
-            let sequence = u64::from_le_bytes(*sequence);
-            let highest = self.sequences.entry([low, high]).or_default();
-            covered += usize::from(sequence >= *highest);
-            *highest = sequence.max(*highest);
+    pub(super) fn held(&self) -> Held {
+        let tokens = self.tokens.iter().filter(|_| !self.needs_strong);
+        Held(tokens.cloned().collect())
+    }
+
+    /// Takes the `token` of a write, and the tokens that it was `merged` into. Responses to
+    /// concurrent writes may come in any order.
+    pub(super) fn record(&mut self, held: &Held, token: String, merged: Option<Vec<String>>) {
+        let replaced = merged.as_ref().map_or(&[][..], |_| &held.0);
+        let fresh = merged.unwrap_or_else(|| vec![token]);
+        let stays = |it: &String| !replaced.contains(it) && !fresh.contains(it);
+        self.tokens.retain(stays);
+        self.tokens.extend(fresh);
+        if self.needs_strong || self.tokens.join(",").len() > TOKENS_CHARS_MAX {
+            self.fall_back();
         }
-        self.needs_strong = self.has_other_epochs || covered < self.sequences.len();
-        self.epoch = epoch.copied();
-        self.token = Some(token);
+    }
+
+    /// Goes over to strong reads with the latest token.
+    pub(super) fn fall_back(&mut self) {
+        self.needs_strong = true;
+        self.tokens.drain(..self.tokens.len().saturating_sub(1));
     }
 }

@@ -20,6 +20,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(3_600);
 struct Erased {
     erased: bool,
     token: String,
+    after: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -61,13 +62,19 @@ impl Client {
         let route = Route::erase(tenant)?;
         self.queue.drain().await;
         let transport = &self.queue.transport;
-        let timeout = transport.options.timeout;
-        let asked = transport.request(&route.target, |http, url| http.delete(url).timeout(timeout));
-        let Erased { erased, token } = asked.await?;
+        let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
+        let asked = transport.request(&route.target, |http, url| {
+            held.add_to(http.delete(url)).timeout(timeout)
+        });
+        let Erased {
+            erased,
+            token,
+            after,
+        } = asked.await?;
         if !erased {
             return Err(ClientError::Unexpected("it erased nothing".to_owned()));
         }
-        transport.session.lock().record(token);
+        transport.session.lock().record(&held, token, after);
         Ok(())
     }
 

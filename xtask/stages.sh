@@ -1,0 +1,169 @@
+# The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages.rs has their order, levels
+# and tools, and sets $TARGET, $TOOLS, $INSTALL, a free $PORT, and $THREADS.
+
+# All tests select the whole workspace: the features of dependencies follow from the selected packages, and each new
+# set compiles most of them again.
+tests() { cargo test --locked --workspace "$@"; }
+skipping() { printf -- '--skip %s ' "$@"; }
+clusters() { tests --test cluster -- --test-threads="$THREADS" "$@"; }
+
+# The workspaces beside the main one.
+OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
+
+# The longest tests of a single node: faults at every operation, a thousand hostile clients, and the formula for memory.
+LONGEST='disk::tests::crash::a_fault_at disk::tests::crash::full::a_disk_that hostile::a_good_client memory::memory_is'
+
+BROWSER='dashboard:: proxied_names::the_dashboard'
+
+# The four risks, and a cluster each for kills, a lost disk and partitions.
+RISKS='risks:: partitions::risk_4 faults::killing_each_process healing::a_lost_disk'
+
+# Each repeats a kind of fault that another test brings about, with another layout or in another order.
+VARIANTS='faults::with_partitions::killing_each faults::with_partitions::a_half_open late_history::a_late_counter
+    late_history::counters_without_a_common_partition late_history::partitions_that_began_empty
+    partitions::a_cluster_with_more_counters partitions::any_counter_may_be_away placement::a_change_is_postponed
+    placement::a_counter_that_never_comes remaking::a_queue_that_works restore::a_counter_restored_from_an_old_copy
+    taking_back::a_move testkit::brokers::'
+
+stage_build() { tests --no-run --quiet; }
+stage_tidy() { tests --test tidy; }
+stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $LONGEST); }
+stage_corpus() { tests --test corpus; }
+stage_contract() { tests --test contract -- --test-threads="$THREADS"; }
+stage_integration() { tests --test it -- $(skipping $LONGEST $BROWSER); }
+stage_risks() { clusters $RISKS; }
+stage_stress() { tests --lib --test it -- $LONGEST; }
+stage_browser() { tests --test it -- $BROWSER; }
+stage_cluster() { clusters $(skipping $RISKS $VARIANTS); }
+stage_cluster_variants() { clusters $VARIANTS; }
+stage_doc_tests() { tests --doc; }
+stage_plain_import() { cargo test --locked --package headcount-import; }
+stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET"; }
+stage_instructions() { cargo xtask instructions; }
+stage_deny() { cargo deny --workspace check bans licenses sources; }
+stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
+
+# Many of these have three nodes of RabbitMQ, so each gets a processor.
+stage_cluster_long() { tests --test cluster -- --ignored --test-threads="$(nproc)"; }
+
+# All clusters would take too long a second time.
+stage_rabbitmq_4() {
+    export HEADCOUNT_TEST_BROKER_ROOT="$TOOLS/rabbitmq-4"
+    stage_contract
+    clusters risks:: forgery::
+}
+
+stage_fmt() {
+    cargo fmt --all --check
+    for workspace in $OTHERS; do cargo fmt --manifest-path "$workspace/Cargo.toml" --check; done
+}
+
+# First as users build it: what only tests call is dead there. All in one directory, so that most dependencies are
+# checked once.
+stage_clippy() {
+    cargo clippy --locked -- -D warnings
+    cargo clippy --workspace --all-targets --locked -- -D warnings
+    for workspace in $OTHERS; do
+        # The tests of the fuzz targets are in the main workspace.
+        [ "$workspace" = testing/fuzz ] && targets=--bins || targets=--all-targets
+        cargo clippy --manifest-path "$workspace/Cargo.toml" "$targets" --locked --target-dir "$TARGET" -- -D warnings
+    done
+}
+
+stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
+
+stage_deploy() {
+    hadolint --no-color --failure-threshold=info Dockerfile
+    promtool check rules deploy/prometheus-rules.yml
+    promtool test rules deploy/prometheus-rules-tests.yml
+    promtool check config --syntax-only deploy/prometheus.yml
+    # Not every system has docker-compose 2.
+    PATH="$TOOLS/docker-compose:$PATH"
+    is_recent() { docker-compose version --short | grep -Eq '^v?([2-9]|[1-9][0-9])\.'; }
+    is_recent || [ -z "$INSTALL" ] || sh xtask/fetch-compose.sh "$TOOLS/docker-compose" || :
+    if is_recent; then
+        docker-compose --file docker-compose.yml config --quiet
+        for settings in deploy/*.env; do
+            docker-compose --env-file "$settings" --file docker-compose.yml config --quiet
+        done
+    else
+        echo "docker-compose.yml was NOT rendered: docker-compose 2 is not installed"
+    fi
+}
+
+stage_python() {
+    ruff check --no-cache
+    mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks
+    mypy --strict --python-executable "$TOOLS/clients/bin/python" --cache-dir "$TARGET/mypy-clients" clients/python/src
+}
+
+stage_clients() {
+    # That also builds the program, and the examples that drive the Rust client.
+    stage_build
+    "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider clients/tests
+}
+
+# Each commit tries other seeds, and always the same ones, so that a failure repeats.
+stage_simulator() {
+    base=$(git rev-parse --short=7 HEAD) || base=9e34
+    sim() { cargo xtask sim --seed-base "$((0x$base))" --jobs 2 "$@"; }
+    sim --scenarios --seeds 80
+    sim --scenarios --deletions --seeds 40
+    sim --seeds 1000000 --limit-s 60
+    sim --deletions --seeds 1000000 --limit-s 60
+}
+
+# Unoptimized nodes on two cores fall behind at the usual rate. The two minutes then pass in waits for them, with few
+# faults.
+stage_torture() { cargo xtask torture --debug ${INSTALL:+--install} --minutes 2 --out "$TARGET/torture" -- --rate 30; }
+
+stage_schemathesis() {
+    stage_build
+    export PATH="$TARGET/debug:$PATH" HEADCOUNT_URL="http://127.0.0.1:$PORT"
+    export PYTHONPATH="$PWD/xtask" PYTHONDONTWRITEBYTECODE=1
+    config="$PWD/schemathesis.toml"
+    # Its caches go to the current directory.
+    rm -rf "$TARGET/xtask/schemathesis"
+    mkdir -p "$TARGET/xtask/schemathesis"
+    cd "$TARGET/xtask/schemathesis"
+    KEY=$(headcount key add schemathesis --scope admin --data-dir data 2>/dev/null)
+    headcount serve --listen "127.0.0.1:$PORT" --data-dir data 2>server.log &
+    timeout 30 sh -c 'until headcount health --ready; do sleep 0.1; done' >/dev/null 2>&1
+    SCHEMATHESIS_HOOKS=schemathesis_hooks schemathesis --config-file "$config" run --no-color --checks=all \
+        --max-examples="${HEADCOUNT_TEST_LONG:+10}50" --request-timeout=10 --header "Authorization: Bearer $KEY" \
+        "$HEADCOUNT_URL/openapi.json" || { tail -n 30 server.log; exit 1; }
+    headcount health --ready
+    kill "$!"
+    wait "$!"
+}
+
+# Coverage alone needs only stable flags, and builds in half the time. AddressSanitizer is a nightly flag, which the
+# pinned compiler accepts when it is told to.
+stage_fuzz() {
+    cargo fetch --locked --manifest-path testing/fuzz/Cargo.toml
+    sanitizer=none seconds=20
+    if [ -n "${HEADCOUNT_TEST_LONG-}" ]; then
+        export RUSTC_BOOTSTRAP=1
+        sanitizer=address seconds=900
+    fi
+    cargo fuzz build --fuzz-dir testing/fuzz --sanitizer "$sanitizer"
+    # Each target has one thread.
+    for file in testing/fuzz/fuzz_targets/*.rs; do basename "$file" .rs; done |
+        xargs -P "$(nproc)" -I '{}' sh -c "set -e
+            mkdir -p '$TARGET/xtask/fuzz/{}'
+            cargo fuzz run --fuzz-dir testing/fuzz --sanitizer $sanitizer {} '$TARGET/xtask/fuzz/{}' \
+                testing/fuzz/corpus/{} -- -max_total_time=$seconds -timeout=10 -max_len=65536 -verbosity=0 \
+                -print_final_stats=1"
+}
+
+stage_packages() {
+    actionlint
+    rustfmt --edition 2024 --check packaging/launcher.rs
+    stage_build
+    cargo xtask dist ${INSTALL:+--install} --trial --program "$TARGET/debug/headcount"
+    sh packaging/test.sh "$TARGET/xtask/dist/out"
+    # Cargo takes packaged crates for immutable: in a used directory it would verify old ones.
+    fresh=$(mktemp -d "$TARGET/xtask/crates.XXXXXX")
+    trap 'rm -rf "$fresh"' EXIT
+    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo package --workspace --locked --allow-dirty --target-dir "$fresh"
+}
