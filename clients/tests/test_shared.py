@@ -198,6 +198,21 @@ def test_an_earlier_release_gets_strong_reads(client, proxy):
     assert asked == [(2, None), (1, "strong"), (1, "strong")]
 
 
+def test_a_client_outlives_a_service_that_cannot_honour_its_old_tokens(client, proxy, service):
+    # After one partition, the next directory lacks the token's batch. After four, it refuses the token.
+    for partitions in ("1", "4"):
+        service.data += "-next"
+        service.start("--partitions", partitions)
+        client.open(proxy)
+        client("fill", "a", 50)
+        client("flush")
+        service.data += "-next"
+        service.start("--partitions", "1")
+        client("add", "a", "1")
+        assert client("count", "a") == 1
+        assert proxy.seen[-1].query == {"after": proxy.seen[-3].response.json()["token"], "consistency": "strong"}
+
+
 def test_tokens_that_are_not_merged_do_not_pile_up(client, proxy):
     proxy.headers.remove("Headcount-After")
     client.open(proxy, batch_size=1)

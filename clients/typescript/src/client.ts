@@ -30,14 +30,13 @@ interface Change extends Written {
 export class Client {
   readonly #transport: Transport;
   readonly #queue: Queue;
-  readonly #strong: boolean;
   #closed = false;
 
   /** @param url The service, or the coordinators of one cluster. */
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
     this.#transport = new Transport([url].flat(), options);
     this.#queue = new Queue(this.#transport, options);
-    this.#strong = options.strong ?? false;
+    if (options.strong) this.#transport.session.fallBack();
   }
 
   /**
@@ -167,14 +166,15 @@ export class Client {
     const { session } = this.#transport;
     const { tokens, needsStrong } = session;
     try {
-      return await this.#ask(path, query, tokens, needsStrong || this.#strong);
+      const answer = await this.#ask<T>(path, query, tokens, needsStrong);
+      if (answer.exact || tokens.length < 2) return answer;
     } catch (error) {
-      // An earlier release takes only one token.
-      if (!(error instanceof RequestError && error.status === 400 && tokens.length > 1)) throw error;
-      const answer = await this.#ask<T>(path, query, tokens.slice(-1), true);
-      session.fallBack();
-      return answer;
+      if (!(error instanceof RequestError && error.status === 400) || tokens.length < 2) throw error;
     }
+    // An earlier release takes one token, and a restored service lacks old ones.
+    const answer = await this.#ask<T>(path, query, tokens.slice(-1), true);
+    if (answer.exact) session.fallBack();
+    return answer;
   }
 
   /** Asks one coordinator after another until an answer is exact. */

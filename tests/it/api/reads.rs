@@ -42,7 +42,7 @@ async fn a_read_needs_each_of_its_tokens_and_a_write_merges_them() {
         };
         assert_eq!(merged(format!("{first},damaged")).await, None);
         let after = merged(tokens.join(", ")).await.expect("merged");
-        assert!(after.len() == 2 && after.contains(foreign), "{after:?}");
+        assert_eq!((after.len(), &after[0]), (2, foreign));
     }
 }
 

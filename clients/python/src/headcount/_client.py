@@ -14,8 +14,9 @@ from . import _reads
 from ._delivery import Row, deliver, fail
 from ._queue import Queue
 from ._routes import Route
+from ._session import with_one_token
 from ._transport import Json, Transport
-from ._types import DeliveryError, Lookup, Measure, RequestError, Step, TenantCount, Usage
+from ._types import DeliveryError, InexactError, Lookup, Measure, RequestError, Step, TenantCount, Usage
 
 # Above the length of any valid tenant and id together. This bounds memory; the service checks the rest.
 ITEM_CHARS_MAX = 3072
@@ -59,11 +60,12 @@ class _Base:
         self._transport = Transport([url] if isinstance(url, str) else url, key, timeout, retry_for, ssl_context)
         self._queue = Queue(self._transport, batch_size, max_age, max_pending)
         self._batch_size = batch_size
-        self._consistency = "strong" if strong else None
+        if strong:
+            self._transport.session.fall_back()
 
-    def _request(self, read: _reads.Read[T]) -> Json:
+    def _request(self, read: _reads.Read[T], session: Json) -> Json:
         self._queue.check_open()
-        params = {**read.params, "consistency": self._consistency, **self._transport.session.params()}
+        params = {**read.params, **session}
         return {
             "params": {name: value for name, value in params.items() if value is not None},
             "timeout": self._transport.timeout + (SCAN_TIMEOUT_S if "from" in params else 0),
@@ -82,14 +84,6 @@ class _Base:
         if answer.get("erased") is not True or not answer.get("token"):
             raise RequestError("the response is not from Headcount", 200)
         self._transport.session.record(headers, answer)
-
-
-def _with_one_token(request: Json, error: RequestError) -> Json:
-    """Return a refused read as an earlier release takes it, or raise if it was refused for another reason."""
-    tokens = request["params"]["after"]
-    if error.status != 400 or len(tokens) < 2:
-        raise error
-    return {**request, "params": {**request["params"], "after": tokens[-1], "consistency": "strong"}}
 
 
 def _reopened(answer: Json) -> bool:
@@ -225,17 +219,21 @@ class Client(_Base):
 
     def _read(self, read: _reads.Read[T]) -> T:
         self.flush()
+        params = self._transport.session.params()
+        try:
+            return read.accept(self._ask(read, params))
+        except (RequestError, InexactError) as error:
+            result = read.accept(self._ask(read, with_one_token(params, error)))
+            self._transport.session.fall_back()
+            return result
+
+    def _ask(self, read: _reads.Read[T], session: Json) -> Json:
         for _ in self._transport.urls:
-            request = self._request(read)
-            try:
-                answer = self._transport.request("GET", read.path, **request)
-            except RequestError as error:
-                answer = self._transport.request("GET", read.path, **_with_one_token(request, error))
-                self._transport.session.fall_back()
+            answer = self._transport.request("GET", read.path, **self._request(read, session))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()
-        return read.accept(answer)
+        return answer
 
 
 class AsyncClient(_Base):
@@ -343,14 +341,18 @@ class AsyncClient(_Base):
 
     async def _read(self, read: _reads.Read[T]) -> T:
         await self.flush()
+        params = self._transport.session.params()
+        try:
+            return read.accept(await self._ask(read, params))
+        except (RequestError, InexactError) as error:
+            result = read.accept(await self._ask(read, with_one_token(params, error)))
+            self._transport.session.fall_back()
+            return result
+
+    async def _ask(self, read: _reads.Read[T], session: Json) -> Json:
         for _ in self._transport.urls:
-            request = self._request(read)
-            try:
-                answer = await self._transport.arequest("GET", read.path, **request)
-            except RequestError as error:
-                answer = await self._transport.arequest("GET", read.path, **_with_one_token(request, error))
-                self._transport.session.fall_back()
+            answer = await self._transport.arequest("GET", read.path, **self._request(read, session))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()
-        return read.accept(answer)
+        return answer

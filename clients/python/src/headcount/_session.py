@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from typing import Any
 
+from ._types import InexactError, RequestError
+
 # The length of all tokens with their commas. Proxies limit headers and URLs to about 8 KiB.
 TOKENS_CHARS_MAX = 4000
 
@@ -46,3 +48,13 @@ class Session:
         with self._lock:
             self._needs_strong = True
             self._tokens = self._tokens[-1:]
+
+
+def with_one_token(params: dict[str, Any], error: RequestError | InexactError) -> dict[str, Any]:
+    """Return the parameters with which to repeat a read that failed, or raise if its tokens cannot be the cause.
+
+    An earlier release takes one token, and a restored service lacks old ones.
+    """
+    if len(params["after"]) < 2 or (isinstance(error, RequestError) and error.status != 400):
+        raise error
+    return {"after": params["after"][-1], "consistency": "strong"}

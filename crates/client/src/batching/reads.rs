@@ -2,7 +2,6 @@
 //!
 //! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
 
-use std::slice;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -146,15 +145,17 @@ impl Client {
         let own = tokens.len();
         let given = query.extract_if(.., |(name, _)| *name == "after");
         tokens.extend(given.map(|(_, token)| token));
-        let strong = transport.options.strong || needs_strong;
-        let answer = self.ask(path, &query, &tokens, strong).await;
-        let (Err(ClientError::Refused { status: 400, .. }), [_, .., last]) = (&answer, &*tokens)
-        else {
-            return Ok(answer?);
-        };
-        // An earlier release takes only one token.
-        let answer = self.ask(path, &query, slice::from_ref(last), true).await?;
-        if own > 1 {
+        if !transport.options.strong && !needs_strong {
+            match self.ask(path, &query, &tokens, false).await {
+                // An earlier release takes one token, and a restored service lacks old ones.
+                Err(ClientError::Refused { status: 400, .. }) if tokens.len() > 1 => {}
+                Ok(answer) if answer["exact"] != true && tokens.len() > 1 => {}
+                answer => return Ok(answer?),
+            }
+        }
+        let latest = &tokens[tokens.len().saturating_sub(1)..];
+        let answer = self.ask(path, &query, latest, true).await?;
+        if own > 1 && answer["exact"] == true {
             transport.session.lock().fall_back();
         }
         Ok(answer)

@@ -30,10 +30,14 @@ impl HeldTokens {
         }
     }
 
-    /// The tokens that replace these and that of the write.
+    /// The tokens that replace these and that of the write. The one with the write is last.
     pub(crate) fn merged_with(self, token: &Token) -> Option<Vec<Token>> {
         let Self(held) = self;
-        (!held.is_empty()).then(|| Token::merged(held.into_iter().chain([token.clone()])))
+        (!held.is_empty()).then(|| {
+            let mut merged = Token::merged(held.into_iter().chain([token.clone()]));
+            merged.sort_by_key(|it| it.epoch == token.epoch);
+            merged
+        })
     }
 }
 
