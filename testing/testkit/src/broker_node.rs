@@ -9,11 +9,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::process::{self, Process, tail};
-use crate::wait::until_blocking;
+use crate::wait::{until_blocking, until_blocking_every};
 use crate::{ports, reaper};
 
 /// Where Debian installs the programs, without the wrapper that changes the user.
@@ -22,6 +23,9 @@ const PROGRAMS: &str = "/usr/lib/rabbitmq/bin";
 /// Schedulers without work sleep at once instead of spinning: many nodes share few processors.
 const ERLANG_FLAGS: &str = "+sbwt none +sbwtdcpu none +sbwtdio none \
     -kernel inet_dist_use_interface {127,0,0,1}";
+
+/// The interval at which a starting node is asked. Each question starts a process.
+const START_POLL: Duration = Duration::from_millis(250);
 
 /// The port of the port mapper that all nodes of this process share.
 #[expect(clippy::zombie_processes, reason = "it ends with this process")]
@@ -42,7 +46,7 @@ pub(crate) static COOKIE: LazyLock<String> = LazyLock::new(|| {
     uuid.expect("randomness").trim().replace('-', "")
 });
 
-/// The modules that a started node has loaded. Further nodes load them at once, which saves a third
+/// The modules that a started node has loaded. Later starts load them at once, which saves a third
 /// of their start: otherwise each is searched for when it is first called.
 static MODULES: OnceLock<String> = OnceLock::new();
 
@@ -131,10 +135,6 @@ impl BrokerNode {
             .env("RABBITMQ_LOG_BASE", inside.join("log"))
             .env("RABBITMQ_ENABLED_PLUGINS_FILE", inside.join("plugins"))
             .env("RABBITMQ_CONFIG_FILE", inside.join("rabbitmq.conf"));
-        if let Some(modules) = MODULES.get() {
-            let load = format!("-eval code:ensure_modules_loaded([{modules}]).");
-            command.env("ERL_AFLAGS", load);
-        }
         Self {
             name: name.to_owned(),
             port,
@@ -193,13 +193,18 @@ impl BrokerNode {
 
     /// Starts the virtual machine and does not wait for it.
     pub fn start(&self) {
-        self.process().restart();
+        let mut process = self.process();
+        if let Some(modules) = MODULES.get() {
+            let load = format!("-eval code:ensure_modules_loaded([{modules}]).");
+            process.command.env("ERL_AFLAGS", load);
+        }
+        process.restart();
     }
 
     /// Waits until the node serves.
     #[track_caller]
     pub fn wait_until_up(&self) {
-        until_blocking("a broker that has started", || {
+        until_blocking_every("a broker that has started", START_POLL, || {
             let ended = self.process().ended();
             assert!(
                 ended.is_none(),
