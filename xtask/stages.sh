@@ -13,7 +13,9 @@ OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 # The longest tests of a single node: faults at every operation, a thousand hostile clients, and the formula for memory.
 LONGEST='disk::tests::crash::a_fault_at disk::tests::crash::full::a_disk_that hostile::a_good_client memory::memory_is'
 
-BROWSER='dashboard:: proxied_names::the_dashboard'
+# Beside clusters under load, Chromium gets too little processor time.
+BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
+    status::the_status_names_the_counter_and_the_cause'
 
 # The four risks, and a cluster each for kills, a lost disk and partitions.
 RISKS='risks:: partitions::risk_4 faults::killing_each_process healing::a_lost_disk'
@@ -33,8 +35,8 @@ stage_contract() { tests --test contract -- --test-threads="$THREADS"; }
 stage_integration() { tests --test it -- $(skipping $LONGEST $BROWSER); }
 stage_risks() { clusters $RISKS; }
 stage_stress() { tests --lib --test it -- $LONGEST; }
-stage_browser() { tests --test it -- $BROWSER; }
-stage_cluster() { clusters $(skipping $RISKS $VARIANTS); }
+stage_browser() { tests --test it --test cluster -- $BROWSER; }
+stage_cluster() { clusters $(skipping $RISKS $BROWSER $VARIANTS); }
 stage_cluster_variants() { clusters $VARIANTS; }
 stage_doc_tests() { tests --doc; }
 stage_plain_import() { cargo test --locked --package headcount-import; }
@@ -43,8 +45,8 @@ stage_instructions() { cargo xtask instructions; }
 stage_deny() { cargo deny --workspace check bans licenses sources; }
 stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
 
-# Many of these have three nodes of RabbitMQ, so each gets a processor.
-stage_cluster_long() { tests --test cluster -- --ignored --test-threads="$(nproc)"; }
+# Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
+stage_cluster_long() { tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2)); }
 
 # All clusters would take too long a second time.
 stage_rabbitmq_4() {

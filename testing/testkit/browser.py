@@ -23,8 +23,8 @@ from pages import check_accessible, new_page, sign_in
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "/usr/bin/chromium"
-# A debug build on two busy processors.
-expect.set_options(timeout=30_000)
+# As long as every other wait of the tests: a debug build on two busy processors.
+expect.set_options(timeout=120_000)
 ODD = ["<script>document.title='run'</script>", "a/b?c#d%", "مرحبا", "🦀", "x" * 256, "  two  spaces"]
 VIEWS = ["#/", "#/counters", "#/tenants", "#/tenants/asd"]
 

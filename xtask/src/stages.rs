@@ -14,8 +14,8 @@ use self::Level::{All, Check, Test};
 use crate::tools;
 use crate::workspace::{Workspace, run as run_command};
 
-/// Timeout of a stage. The slowest are those of clusters, on two busy cores.
-const LIMIT: Duration = Duration::from_secs(30 * 60);
+/// Timeout of a stage. The slowest is `cluster-long` with its build, on two cores.
+const LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// The timeout with `--long`.
 const LONG_LIMIT: Duration = Duration::from_secs(8 * 60 * 60);
@@ -88,9 +88,13 @@ const STAGES: [Stage; 30] = [
     ("web", Check, "web"),
     ("python", Check, "ruff mypy clients"),
     ("clients", Check, "clients web http-clients"),
-    ("browser", Check, "http-clients playwright"),
+    (
+        "browser",
+        Check,
+        "http-clients playwright rabbitmq promtool",
+    ),
     ("schemathesis", Check, "schemathesis"),
-    ("cluster", Check, "rabbitmq haproxy promtool playwright"),
+    ("cluster", Check, "rabbitmq haproxy promtool"),
     ("rabbitmq-4", Check, "rabbitmq rabbitmq-4"),
     ("stress", Check, ""),
     ("clippy", Check, "c++"),
@@ -100,7 +104,7 @@ const STAGES: [Stage; 30] = [
     ("races", Check, ""),
     ("simulator", Check, ""),
     ("cluster-variants", All, "rabbitmq"),
-    ("cluster-long", All, "rabbitmq"),
+    ("cluster-long", All, "rabbitmq promtool"),
     ("torture", All, "rabbitmq"),
     ("instructions", All, "valgrind"),
     ("fuzz", All, "c++ cargo-fuzz"),
