@@ -89,7 +89,7 @@ async fn joiners_meet_a_node_that_was_paused(partition_handling: &'static str) {
         "{} exact strong reads of what was acknowledged just before",
         load.exact_probes()
     );
-    finish(load, &mut cluster).await;
+    finish(load, &mut cluster, &["c2", "c3"]).await;
 }
 
 /// The load continues, and some deliveries to one counter are delayed, as over a busy link.
@@ -111,10 +111,10 @@ async fn runs_with_late_deliveries(load: &mut Load, cluster: &mut Cluster, name:
 
 /// Ends the load after all retries. Then all nodes must have the same items, and each counter must
 /// have all of them while the others are killed.
-async fn finish(load: Load, cluster: &mut Cluster) {
+async fn finish(load: Load, cluster: &mut Cluster, unnamed: &[&str]) {
     let ledger = load.settle(cluster).await;
     assert_eq!(ending::differences(cluster, &ledger).await, []);
-    ending::check_survivors(cluster, &ledger).await;
+    ending::check_survivors(cluster, &ledger, unnamed).await;
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     cluster.stop_and_verify(attempted().count(), attempted().sum());
 }
@@ -159,7 +159,7 @@ async fn a_node_that_lost_its_disk_joins_again() {
         load.flows_within(RECOVERY_LIMIT).await;
     }
     cluster.broker.nodes().iter().for_each(is_whole);
-    finish(load, &mut cluster).await;
+    finish(load, &mut cluster, &[]).await;
 }
 
 /// Prints for how long no post is acknowledged while the node hangs that leads most queues.

@@ -104,8 +104,12 @@ pub async fn differences_of_coordinators(
 }
 
 /// Asserts that every counter has everything while all others are killed, because each of them got
-/// a copy of what was acknowledged.
-pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger) {
+/// a copy of what was acknowledged. No coordinator names the counters in `unnamed`.
+pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger, unnamed: &[&str]) {
+    let losses = |cluster: &mut Cluster, name: &str| {
+        let log = cluster.counter(name).process.log();
+        log.matches("batches may have been lost").count()
+    };
     let names = cluster.running();
     for name in &names {
         let others: Vec<&String> = names.iter().filter(|other| *other != name).collect();
@@ -115,13 +119,20 @@ pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger) {
         }
         let who = format!("{name}, the only one that is left");
         assert_eq!(difference(cluster, 0, "session", ledger, &who).await, None);
+        let before = Vec::from_iter(others.iter().map(|other| losses(cluster, other)));
         for other in &others {
             cluster.counter(other).process.restart();
         }
-        for other in &others {
-            // A counter reports a possible loss before it consumes. Until then it reports its old
-            // state.
+        for (other, before) in others.iter().zip(before) {
+            // A counter has its old state until it reports a possible loss. That is before it
+            // consumes, but an unnamed one must first hear a coordinator.
             cluster.consumers(other, 1);
+            if unnamed.contains(&other.as_str()) {
+                wait::until_blocking("the report of an unnamed counter", || {
+                    let now = losses(cluster, other);
+                    (now > before).then_some(()).ok_or(now)
+                });
+            }
         }
         cluster.wait_until_complete().await;
     }
