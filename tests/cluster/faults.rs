@@ -161,8 +161,7 @@ async fn lose_broker_nodes(setup: Setup) {
     for number in 0..3 {
         cluster.broker.node(number).kill();
         load.flows_within(FAILOVER_LIMIT).await;
-        cluster.broker.node(number).start();
-        cluster.broker.node(number).wait_until_up();
+        load.start_broker(cluster.broker.node(number));
         cluster.wait_for_members(number, 3).await;
         load.flows().await;
     }

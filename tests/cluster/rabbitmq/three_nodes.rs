@@ -150,8 +150,7 @@ async fn a_node_that_lost_its_disk_joins_again() {
         cluster.broker.node(number).lose();
         load.flows_within(RECOVERY_LIMIT).await;
         cluster.broker.forget(number, by);
-        cluster.broker.node(number).start();
-        cluster.broker.node(number).wait_until_up();
+        load.start_broker(cluster.broker.node(number));
         cluster.broker.join(number, by);
         load.flows_within(RECOVERY_LIMIT).await;
         cluster.broker.grow(number);

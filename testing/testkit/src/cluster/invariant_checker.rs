@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
+use crate::broker_node::BrokerNode;
 use crate::checker::Ledger;
 use crate::cluster::traffic::{ExactReads, World};
 use crate::cluster::{Cluster, ending};
@@ -114,6 +115,15 @@ impl Load {
             },
         )
         .await;
+    }
+
+    /// Starts a node of the broker and waits for it, while the load trickles. Beside the full load
+    /// on two cores, a start takes up to several minutes.
+    pub fn start_broker(&self, node: &BrokerNode) {
+        self.world.trickles.store(true, Ordering::SeqCst);
+        node.start();
+        node.wait_until_up();
+        self.world.trickles.store(false, Ordering::SeqCst);
     }
 
     /// Lets the load run for this time.

@@ -42,6 +42,9 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(6);
 /// The pause between two posts of a client, which leaves processor time for other tests.
 const PACE: Duration = Duration::from_millis(12);
 
+/// The same while the load trickles.
+const TRICKLE_PACE: Duration = Duration::from_millis(600);
+
 /// The number of exact answers for each kind of read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ExactReads {
@@ -82,6 +85,8 @@ pub struct World {
     pub left: Mutex<Vec<Post>>,
     /// Whether clients also post events and read usage.
     pub has_events: AtomicBool,
+    /// Whether clients and readers leave the processors to something else.
+    pub trickles: AtomicBool,
     pub posts_acknowledged: AtomicU64,
     pub exact_reads: Mutex<ExactReads>,
     pub exact_probes: AtomicU64,
@@ -108,10 +113,18 @@ impl World {
             appeared: AtomicU64::new(TENANTS_HOT),
             left: Mutex::new(Vec::new()),
             has_events: AtomicBool::new(false),
+            trickles: AtomicBool::new(false),
             posts_acknowledged: AtomicU64::new(0),
             exact_reads: Mutex::default(),
             exact_probes: AtomicU64::new(0),
             done: AtomicBool::new(false),
+        }
+    }
+
+    fn pace(&self) -> Duration {
+        match self.trickles.load(Ordering::SeqCst) {
+            true => TRICKLE_PACE,
+            false => PACE,
         }
     }
 
@@ -204,7 +217,7 @@ impl World {
     pub async fn post_until_done(self: Arc<Self>) {
         while !self.done.load(Ordering::SeqCst) {
             Arc::clone(&self).post_once().await;
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(self.pace()).await;
         }
     }
 
@@ -232,7 +245,7 @@ impl World {
 
     pub async fn read_until_done(self: Arc<Self>) {
         while !self.done.load(Ordering::SeqCst) {
-            tokio::time::sleep(PACE * 2).await;
+            tokio::time::sleep(self.pace() * 2).await;
             Arc::clone(&self).read_once().await;
         }
     }
