@@ -127,7 +127,7 @@ async fn a_coordinator_that_was_paused_for_a_whole_move_acknowledges_nothing() {
     let url = format!("{}/items", cluster.coordinator(1).process.url());
     cluster.coordinator(1).process.pause();
     // The pause itself is the fault: a former replica stops waiting after this time.
-    let away = tokio::time::sleep(headcount_runtime::timers::Timers::SHORT.settled_min);
+    let away = tokio::time::sleep(headcount_runtime::timers::Timers::USUAL.settled_min);
     move_counters(&mut cluster).await;
     cluster.coordinator(0).process.terminate();
     cluster.coordinator(0).process.restart();
