@@ -36,8 +36,7 @@ fn sizes(counters: BTreeMap<String, Value>) -> BTreeMap<String, u64> {
 }
 
 /// Posts `all` items of one tenant. Each counter must have its share of them, and of the disk.
-async fn check_shares(setup: Setup, all: u64) {
-    let mut cluster = Cluster::start(setup).await;
+async fn check_shares(mut cluster: Cluster, all: u64) {
     for first in (0..all).step_by(10_000) {
         cluster.post_surely(0, &items("asd", first, 10_000)).await;
     }
@@ -59,14 +58,33 @@ async fn check_shares(setup: Setup, all: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_counter_holds_its_share_of_one_tenant() {
-    check_shares(setup(), 40_000).await;
+    check_shares(Cluster::start(setup()).await, 40_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
 async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
     let names = ["c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8"];
-    check_shares(Setup::new().counters(&names).partitions(64, 2), 2_000_000).await;
+    let setup = Setup::new().counters(&names).partitions(64, 2);
+    let mut cluster = Cluster::prepare(setup.patient());
+    // One after the other: on two cores, RabbitMQ needs minutes for these queues, and replicas that
+    // wait for them would take its time.
+    cluster.start_coordinators();
+    wait::until_within("all queues", 5 * wait::TEST_TIMEOUT, async || {
+        let log = cluster.coordinator(0).process.log();
+        let founded = log.matches("cluster bootstrapped").count();
+        (founded >= 64).then_some(()).ok_or(founded)
+    })
+    .await;
+    cluster.start_counters();
+    wait::until_within("all replicas", 5 * wait::TEST_TIMEOUT, async || {
+        let listed = cluster.counters(0).await?;
+        let complete = listed.values().filter(|it| it["state"] == "complete");
+        let complete = complete.count();
+        (complete == 128).then_some(()).ok_or(complete.to_string())
+    })
+    .await;
+    check_shares(cluster, 2_000_000).await;
 }
 
 /// Posts the items from `first` to `first + 99`, and reads the count. Nothing is tried again.
