@@ -19,6 +19,11 @@ const AHEAD_MAX: i64 = 24 * 60 * 60;
 /// Digits of a Unix time in seconds, at most: until the year 5138. In milliseconds, 1980 has more.
 const SECONDS_DIGITS_MAX: i64 = 11;
 
+/// .NET counts ticks of 100 ns from the year 1. All times of events have 18 digits of them.
+const TICKS_PER_SECOND: i64 = 10_000_000;
+const TICKS_EPOCH_SECONDS: i64 = 62_135_596_800;
+const TICKS_DIGITS: usize = 18;
+
 /// Why a text is not the time of an event. The messages continue "time …".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum TimeError {
@@ -94,6 +99,16 @@ fn parse_any_number(text: &str) -> Result<i64, TimeError> {
     let digits = digits().skip(zeros).chain(std::iter::repeat(b'0'));
     let add = |sum, digit| sum * 10 + i64::from(digit - b'0');
     Ok(digits.take(of_seconds).fold(0, add))
+}
+
+/// Whether a number is likely .NET's `DateTime.Ticks`, when the clock shows `now` Unix seconds: as
+/// ticks it is the time of an event, but [`parse_unix`] takes it for nanoseconds, in 1989 or 1990.
+#[must_use]
+#[inline]
+pub fn looks_like_ticks(text: &str, now: i64) -> bool {
+    let seconds = |ticks: i64| ticks / TICKS_PER_SECOND - TICKS_EPOCH_SECONDS;
+    text.len() == TICKS_DIGITS
+        && (text.parse()).is_ok_and(|ticks| event_quarter(seconds(ticks), now).is_ok())
 }
 
 /// Reads `2025-05-01T12:00:00Z`, also with a space for the `T`, without seconds, with a fraction,
@@ -317,6 +332,16 @@ mod tests {
         }
         for number in ["315532800", "315532800000", "1746187200"] {
             assert!(of(number).is_ok(), "{number}");
+        }
+    }
+
+    #[test]
+    fn ticks_are_told_from_nanoseconds() {
+        for ticks in ["638816976000000000", "624511296000000000"] {
+            assert!(looks_like_ticks(ticks, NOON), "{ticks}");
+        }
+        for number in ["1746100800000000000", "999999999000000000", "638816976"] {
+            assert!(!looks_like_ticks(number, NOON), "{number}");
         }
     }
 

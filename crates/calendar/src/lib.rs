@@ -7,6 +7,8 @@ mod event_time;
 mod schedule;
 mod zone;
 
-pub use event_time::{Numbers, TimeError, event_quarter, parse_instant, parse_time, parse_unix};
+pub use event_time::{
+    Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_time, parse_unix,
+};
 pub use schedule::{Asked, Schedule, ScheduleError, Step};
 pub use zone::{ZoneError, zone};
