@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::Offset;
+use jiff::tz::{Offset, TimeZone};
 use thiserror::Error;
 
 use headcount_model::Quarter;
@@ -146,6 +146,28 @@ pub fn parse_instant(text: &str, numbers: Numbers) -> Result<i64, TimeError> {
     match parse_time(text) {
         Err(TimeError::Form) if numbers == Numbers::Json => parse_unix(text),
         parsed => parsed,
+    }
+}
+
+/// Reads what [`parse_instant`] reads and, with a zone, also dates and times without an offset. One
+/// that the zone skips or repeats has the offset from before the change.
+///
+/// # Errors
+/// Those of `parse_instant`.
+#[inline]
+pub fn parse_instant_in(
+    text: &str,
+    numbers: Numbers,
+    zone: Option<&TimeZone>,
+) -> Result<i64, TimeError> {
+    match (parse_instant(text, numbers), zone) {
+        (Err(TimeError::NoOffset), Some(zone)) => {
+            let instant = zone.to_timestamp(Written::read(text)?.civil);
+            instant
+                .map(Timestamp::as_second)
+                .map_err(|_| TimeError::Late)
+        }
+        (parsed, _) => parsed,
     }
 }
 

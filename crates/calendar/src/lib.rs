@@ -8,7 +8,8 @@ mod schedule;
 mod zone;
 
 pub use event_time::{
-    Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_time, parse_unix,
+    Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_in,
+    parse_time, parse_unix,
 };
 pub use schedule::{Asked, Schedule, ScheduleError, Step};
 pub use zone::{ZoneError, zone};

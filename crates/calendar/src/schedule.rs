@@ -6,7 +6,7 @@
 use std::str::FromStr;
 
 use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 use thiserror::Error;
 
@@ -151,7 +151,14 @@ pub struct Schedule {
     zone: TimeZone,
     boundaries: Vec<Timestamp>,
     period: Period,
+    warning: Option<&'static str>,
 }
+
+const LOCAL_MIDNIGHT: &str = "from looks like a local midnight that was turned into UTC, so later \
+    boundaries may be hours or days off. Give tz, such as tz=Europe/Berlin; tz=UTC if UTC is meant.";
+
+const TWO_OFFSETS: &str = "from and to have different offsets, and the boundaries between them \
+    have that of from. Give tz, such as tz=Europe/Berlin, to follow daylight saving time.";
 
 impl Schedule {
     /// Makes the buckets that are asked for, when the clock shows `now` Unix seconds.
@@ -179,7 +186,30 @@ impl Schedule {
             zone: zone.clone(),
             boundaries,
             period: period.ok_or(ScheduleError::TooMany)?,
+            warning: None,
         })
+    }
+
+    /// The same if no zone was asked for: dates follow the offset of `from`, if it has one. The
+    /// boundaries are still written in the zone of `asked`.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn following_from(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
+        let offset = offset_of(asked.from);
+        let zone = &offset.map_or_else(|| asked.zone.clone(), TimeZone::fixed);
+        let schedule = Self::new(Asked { zone, ..asked }, now)?;
+        Ok(Self {
+            zone: asked.zone.clone(),
+            warning: offset.and_then(|it| doubt(asked, it, schedule.boundaries[0])),
+            ..schedule
+        })
+    }
+
+    /// Why the buckets may not be those that were meant.
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        self.warning
     }
 
     /// The buckets for counters. A boundary before or after all events is the nearest quarter-hour.
@@ -200,6 +230,36 @@ impl Schedule {
         let boundaries = self.boundaries.iter();
         boundaries.map(|it| written(*it, &self.zone)).collect()
     }
+}
+
+/// The offset of `from` or `to`, if it is an instant.
+fn offset_of(text: &str) -> Option<Offset> {
+    match Written::read(&with_plus(text)) {
+        Ok(written) => written.offset,
+        Err(_) => unix(text).map(|_| Offset::UTC),
+    }
+}
+
+/// What suggests that a period without a zone, which begins at `from` with `offset`, needs one.
+fn doubt(asked: Asked<'_>, offset: Offset, from: Timestamp) -> Option<&'static str> {
+    let has_calendar_steps = !matches!(asked.step, None | Some(Step::Quarter | Step::Hour));
+    let of_to = asked.to.map(offset_of);
+    if offset.is_zero() && (has_calendar_steps || of_to == Some(None)) && begins_local_month(from) {
+        return Some(LOCAL_MIDNIGHT);
+    }
+    // Programs write the same instants in UTC, which says nothing about their zone.
+    let differs = of_to
+        .flatten()
+        .is_some_and(|it| it != offset && !it.is_zero());
+    (has_calendar_steps && differs).then_some(TWO_OFFSETS)
+}
+
+/// Whether a month begins at this instant at an offset from -11:00 to +14:00, other than in UTC.
+fn begins_local_month(instant: Timestamp) -> bool {
+    let utc = Offset::UTC.to_datetime(instant);
+    let minutes = i32::from(utc.hour()) * 60 + i32::from(utc.minute());
+    let is_west = utc.day() == 1 && (1..=11 * 60).contains(&minutes);
+    is_west || (utc.day() == utc.days_in_month() && minutes >= 10 * 60)
 }
 
 /// Reads `from` or `to`.

@@ -183,3 +183,73 @@ proptest! {
         }
     }
 }
+
+fn without_zone(from: &str, to: &str, step: &str) -> Schedule {
+    let asked = Asked {
+        from,
+        to: Some(to),
+        step: step.parse().ok(),
+        zone: &TimeZone::UTC,
+    };
+    Schedule::following_from(asked, NOW).expect("valid")
+}
+
+#[test]
+fn without_a_zone_months_years_and_dates_follow_the_offset_of_from() {
+    let months = without_zone("2025-03-01T00:00:00+01:00", "2025-05-01", "month");
+    let expected = ["02-28", "03-31", "04-30"].map(|day| format!("2025-{day}T23:00:00Z"));
+    assert_eq!(months.boundaries(), expected);
+    assert_eq!((months.zone_name(), months.warning()), ("UTC", None));
+    // A URL has turned the plus into a space.
+    let years = without_zone("2024-03-01T00:00 05:30", "2026-03-01", "year");
+    assert_eq!(years.boundaries()[1], "2025-02-28T18:30:00Z");
+    let west = without_zone("2025-01-31T20:00-08:00", "2025-04-01", "month");
+    assert_eq!(
+        west.boundaries()[1..3],
+        ["2025-03-01T04:00:00Z", "2025-04-01T04:00:00Z"]
+    );
+    let dates = without_zone("2025-03-01", "2025-04-01", "month");
+    assert_eq!(
+        dates.boundaries(),
+        ["2025-03-01T00:00:00Z", "2025-04-01T00:00:00Z"]
+    );
+}
+
+#[test]
+fn a_period_that_probably_lacks_its_zone_has_a_warning() {
+    let june = "2025-05-31T22:00:00Z";
+    for (from, to, step, warning) in [
+        ("2025-02-28T23:00:00Z", june, "month", Some(LOCAL_MIDNIGHT)),
+        (
+            "2025-02-28T18:30:00+00:00",
+            june,
+            "day",
+            Some(LOCAL_MIDNIGHT),
+        ),
+        (
+            "2025-03-01T08:00:00.000Z",
+            june,
+            "year",
+            Some(LOCAL_MIDNIGHT),
+        ),
+        ("1740783600", "2025-04-01", "", Some(LOCAL_MIDNIGHT)),
+        (
+            "2025-03-01T00:00+01:00",
+            "2025-05-01T00:00+02:00",
+            "day",
+            Some(TWO_OFFSETS),
+        ),
+        ("2025-03-01T00:00+01:00", june, "month", None),
+        ("2025-02-28T23:00:00Z", june, "", None),
+        ("2025-02-28T23:00:00Z", june, "hour", None),
+        ("2025-03-01T00:00:00Z", june, "month", None),
+        ("2025-03-15T09:30:00Z", june, "month", None),
+        ("2025-02-28 23:00", june, "month", None),
+    ] {
+        assert_eq!(
+            without_zone(from, to, step).warning(),
+            warning,
+            "{from} {step}"
+        );
+    }
+}
