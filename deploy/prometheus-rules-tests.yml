@@ -313,3 +313,27 @@ tests:
     alert_rule_test:
       - eval_time: 30m
         alertname: HeadcountBrokerDisconnected
+  - interval: 1m
+    input_series:
+      - series: 'headcount_items_flagged_total{instance="a",outcome="left-out",reason="time"}'
+        values: '0x25 300x35'
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: HeadcountItemsNotCounted
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+              reason: time
+            exp_annotations:
+              summary: "a refuses or leaves out items: time"
+              description: "headcount status has the tenants and the remedy. Fix the sender, then post the items again."
+  - interval: 1m
+    input_series:
+      - series: 'headcount_items_flagged_total{instance="a",outcome="warned",reason="ticks"}'
+        values: '0+5x60'
+      - series: 'headcount_posts_unread_total{instance="a",reason="too-large"}'
+        values: '0+5x60'
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: HeadcountItemsNotCounted

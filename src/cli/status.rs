@@ -14,7 +14,9 @@ use serde_json::json;
 use super::StatusArgs;
 use super::print::{print, print_json, print_screen};
 use super::table::table;
-use headcount_client::{ClientError, CounterStatus, Growth, HealthCheck, PublicClient};
+use headcount_client::{
+    ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, PublicClient,
+};
 
 /// Interval between two screens.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,6 +26,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const LAG_NOTED_MS: u64 = 5_000;
 /// How long a finished catch-up is shown.
 const CATCH_UP_SHOWN_MS: u64 = 10 * 60 * 1_000;
+/// The tenants that are named for a reason of flagged items.
+const FLAGGED_TENANTS_MAX: usize = 3;
 /// How the reason of a counter begins that waits for the history of a backup.
 const NOT_RESTORED: &str = "not restored";
 
@@ -47,6 +51,9 @@ struct ClusterStatus {
     /// `None` if no counter answers, or the coordinator is of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
+    /// What was wrong with recent posts. That is a fault of their senders, not of the service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    flagged: Vec<FlaggedItems>,
 }
 
 /// Something about a counter.
@@ -61,11 +68,12 @@ struct Note {
 
 impl ClusterStatus {
     async fn ask(client: &PublicClient) -> Result<Self, ClientError> {
-        let (writes, reads, counters, growth) = tokio::join!(
+        let (writes, reads, counters, growth, flagged) = tokio::join!(
             client.health(HealthCheck::ReadyForWrites),
             client.health(HealthCheck::ReadyForReads),
             client.counters(),
-            client.growth()
+            client.growth(),
+            client.flagged()
         );
         let (why_not_writes, why_not_reads) = (reason(writes)?, reason(reads)?);
         let counters = counters?;
@@ -78,6 +86,7 @@ impl ClusterStatus {
             partitions_down: partitions_down(&counters),
             counters,
             growth: growth.ok(),
+            flagged: flagged.unwrap_or_default(),
         })
     }
 
@@ -120,6 +129,7 @@ impl ClusterStatus {
         for note in &self.notes {
             let _ = writeln!(text, "\n{} {}: {}", note.counter, note.about, note.text);
         }
+        text += &flagged(&self.flagged);
         let growth = self.growth.as_ref().filter(|growth| growth.new > 0);
         text + &growth.map(growing).unwrap_or_default()
     }
@@ -193,6 +203,30 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
         })
     });
     notes.collect()
+}
+
+/// A paragraph for each outcome and reason of flagged items.
+fn flagged(rows: &[FlaggedItems]) -> String {
+    let mut text = String::new();
+    let same = |a: &FlaggedItems, b: &FlaggedItems| a.outcome == b.outcome && a.reason == b.reason;
+    for (at, latest) in rows.iter().enumerate() {
+        if rows[..at].iter().any(|it| same(it, latest)) {
+            continue;
+        }
+        let all = || rows[at..].iter().filter(|it| same(it, latest));
+        let unit = if latest.posts > 0 { "posts" } else { "items" };
+        let count = HumanCount(all().map(|it| it.items + it.posts).sum());
+        let (outcome, reason) = (latest.outcome.replace('-', " "), &latest.reason);
+        let mut parts = vec![format!("{unit} {outcome} ({reason}): {count}")];
+        parts.push(format!("last {} s ago", latest.last_ms_ago / 1_000));
+        parts.extend(latest.field.as_ref().map(|it| format!("field {it}")));
+        let mut tenants = all().filter_map(|it| it.tenant.as_ref());
+        let named = tenants.by_ref().take(FLAGGED_TENANTS_MAX);
+        parts.extend(named.map(|it| format!("tenant {it:?}")));
+        parts.extend(tenants.next().map(|_| "and more".to_owned()));
+        let _ = writeln!(text, "\n{}\n  {}", parts.join(", "), latest.advice);
+    }
+    text
 }
 
 /// The tenants that grow fastest.
@@ -331,6 +365,7 @@ mod tests {
             counters: vec![counter("c1", "complete"), counter("counter-2", "complete")],
             notes: Vec::new(),
             growth: None,
+            flagged: Vec::new(),
         };
         assert!(status.is_healthy());
         status.counters[1].state = "incomplete".into();

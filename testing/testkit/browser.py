@@ -17,6 +17,7 @@ import signal
 import sys
 import urllib.request
 
+from browser_flagged import run_flagged
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys, run_usage_pictures
 from pages import check_accessible, new_page, sign_in
@@ -303,7 +304,7 @@ with sync_playwright() as playwright:
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures, "taking-back": run_taking_back,
-                 "proxied": run_proxied}
+                 "proxied": run_proxied, "flagged": run_flagged}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

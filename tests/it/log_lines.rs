@@ -206,3 +206,43 @@ async fn an_item_is_followed_by_the_id_of_its_request() {
     let committed = says("batch committed").filter(|line| batch(line) == batch(acknowledged));
     assert_eq!(committed.count(), 1, "{text}");
 }
+
+#[tokio::test]
+async fn flagged_posts_are_logged_once_a_minute_and_without_ids() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+    let file = File::create(&log).expect("a file");
+    let mut node = start_into(&file, headcount(), &data, &["--log-format", "json"]);
+    let url = greeting_in(&log).await["url"]
+        .as_str()
+        .expect("an address")
+        .to_owned();
+    let (client, begun) = (client_builder().build().expect("a client"), Instant::now());
+    let event = json!({"id": "secret", "tenant": "a", "time": "2025-05-01"});
+    for _ in 0..20 {
+        let post = client.post(format!("{url}/events?partial=true"));
+        ApiResponse::of(post.json(&[&event, &event])).await;
+    }
+    let minutes = begun.elapsed().as_secs() / 60;
+    let lines = until("the line", async || {
+        let text = std::fs::read_to_string(&log).expect("a log");
+        let lines = text.lines().filter(|it| it.contains("post flagged"));
+        let lines = Vec::from_iter(lines.map(str::to_owned));
+        if lines.is_empty() {
+            Err(text)
+        } else {
+            Ok(lines)
+        }
+    })
+    .await;
+    node.kill().expect("killed");
+    node.wait().expect("ended");
+    assert!(lines.len() as u64 <= 1 + minutes, "{lines:?}");
+    assert!(!lines[0].contains("secret"), "{lines:?}");
+    let line: Value = serde_json::from_str(&lines[0]).expect("JSON");
+    let fields = ["outcome", "reason", "items", "tenant"].map(|it| line[it].clone());
+    assert_eq!(
+        json!(fields),
+        json!(["left-out", "time-without-offset", 2, "a"])
+    );
+}

@@ -80,7 +80,7 @@ const STAGES: [Stage; 30] = [
     ("unit", Test, ""),
     ("corpus", Test, ""),
     ("contract", Test, "rabbitmq"),
-    ("integration", Test, "http-clients cloudevents"),
+    ("integration", Test, "http-clients cloudevents syslog-ng"),
     ("risks", Test, "rabbitmq"),
     ("fmt", Check, ""),
     ("deny", Check, "cargo-deny"),

@@ -104,11 +104,12 @@ fn clients() -> Tool {
     let pinned = "--requirement clients/tests/requirements.txt";
     Tool {
         name: "clients",
-        packages: "python3 python3-venv",
+        // RQ and Celery need a broker.
+        packages: "python3 python3-venv redis-server",
         install: format!(
             "python3 -m venv --clear \"$TOOLS/clients\"\n{pip} install --quiet {pinned}\n"
         ),
-        probe: format!("{pip} install --dry-run --no-index {pinned}"),
+        probe: format!("{pip} install --dry-run --no-index {pinned} && redis-server --version"),
     }
 }
 
@@ -136,6 +137,28 @@ fn peers() -> Tool {
             "",
             r#""$TOOLS/peers/bin/valkey-server" --version | grep -qF v=9.1.
             "$TOOLS/peers/bin/kvrocks" --version | grep -qF ' 2.14.'"#,
+        )
+    }
+}
+
+/// Debian's syslog-ng, unpacked: its installation would remove the system's own log daemon.
+fn syslog_ng() -> Tool {
+    Tool {
+        install: format!(
+            r#"{APT} update
+            (mkdir -p "$TOOLS/syslog-ng" && cd "$TOOLS/syslog-ng" && rm -rf ./*
+            apt-get download syslog-ng-core syslog-ng-mod-http
+            for deb in *.deb; do dpkg-deb --extract "$deb" .; done
+            libraries=$(for deb in *.deb; do dpkg-deb --field "$deb" Depends; done | tr , '\n' |
+                grep '^ *lib' | paste -sd,)
+            {APT} satisfy --yes --no-install-recommends "$libraries")
+            cp xtask/syslog-ng.sh "$TOOLS/syslog-ng/run"
+            "#
+        ),
+        ..apt(
+            "syslog-ng",
+            "",
+            r#"sh "$TOOLS/syslog-ng/run" --module-registry | grep -qx 'Module: http'"#,
         )
     }
 }
@@ -208,6 +231,7 @@ fn of_the_system() -> Vec<Tool> {
             "promtool --version && prometheus --version",
         ),
         apt("haproxy", "haproxy", "/usr/sbin/haproxy -v"),
+        syslog_ng(),
         apt(
             "faketime",
             "libfaketime",

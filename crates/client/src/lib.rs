@@ -5,6 +5,7 @@
 
 mod batching;
 mod error;
+mod flagged;
 mod node_url;
 mod post;
 mod public;
@@ -18,6 +19,7 @@ pub use batching::{
     Client, Count, DeliveryError, Failure, Item, Lookup, Options, Pages, ReadError,
 };
 pub use error::ClientError;
+pub use flagged::FlaggedItems;
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, PostOutcome};
 pub use public::{

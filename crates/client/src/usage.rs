@@ -23,7 +23,7 @@ pub struct UsageRequest {
     pub to: Option<String>,
     /// `15m`, `hour`, `day`, `week`, `month` or `year`; one bucket if absent.
     pub step: Option<String>,
-    /// An IANA time zone; UTC if absent.
+    /// An IANA time zone; if absent, the offset of `from`, or else UTC.
     pub tz: Option<String>,
     /// `distinct` or `new`; `distinct` if absent.
     pub measure: Option<String>,
@@ -76,6 +76,9 @@ pub struct TenantUsage {
     /// Whether the tenant is erased. Pages have no such tenants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
+    /// Why the buckets may not be those that were meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A page of tenants with their usage.
@@ -107,6 +110,8 @@ pub(super) struct Listed {
     exact: bool,
     #[serde(default)]
     missing_partitions: Vec<u16>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 impl PublicClient {
@@ -152,6 +157,7 @@ impl From<Listed> for UsagePage {
             measure: listed.measure.clone(),
             tz: listed.tz.clone(),
             erased: false,
+            warnings: listed.warnings.clone(),
             total: row.total,
             buckets: row.buckets,
             exact: listed.exact,

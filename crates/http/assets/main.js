@@ -1,6 +1,6 @@
 // The frame of the page: which view is shown, who is signed in, and the events of the service.
 
-import { Failure, h, may, refill, request, setText, trouble } from "./dom.js";
+import { Failure, h, may, refill, repeat, request, setText, trouble } from "./dom.js";
 import { overview } from "./overview.js";
 import { counters } from "./counters.js";
 import { tenant, tenants } from "./tenants.js";
@@ -62,6 +62,14 @@ function show({ focus }) {
   main.replaceChildren(view.element);
   if (live) view.update?.(live);
   if (focus) main.focus();
+  const { element, close } = view;
+  let list;
+  const end = repeat(async () => {
+    const { flagged } = await request("flagged").catch(() => ({}));
+    if (flagged?.length) list ??= await import("./flagged.js");
+    if (flagged) list?.show(element, flagged);
+  }, 5000);
+  view.close = () => [end(), close?.()];
 }
 
 function setConnection(state, text) {

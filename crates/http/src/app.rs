@@ -12,6 +12,7 @@ use crate::body::decompress::Decompressors;
 use crate::body::{Bodies, BodyLimits};
 use crate::connection::auth::Guard;
 use crate::error::{Problem, to_json};
+use crate::flagged::Flagged;
 use crate::history::Live;
 use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
@@ -50,6 +51,7 @@ pub struct App {
     pub(crate) caveat: Option<&'static str>,
     pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     pub(crate) live: Live,
+    pub(crate) flagged: Flagged,
 }
 
 impl App {
@@ -76,6 +78,7 @@ impl App {
             backups: None,
             render_metrics,
             live: Live::default(),
+            flagged: Flagged::new(),
         }
     }
 

@@ -133,6 +133,10 @@ impl Problem {
         self.request_id = Some(id.into());
     }
 
+    pub(crate) fn status(&self) -> u16 {
+        self.status
+    }
+
     /// Adds sentences to the detail.
     pub(crate) fn with_hint(mut self, hint: &str) -> Self {
         self.detail.extend([" ", hint]);

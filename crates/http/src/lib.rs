@@ -33,6 +33,7 @@ mod body;
 mod connection;
 mod dashboard;
 mod error;
+mod flagged;
 #[cfg(feature = "test-util")]
 pub mod fuzzing;
 mod history;

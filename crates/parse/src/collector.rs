@@ -7,7 +7,7 @@ use serde::de::MapAccess;
 use crate::faults::{Faults, Place};
 use crate::json::{Raw, RawItem};
 use crate::plain::Scanner;
-use crate::{Items, ParseError, Rules};
+use crate::{Items, Layout, ParseError, Rules};
 use headcount_model::GroupedItems;
 
 /// What the elements of a body are: which fields they have, and where the valid ones are kept.
@@ -20,6 +20,7 @@ pub(crate) trait Shape {
 
     /// Reads the fields of an object. For `UNPAIRED`, see [`crate::json::ItemSeed`].
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
         object: A,
     ) -> Result<Self::Fields<'de>, A::Error>;
 
@@ -30,6 +31,9 @@ pub(crate) trait Shape {
 
     /// Keeps the element, or adds at least one error; never both.
     fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>);
+
+    /// The tenant that an element names, valid or not.
+    fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str>;
 
     /// Discards what was kept.
     fn clear(&mut self);
@@ -59,6 +63,16 @@ impl<'r, S: Shape> Collector<'r, S> {
         }
     }
 
+    pub(crate) fn shape(&self) -> &S {
+        &self.shape
+    }
+
+    /// Makes errors call the fields by their paths.
+    pub(crate) fn naming(mut self, layout: &Layout) -> Self {
+        self.faults.layout = Some(Box::new(layout.clone()));
+        self
+    }
+
     /// Discards everything collected, to read the same body in another way.
     pub(crate) fn start_again(&mut self) {
         self.read = 0;
@@ -86,16 +100,19 @@ impl<'r, S: Shape> Collector<'r, S> {
         match item {
             RawItem::Other(found) => {
                 let detail = format!("must be {}, not {found}", S::EXPECTED);
-                self.faults.add(place, "", detail);
+                self.faults.of_item(place, detail);
             }
-            RawItem::Object(fields) => self.shape.take(fields, place, &mut self.faults),
+            RawItem::Object(fields) => {
+                self.shape.take(fields, place, &mut self.faults);
+                self.faults.end_item(place, || self.shape.tenant(fields));
+            }
         }
     }
 
     /// Adds the error of an element with this index that is not valid JSON.
     pub(crate) fn take_broken(&mut self, index: usize, detail: String) {
         if self.has_room() {
-            self.faults.add(Place::alone(index), "", detail);
+            self.faults.of_item(Place::alone(index), detail);
         }
     }
 
@@ -112,7 +129,7 @@ impl<'r, S: Shape> Collector<'r, S> {
         if self.has_too_many {
             return Err(ParseError::TooMany(self.items_max));
         }
-        let (invalid_items, left_out) = self.faults.finish()?;
+        let (invalid_items, left_out) = self.faults.finish(self.read)?;
         Ok(Items {
             tenants: self.shape.into_groups(),
             count: self.read - invalid_items,

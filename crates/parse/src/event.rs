@@ -3,18 +3,20 @@
 //! Invariant: only an event without `time` gets the clock's. A time that cannot be read, also
 //! `null`, is an error: the event would count in a period in which it did not happen.
 
-use std::marker::PhantomData;
+use std::borrow::Cow;
 
-use serde::de::{IgnoredAny, MapAccess};
+use jiff::tz::TimeZone;
+use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
+use crate::Reason;
 use crate::collector::Shape;
-use crate::faults::{Faults, Place, REPEATED};
+use crate::faults::{Faults, OwnTime, Place, REPEATED};
 use crate::item::{ItemFields, ItemShape};
-use crate::json::{Field, FieldName, NameSeed, Written, field, field_of_json};
+use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
-use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant, parse_unix};
+use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant_in, parse_unix};
 use headcount_model::{GroupedItems, Grouper, Quarter};
 
 /// Why an event must not have a field `value`.
@@ -22,14 +24,13 @@ pub(crate) const NOT_SUMMED: &str =
     "is not supported: ids are counted, and nothing is summed. Leave it out";
 
 /// Why an event must not have a field `specversion`: as a CloudEvent, it has another id and tenant.
-const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-Type: \
+pub(crate) const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-Type: \
                           application/cloudevents+json, or an array with \
                           application/cloudevents-batch+json";
 
 /// Reads events, and keeps them.
 pub(crate) struct EventShape {
-    /// The present Unix time, in seconds.
-    now: i64,
+    clock: Clock<'static>,
     sightings: Grouper,
 }
 
@@ -74,30 +75,95 @@ enum TimeFault {
     Other(&'static str),
 }
 
-impl EventShape {
-    pub(crate) fn new(now: i64) -> Self {
-        let sightings = Grouper::default();
-        Self { now, sightings }
+/// Reads the times of events.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock<'z> {
+    /// The present Unix time, in seconds.
+    pub(crate) now: i64,
+    /// The zone of times without an offset. Without one they are invalid.
+    pub(crate) zone: Option<&'z TimeZone>,
+}
+
+impl Clock<'_> {
+    /// Adds a field of the time. A shipper may put its own copy beside that of the record, in
+    /// another form and precision; only copies that differ by whole seconds are an error.
+    #[inline]
+    pub(crate) fn set<'a>(self, time: &mut Written<'a>, json: &'a str) {
+        match *time {
+            Written::Missing => *time = Written::Once(json),
+            Written::Once(first) if self.is_same(first, json) => {}
+            _ => *time = Written::Repeated,
+        }
     }
 
-    fn quarter(&self, time: Written<'_>) -> Result<Quarter, TimeFault> {
-        match time {
+    #[cold]
+    fn is_same(self, first: &str, second: &str) -> bool {
+        matches!((self.seconds(first), self.seconds(second)), (Ok(a), Ok(b)) if a == b)
+    }
+
+    /// Returns the quarter-hour of an event; otherwise adds its error.
+    #[inline]
+    pub(crate) fn quarter(
+        self,
+        time: Written<'_>,
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<Quarter> {
+        let quarter = match time {
             Written::Missing => Ok(Quarter::nearest(self.now)),
             Written::Repeated => Err(TimeFault::Repeated),
-            Written::Once(json) => Ok(event_quarter(seconds_of_json(json)?, self.now)?),
+            Written::Once(json) => self
+                .seconds(json)
+                .and_then(|it| Ok(event_quarter(it, self.now)?)),
+        };
+        if matches!(quarter, Err(TimeFault::Time(TimeError::NoOffset))) {
+            faults.because(Reason::OFFSET);
+        }
+        faults.checked(place, "time", quarter)
+    }
+
+    #[inline]
+    pub(crate) fn own_time(self, time: Written<'_>) -> Option<OwnTime<'_>> {
+        let Written::Once(json) = time else {
+            return None;
+        };
+        let (text, now) = (json.trim_matches('"'), self.now);
+        Some(OwnTime { text, now })
+    }
+
+    fn seconds(self, json: &str) -> Result<i64, TimeFault> {
+        if let Some(b'-' | b'0'..=b'9') = json.as_bytes().first() {
+            return Ok(parse_unix(json)?);
+        }
+        match field_of_json(json) {
+            // Many writers of JSON put integers of 64 bits in quotes.
+            Field::Text(text) => Ok(parse_instant_in(&text, Numbers::Plain, self.zone)?),
+            Field::Other(found) => Err(TimeFault::Other(found)),
+            _ => Err(TimeError::Form.into()),
         }
     }
 }
 
-fn seconds_of_json(json: &str) -> Result<i64, TimeFault> {
-    if let Some(b'-' | b'0'..=b'9') = json.as_bytes().first() {
-        return Ok(parse_unix(json)?);
+impl EventShape {
+    pub(crate) fn new(now: i64) -> Self {
+        let (clock, sightings) = (Clock { now, zone: None }, Grouper::default());
+        Self { clock, sightings }
     }
-    match field_of_json(json) {
-        // Many writers of JSON put integers of 64 bits in quotes.
-        Field::Text(text) => Ok(parse_instant(&text, Numbers::Plain)?),
-        Field::Other(found) => Err(TimeFault::Other(found)),
-        _ => Err(TimeError::Form.into()),
+}
+
+impl<'a> EventFields<'a> {
+    /// Adds a field whose value is `json`. `text` converts that, if it is an id or a tenant.
+    #[inline]
+    fn set(&mut self, name: Cow<'a, str>, json: &'a str, text: impl FnOnce() -> Field<'a>) {
+        match Name::of(&name) {
+            Some(Name::Id) => self.item.id.set(text()),
+            Some(Name::Tenant) => self.item.tenant.set(text()),
+            // Whether two times are the same does not depend on the present.
+            Some(Name::Time) => Clock { now: 0, zone: None }.set(&mut self.time, json),
+            Some(Name::Value) => self.has_value = true,
+            Some(Name::Specversion) => self.has_specversion = true,
+            None => self.item.ignored.note(name, json),
+        }
     }
 }
 
@@ -107,40 +173,20 @@ impl Shape for EventShape {
     const EXPECTED: &'static str = ItemShape::EXPECTED;
 
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
         mut object: A,
     ) -> Result<EventFields<'de>, A::Error> {
-        let (mut id, mut tenant, mut time) = (Field::Missing, Field::Missing, Written::Missing);
-        let (mut has_value, mut has_specversion) = (false, false);
-        while let Some(name) = object.next_key_seed(NameSeed::<_, UNPAIRED>(PhantomData))? {
-            match name {
-                Some(Name::Id) => id.set(field(object.next_value()?)),
-                Some(Name::Tenant) => tenant.set(field(object.next_value()?)),
-                Some(Name::Time) => time.set(object.next_value::<&RawValue>()?.get()),
-                Some(Name::Value | Name::Specversion) | None => {
-                    has_value |= matches!(name, Some(Name::Value));
-                    has_specversion |= matches!(name, Some(Name::Specversion));
-                    object.next_value::<IgnoredAny>()?;
-                }
-            }
+        let mut fields = EventFields::default();
+        while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
+            let json = object.next_value::<&RawValue>()?.get();
+            fields.set(name, json, || field_of_json(json));
         }
-        Ok(EventFields {
-            item: ItemFields { id, tenant },
-            time,
-            has_value,
-            has_specversion,
-        })
+        Ok(fields)
     }
 
     fn read_plain<'a>(scanner: &mut Scanner<'a>) -> Option<EventFields<'a>> {
         let mut fields = EventFields::default();
-        scanner.object(|name, value| match Name::of(name) {
-            Some(Name::Id) => fields.item.id.set(value.into()),
-            Some(Name::Tenant) => fields.item.tenant.set(value.into()),
-            Some(Name::Time) => fields.time.set(value.json),
-            Some(Name::Value) => fields.has_value = true,
-            Some(Name::Specversion) => fields.has_specversion = true,
-            None => {}
-        })?;
+        scanner.object(|name, value| fields.set(name.into(), value.json, || value.into()))?;
         Some(fields)
     }
 
@@ -149,13 +195,19 @@ impl Shape for EventShape {
             return faults.of_field(place, "specversion", &OTHER_TYPE);
         }
         let item = fields.item.check(place, faults);
-        let quarter = faults.checked(place, "time", self.quarter(fields.time));
+        let quarter = self.clock.quarter(fields.time, place, faults);
         if fields.has_value {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
         if let (Some((tenant, id)), Some(quarter), false) = (item, quarter, faults.refuse_all()) {
+            let time = self.clock.own_time(fields.time);
+            faults.doubt(place, tenant, time, &fields.item.ignored);
             self.sightings.add(tenant, Some(quarter), id);
         }
+    }
+
+    fn tenant<'f>(&'f self, fields: &'f EventFields<'_>) -> Option<&'f str> {
+        fields.item.tenant.text()
     }
 
     fn clear(&mut self) {

@@ -118,7 +118,7 @@ fn a_time_that_is_not_certain_is_refused_with_its_cause() {
             r#"{"seconds":1}"#,
             "must be a string or a number, not an object",
         ),
-        (r#"1746100800,"time":1746100800"#, "occurs more than once"),
+        (r#"1746100800,"time":1746100801"#, "occurs more than once"),
     ] {
         let faults = faults(at(time));
         let is_told = matches!(&*faults, [one] if one.starts_with(&format!("/time: time {cause}")));

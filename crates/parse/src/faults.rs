@@ -4,8 +4,12 @@
 
 use std::fmt::Display;
 
+use crate::ignored::Ignored;
 use crate::json::Field;
-use crate::{ERASED, INVALID_ITEMS_MAX, Invalid, ItemError, ParseError, Rules};
+use crate::{
+    ERASED, Findings, INVALID_ITEMS_MAX, Invalid, ItemError, Layout, ParseError, Reason, Rules,
+};
+use headcount_calendar::looks_like_ticks;
 use headcount_model::{CheckedTenant, ErasedTenants, NameError};
 
 /// Size of an error without its texts, in bytes: an estimate that is rather too large. The texts
@@ -46,26 +50,51 @@ impl Place {
 pub(crate) struct Faults<'r> {
     errors: Vec<ItemError>,
     invalid_items: usize,
+    /// The index of the last of them.
+    last_invalid: Option<usize>,
     invalid: Invalid<'r>,
     erased: Option<&'r ErasedTenants>,
     lack_room: bool,
+    /// What the fields are called.
+    pub(crate) layout: Option<Box<Layout>>,
+    findings: Option<&'r mut Findings>,
+    /// Why the present item is invalid.
+    reason: Option<Reason>,
+}
+
+/// The time that an item has itself, and the present Unix time in seconds.
+#[derive(Clone, Copy)]
+pub(crate) struct OwnTime<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) now: i64,
 }
 
 impl<'r> Faults<'r> {
-    pub(crate) fn new(Rules { invalid, erased }: Rules<'r>) -> Self {
-        Self {
+    pub(crate) fn new(rules: Rules<'r>) -> Self {
+        let mut faults = Self {
             errors: Vec::new(),
             invalid_items: 0,
-            invalid,
-            erased,
+            last_invalid: None,
+            invalid: rules.invalid,
+            erased: rules.erased,
             lack_room: false,
-        }
+            layout: None,
+            findings: rules.findings,
+            reason: None,
+        };
+        // The findings may be those of an earlier reading of the body.
+        faults.clear();
+        faults
     }
 
     pub(crate) fn clear(&mut self) {
         self.errors.clear();
         self.invalid_items = 0;
+        self.last_invalid = None;
         self.lack_room = false;
+        if let Some(findings) = &mut self.findings {
+            **findings = Findings::default();
+        }
     }
 
     /// Whether there was no room for an error.
@@ -124,6 +153,7 @@ impl<'r> Faults<'r> {
         tenant: CheckedTenant<'i>,
     ) -> Option<CheckedTenant<'i>> {
         if self.erased.is_some_and(|it| it.contains(tenant.as_str())) {
+            self.because(Reason::ERASED);
             self.of_field(place, name, &ERASED);
             return None;
         }
@@ -133,18 +163,78 @@ impl<'r> Faults<'r> {
     /// Adds the error of a field. `why` continues its name.
     #[cold]
     pub(crate) fn of_field(&mut self, place: Place, name: &str, why: &dyn Display) {
-        self.add(place, &format!("/{name}"), format!("{name} {why}"));
+        self.because(Reason::of_field(name));
+        let path = self
+            .layout
+            .as_ref()
+            .map_or(name, |layout| layout.path(name));
+        let pointer = path.replace('~', "~0").replace('/', "~1").replace('.', "/");
+        self.add(place, &format!("/{pointer}"), format!("{path} {why}"));
+    }
+
+    /// Adds the error of an element that is no object.
+    #[cold]
+    pub(crate) fn of_item(&mut self, place: Place, detail: String) {
+        self.because(Reason::NO_OBJECT);
+        self.add(place, "", detail);
+        self.end_item(place, || None);
+    }
+
+    /// Sets the reason of the present item's next error, unless it has had one.
+    pub(crate) fn because(&mut self, reason: Reason) {
+        self.reason.get_or_insert(reason);
+    }
+
+    /// Counts the present item if it is invalid.
+    #[inline]
+    pub(crate) fn end_item<'f>(&mut self, place: Place, tenant: impl FnOnce() -> Option<&'f str>) {
+        if let (Some(reason), Some(findings)) = (self.reason.take(), &mut self.findings) {
+            let tenant = tenant().filter(|name| CheckedTenant::new(name).is_ok());
+            findings.invalid.add(reason, place.index, tenant, None);
+        }
+    }
+
+    /// Notes what is doubtful about a valid item.
+    #[inline]
+    pub(crate) fn doubt(
+        &mut self,
+        place: Place,
+        tenant: CheckedTenant<'_>,
+        time: Option<OwnTime<'_>>,
+        ignored: &Ignored<'_>,
+    ) {
+        if time.is_some_and(|it| looks_like_ticks(it.text, it.now)) {
+            let path = self.layout.as_ref().and_then(|it| it.time_field.clone());
+            self.warn(Reason::TICKS, place, tenant, path.as_deref());
+        }
+        let Some(suspects) = ignored.suspects() else {
+            return;
+        };
+        if let (Some(name), None) = (&suspects.time, time) {
+            self.warn(Reason::IGNORED_TIME, place, tenant, Some(name));
+        }
+        if let Some(name) = &suspects.amount {
+            self.warn(Reason::IGNORED_AMOUNT, place, tenant, Some(name));
+        }
+    }
+
+    #[cold]
+    fn warn(&mut self, reason: Reason, at: Place, tenant: CheckedTenant<'_>, field: Option<&str>) {
+        if let Some(findings) = &mut self.findings {
+            let tenant = Some(tenant.as_str());
+            findings.doubtful.add(reason, at.index, tenant, field);
+        }
     }
 
     /// Adds an error at `pointer` within an item.
-    pub(crate) fn add(&mut self, place: Place, pointer: &str, detail: String) {
+    fn add(&mut self, place: Place, pointer: &str, detail: String) {
         let Place { index, position } = place;
         let pointer = match position {
             Some(position) => format!("/{position}{pointer}"),
             None => pointer.to_owned(),
         };
         // The errors of an item are consecutive.
-        if self.errors.last().is_none_or(|last| last.index != index) {
+        if self.last_invalid.replace(index) != Some(index) {
             self.invalid_items += 1;
         }
         let is_named = match &mut self.invalid {
@@ -164,10 +254,13 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Returns the number of items that were left out, and their errors.
-    pub(crate) fn finish(self) -> Result<(usize, Vec<ItemError>), ParseError> {
+    /// Returns the number of items that were left out of those `read`, and their errors.
+    pub(crate) fn finish(mut self, read: usize) -> Result<(usize, Vec<ItemError>), ParseError> {
         if self.lack_room {
             return Err(ParseError::NoRoom);
+        }
+        if let Some(findings) = &mut self.findings {
+            findings.valid = read - self.invalid_items;
         }
         match self.refuse_all() {
             true => Err(ParseError::Invalid(self.errors)),

@@ -2,13 +2,13 @@
 //!
 //! Invariant: all other fields are ignored, whatever they are called.
 
-use std::marker::PhantomData;
-
-use serde::de::{IgnoredAny, MapAccess};
+use serde::de::MapAccess;
+use serde_json::value::RawValue;
 
 use crate::collector::Shape;
 use crate::faults::{Faults, Place};
-use crate::json::{Field, FieldName, NameSeed, field};
+use crate::ignored::Ignored;
+use crate::json::{Field, FieldName, field, next_name};
 use crate::plain::Scanner;
 use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, check_item_id};
 
@@ -24,6 +24,7 @@ pub(crate) struct ItemShape {
 pub(crate) struct ItemFields<'a> {
     pub(crate) id: Field<'a>,
     pub(crate) tenant: Field<'a>,
+    pub(crate) ignored: Ignored<'a>,
 }
 
 enum Name {
@@ -49,10 +50,20 @@ impl ItemFields<'_> {
         place: Place,
         faults: &mut Faults<'_>,
     ) -> Option<(CheckedTenant<'_>, &str)> {
-        let id = faults.field(place, "id", &self.id, |id| check_item_id(id).map(|()| id));
+        let id = checked_id(&self.id, place, faults);
         let tenant = faults.field(place, "tenant", &self.tenant, CheckedTenant::new);
         faults.unless_erased(place, "tenant", tenant?).zip(id)
     }
+}
+
+/// Returns an id if it is valid; otherwise adds its error.
+#[inline]
+pub(crate) fn checked_id<'f>(
+    id: &'f Field<'_>,
+    place: Place,
+    faults: &mut Faults<'_>,
+) -> Option<&'f str> {
+    faults.field(place, "id", id, |id| check_item_id(id).map(|()| id))
 }
 
 impl ItemShape {
@@ -69,20 +80,19 @@ impl Shape for ItemShape {
 
     #[inline]
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
         mut object: A,
     ) -> Result<ItemFields<'de>, A::Error> {
-        let mut id = Field::Missing;
-        let mut tenant = Field::Missing;
-        while let Some(name) = object.next_key_seed(NameSeed::<_, UNPAIRED>(PhantomData))? {
-            match name {
-                Some(Name::Id) => id.set(field(object.next_value()?)),
-                Some(Name::Tenant) => tenant.set(field(object.next_value()?)),
-                None => {
-                    object.next_value::<IgnoredAny>()?;
-                }
+        let mut fields = ItemFields::default();
+        while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
+            let value: &RawValue = object.next_value()?;
+            match Name::of(&name) {
+                Some(Name::Id) => fields.id.set(field(value)),
+                Some(Name::Tenant) => fields.tenant.set(field(value)),
+                None => fields.ignored.note(name, value.get()),
             }
         }
-        Ok(ItemFields { id, tenant })
+        Ok(fields)
     }
 
     #[inline]
@@ -91,7 +101,7 @@ impl Shape for ItemShape {
         scanner.object(|name, value| match Name::of(name) {
             Some(Name::Id) => fields.id.set(value.into()),
             Some(Name::Tenant) => fields.tenant.set(value.into()),
-            None => {}
+            None => fields.ignored.note(name.into(), value.json),
         })?;
         Some(fields)
     }
@@ -99,8 +109,13 @@ impl Shape for ItemShape {
     #[inline]
     fn take(&mut self, fields: &ItemFields<'_>, place: Place, faults: &mut Faults<'_>) {
         if let (Some((tenant, id)), false) = (fields.check(place, faults), faults.refuse_all()) {
+            faults.doubt(place, tenant, None, &fields.ignored);
             self.items.add(tenant, self.quarter, id);
         }
+    }
+
+    fn tenant<'f>(&'f self, fields: &'f ItemFields<'_>) -> Option<&'f str> {
+        fields.tenant.text()
     }
 
     fn clear(&mut self) {

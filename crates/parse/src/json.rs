@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::marker::PhantomData;
 
 use serde::Deserialize;
 use serde::de::{
@@ -48,6 +47,13 @@ impl<'a> Field<'a> {
             _ => Self::Repeated,
         };
     }
+
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            _ => None,
+        }
+    }
 }
 
 /// A field as JSON text, for one whose type matters.
@@ -57,15 +63,6 @@ pub(crate) enum Written<'a> {
     Missing,
     Repeated,
     Once(&'a str),
-}
-
-impl<'a> Written<'a> {
-    pub(crate) fn set(&mut self, value: &'a str) {
-        *self = match self {
-            Self::Missing => Self::Once(value),
-            _ => Self::Repeated,
-        };
-    }
 }
 
 /// Reads the whole body: an item, or an array of items.
@@ -123,7 +120,9 @@ impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
             array.next_element::<IgnoredAny>()?;
         }
         let mut index = self.taken;
-        while let Some(item) = array.next_element_seed(ItemSeed::<S, false>(PhantomData))? {
+        while let Some(item) =
+            array.next_element_seed(ItemSeed::<S, false>(self.collector.shape()))?
+        {
             self.collector.take(index, Some(index), &item);
             if self.collector.is_stopped() {
                 return Err(A::Error::custom(STOPPED));
@@ -134,7 +133,7 @@ impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
-        let item = ItemSeed::<S, false>(PhantomData).visit_map(object)?;
+        let item = ItemSeed::<S, false>(self.collector.shape()).visit_map(object)?;
         self.single(&item)
     }
 
@@ -150,9 +149,9 @@ const STOPPED: &str = "no more is read";
 
 /// Reads one item. If `UNPAIRED`, names of fields may have half of a surrogate pair; such names are
 /// unknown fields.
-pub(crate) struct ItemSeed<S, const UNPAIRED: bool>(pub PhantomData<S>);
+pub(crate) struct ItemSeed<'s, S, const UNPAIRED: bool>(pub &'s S);
 
-impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<S, UNPAIRED> {
+impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<'_, S, UNPAIRED> {
     type Value = Raw<'de, S>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
@@ -160,7 +159,7 @@ impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<S, U
     }
 }
 
-impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<S, UNPAIRED> {
+impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, S, UNPAIRED> {
     type Value = Raw<'de, S>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -168,7 +167,7 @@ impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<S, UNPAIRED>
     }
 
     fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Self::Value, A::Error> {
-        S::read::<A, UNPAIRED>(object).map(RawItem::Object)
+        self.0.read::<A, UNPAIRED>(object).map(RawItem::Object)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
@@ -189,31 +188,44 @@ pub(crate) trait FieldName: Sized {
     fn of(name: &str) -> Option<Self>;
 }
 
-/// Reads the name of a field.
-pub(crate) struct NameSeed<N, const UNPAIRED: bool>(pub PhantomData<N>);
+/// Reads the name of the next field. One with half of a surrogate pair is empty, if `UNPAIRED`.
+#[inline]
+pub(crate) fn next_name<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+    object: &mut A,
+) -> Result<Option<Cow<'de, str>>, A::Error> {
+    if !UNPAIRED {
+        return object.next_key_seed(NameSeed);
+    }
+    Ok(object.next_key()?.map(|name| match field(name) {
+        Field::Text(name) => name,
+        _ => Cow::default(),
+    }))
+}
 
-impl<'de, N: FieldName, const UNPAIRED: bool> DeserializeSeed<'de> for NameSeed<N, UNPAIRED> {
-    type Value = Option<N>;
+/// Reads a name, and copies it only if it has escapes.
+struct NameSeed;
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Option<N>, D::Error> {
-        if UNPAIRED {
-            let name = <&RawValue>::deserialize(json)?;
-            let name = serde_json::from_str::<Cow<'_, str>>(name.get());
-            return Ok(name.ok().and_then(|name| N::of(&name)));
-        }
+impl<'de> DeserializeSeed<'de> for NameSeed {
+    type Value = Cow<'de, str>;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
         json.deserialize_str(self)
     }
 }
 
-impl<N: FieldName, const UNPAIRED: bool> Visitor<'_> for NameSeed<N, UNPAIRED> {
-    type Value = Option<N>;
+impl<'de> Visitor<'de> for NameSeed {
+    type Value = Cow<'de, str>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a field's name")
     }
 
-    fn visit_str<E>(self, name: &str) -> Result<Option<N>, E> {
-        Ok(N::of(name))
+    fn visit_borrowed_str<E>(self, name: &'de str) -> Result<Self::Value, E> {
+        Ok(Cow::Borrowed(name))
+    }
+
+    fn visit_str<E>(self, name: &str) -> Result<Self::Value, E> {
+        Ok(Cow::Owned(name.to_owned()))
     }
 }
 
@@ -264,17 +276,20 @@ pub(crate) fn read_unpaired<S: Shape>(
     if text.trim_start().starts_with('[') {
         json.deserialize_seq(ElementsSeed(collector))?;
     } else {
-        let item = unpaired_item::<S>(<&RawValue>::deserialize(&mut json)?)?;
+        let item = unpaired_item(collector.shape(), <&RawValue>::deserialize(&mut json)?)?;
         collector.take(0, None, &item);
     }
     json.end()
 }
 
 /// Reads an item from `json`, which has valid JSON syntax.
-pub(crate) fn unpaired_item<S: Shape>(json: &RawValue) -> Result<Raw<'_, S>, serde_json::Error> {
+pub(crate) fn unpaired_item<'a, S: Shape>(
+    shape: &S,
+    json: &'a RawValue,
+) -> Result<Raw<'a, S>, serde_json::Error> {
     match json.get().starts_with('"') {
         true => Ok(RawItem::Other("a string")),
-        false => ItemSeed::<S, true>(PhantomData).deserialize(json),
+        false => ItemSeed::<S, true>(shape).deserialize(json),
     }
 }
 
@@ -291,7 +306,7 @@ impl<'de, S: Shape> Visitor<'de> for ElementsSeed<'_, '_, S> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let mut index = 0;
         while let Some(element) = array.next_element::<&RawValue>()? {
-            let item = unpaired_item::<S>(element).map_err(A::Error::custom)?;
+            let item = unpaired_item(self.0.shape(), element).map_err(A::Error::custom)?;
             self.0.take(index, Some(index), &item);
             if self.0.is_stopped() {
                 return Err(A::Error::custom(STOPPED));

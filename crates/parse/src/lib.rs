@@ -12,15 +12,18 @@ mod event;
 #[cfg(test)]
 mod event_tests;
 mod faults;
+mod findings;
+mod ignored;
 mod item;
 mod json;
+mod named;
+#[cfg(test)]
+mod named_tests;
 #[cfg(test)]
 mod number_tests;
 mod plain;
 #[cfg(test)]
 mod tests;
-
-use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeSeed;
@@ -32,10 +35,13 @@ use crate::collector::{Collector, Shape};
 use crate::event::EventShape;
 use crate::item::ItemShape;
 use crate::json::{BodySeed, ItemSeed, Raw, RawItem, read_unpaired, unpaired_item};
+use crate::named::NamedShape;
 use crate::plain::Taken;
 use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
 pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
+pub use crate::findings::{ByReason, Finding, Findings, Reason};
+pub use crate::named::{Layout, PATH_CHARS_MAX, Timing};
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
@@ -80,12 +86,17 @@ pub struct Rules<'r> {
     pub invalid: Invalid<'r>,
     /// Tenants whose items are invalid. That costs a search for each item.
     pub erased: Option<&'r ErasedTenants>,
+    /// Where invalid and doubtful items are counted, also if the body is rejected for them.
+    pub findings: Option<&'r mut Findings>,
 }
 
 impl<'r> From<Invalid<'r>> for Rules<'r> {
     fn from(invalid: Invalid<'r>) -> Self {
-        let erased = None;
-        Self { invalid, erased }
+        Self {
+            invalid,
+            erased: None,
+            findings: None,
+        }
     }
 }
 
@@ -224,6 +235,22 @@ pub fn parse_dated_by(
     }
 }
 
+/// Parses a body as [`parse_by`] does, with the fields that `layout` names. Unlike in
+/// [`parse_dated`], a field `value` is ignored: its sender may be unable to leave it out.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_named(
+    (layout, timing): (&Layout, Timing),
+    format: Format,
+    body: &[u8],
+    items_max: usize,
+    rules: Rules<'_>,
+) -> Result<Items, ParseError> {
+    let collector = Collector::new(NamedShape::new(layout, timing), items_max, rules);
+    read(format, body, collector.naming(layout))
+}
+
 /// Reads a whole body. Each shape has its own copy of the code, so items do not pay for events.
 fn read<S: Shape>(
     format: Format,
@@ -313,12 +340,12 @@ fn read_line<S: Shape>(
         return Ok(());
     }
     let mut json = serde_json::Deserializer::from_str(line);
-    let seed = ItemSeed::<S, false>(PhantomData);
+    let seed = ItemSeed::<S, false>(collector.shape());
     let parsed = seed.deserialize(&mut json).and_then(|item| {
         json.end()?;
         Ok(item)
     });
-    let error = match parsed.or_else(|error| unpaired_line::<S>(line).ok_or(error)) {
+    let error = match parsed.or_else(|error| unpaired_line(collector.shape(), line).ok_or(error)) {
         Ok(item) => {
             collector.take(index, None, &item);
             return Ok(());
@@ -340,11 +367,11 @@ fn read_line<S: Shape>(
 
 /// Returns the item of a line in which a string has half of a surrogate pair, if the line is
 /// otherwise JSON.
-fn unpaired_line<S: Shape>(line: &str) -> Option<Raw<'_, S>> {
+fn unpaired_line<'a, S: Shape>(shape: &S, line: &'a str) -> Option<Raw<'a, S>> {
     let json: Option<&RawValue> = may_be_unpaired(line)
         .then(|| serde_json::from_str(line).ok())
         .flatten();
-    json.and_then(|json| unpaired_item::<S>(json).ok())
+    json.and_then(|json| unpaired_item(shape, json).ok())
 }
 
 /// Whether half of a surrogate pair may be the only reason why `json` could not be read.

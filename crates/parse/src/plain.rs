@@ -75,7 +75,7 @@ pub(crate) fn read_alone<S: Shape>(text: &str) -> Option<S::Fields<'_>> {
 impl<'a> Scanner<'a> {
     /// Reads an object, and passes each name with its value to `take`.
     #[inline]
-    pub(crate) fn object(&mut self, mut take: impl FnMut(&str, Plain<'a>)) -> Option<()> {
+    pub(crate) fn object(&mut self, mut take: impl FnMut(&'a str, Plain<'a>)) -> Option<()> {
         self.skip(b'{').then_some(())?;
         loop {
             let name = self.skip(b'"').then(|| self.rest_of_string())??;

@@ -58,6 +58,10 @@ metrics! {
         "Whether the node is ready for `writes` and for `reads`, as in `GET /readyz`";
     ITEMS_ACCEPTED: Counter "headcount_items_accepted_total" [],
         "Items in acknowledged requests, with duplicates";
+    ITEMS_FLAGGED: Counter "headcount_items_flagged_total" ["outcome", "reason"],
+        "Items that were `refused`, `left-out` or `warned` of, as in `GET /flagged`";
+    POSTS_UNREAD: Counter "headcount_posts_unread_total" ["reason"],
+        "Posts refused for their parameters, format or size, whose items are not known";
     POSTS_REJECTED: Counter "headcount_posts_rejected_total" ["reason"],
         "Posts rejected or failed before they were acknowledged";
     POSTS_WAITING: Gauge "headcount_posts_waiting" [],

@@ -51,10 +51,9 @@ pub struct UsageArgs {
     #[arg(long, value_name = "STEP", help_heading = PERIOD,
           value_parser = Step::ALL.map(Step::as_str))]
     pub step: Option<String>,
-    /// Zone of the dates, such as Europe/Berlin.
-    #[arg(long, value_name = "ZONE", help_heading = PERIOD, default_value = "UTC",
-          value_parser = zone)]
-    pub tz: TimeZone,
+    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
+    #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
+    pub tz: Option<TimeZone>,
 }
 
 fn measures() -> PossibleValuesParser {
@@ -79,12 +78,17 @@ pub enum UsageFormat {
 impl UsageArgs {
     /// What to ask for when the clock shows `now`.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
-        let month = || self.tz.to_datetime(now).date().first_of_month().to_string();
+        let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
+        let month = || zone.to_datetime(now).date().first_of_month().to_string();
         UsageRequest {
             from: self.from.clone().unwrap_or_else(month),
             to: self.to.clone(),
             step: self.step.clone(),
-            tz: self.tz.iana_name().map(str::to_owned),
+            tz: self
+                .tz
+                .as_ref()
+                .and_then(TimeZone::iana_name)
+                .map(str::to_owned),
             measure: Some(self.measure.clone()),
             consistency: self.list.consistency.clone(),
             after: self.list.after.clone(),

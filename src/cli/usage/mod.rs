@@ -79,6 +79,9 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
             0 => UsageError::Client(it),
             listed => UsageError::Incomplete(listed, it),
         })?;
+        if let (Some(first), 0) = (page.tenants.first(), layout.listed()) {
+            first.warnings.iter().for_each(|it| tell(it));
+        }
         if !print(&layout.page(&page)) {
             return Ok(false);
         }

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use headcount_model::{GroupName, item_count};
 use headcount_parse::{
-    Dated, Format, Invalid, Items, ParseError, parse, parse_binary, parse_dated,
+    Dated, Format, Invalid, Items, Layout, ParseError, Timing, parse, parse_binary, parse_dated,
+    parse_named,
 };
 
 /// Maximum number of events in a body; small, so that inputs reach the limit.
@@ -46,11 +47,19 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
 pub(crate) fn run(body: &[u8]) {
     let read = |dated| check(|invalid| parse_dated(dated, NOW, body, ITEMS_MAX, invalid));
+    let layout = Layout {
+        id_field: Some("data.id".to_owned()),
+        time_field: Some("time".to_owned()),
+        ..Layout::default()
+    };
     for format in [Format::Json, Format::Ndjson] {
         let items = parse(format, body, ITEMS_MAX, Invalid::IsLeftOut(&mut |_| true));
         let expected = items.ok().as_ref().map(elements);
         assert_eq!(read(Dated::Items(format)), expected);
         assert_eq!(read(Dated::Events(format)), expected);
+        let named = (&layout, Timing::Own(NOW));
+        let read_named = |it: Invalid<'_>| parse_named(named, format, body, ITEMS_MAX, it.into());
+        assert_eq!(check(read_named), expected);
         if format == Format::Json {
             let cloud_events = read(Dated::CloudEvent).or(read(Dated::CloudEventBatch));
             assert_eq!(cloud_events, expected);

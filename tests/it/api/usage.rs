@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::node::{ApiResponse, Node, items};
+use crate::node::{ApiResponse, Node, items, run};
 
 async fn post(node: &Node, events: Value) -> String {
     let answer = ApiResponse::of(node.request(Method::POST, "/events").json(&events)).await;
@@ -169,4 +169,45 @@ async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
         (13, 2),
         "a page has at most 100,000 buckets"
     );
+}
+
+#[tokio::test]
+async fn without_a_zone_months_follow_from_and_a_local_midnight_in_utc_is_pointed_out() {
+    let node = Node::start(&[]);
+    let day = |day| json!({"id": day, "tenant": "a", "time": format!("2025-03-{day}T12:00:00Z")});
+    post(&node, (27..=31).map(day).collect()).await;
+    let (local, utc) = ("2025-03-01T00:00:00+01:00", "2025-02-28T23:00:00Z");
+    let months = |from| format!("from={from}&to=2025-04-15&step=month");
+    assert_eq!(usage(&node, "a", &months(local)).await, [5, 5, 0]);
+    assert_eq!(
+        usage(&node, "a", &(months(local) + "&tz=UTC")).await,
+        [5, 2, 3]
+    );
+    for (query, is_warned) in [
+        (months(utc), true),
+        (months(local), false),
+        (months(utc) + "&tz=Europe/Berlin", false),
+    ] {
+        for path in ["/usage", "/items/a/usage"] {
+            let answer = node.get(&format!("{path}?{query}")).await;
+            assert_eq!(
+                answer.json.get("warnings").is_some(),
+                is_warned,
+                "{path} {query}"
+            );
+        }
+    }
+    let command = |from| {
+        let period = [
+            "--from",
+            from,
+            "--to",
+            "2025-04-15",
+            "--step=month",
+            "--format=csv",
+        ];
+        run(&[&["usage", "a", "--url", node.url()][..], &period].concat())
+    };
+    assert!(command(local).stdout.contains(",2025-03-31T23:00:00Z,5,"));
+    assert!(command(utc).stderr.contains("local midnight"));
 }

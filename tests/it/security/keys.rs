@@ -38,7 +38,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 37] = [
+const ANSWERS: [(&str, &str, &str); 38] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -66,6 +66,7 @@ const ANSWERS: [(&str, &str, &str); 37] = [
     ("GET", "/purge", "kkkksss.ss"),
     ("GET", "/counters", "kkkkss..ss"),
     ("GET", "/metrics", "kkkkss..ss"),
+    ("GET", "/flagged", "kkkk......"),
     ("GET", "/healthz", ".........."),
     ("GET", "/readyz", ".........."),
     ("GET", "/openapi.json", ".........."),

@@ -112,8 +112,8 @@ mod tests {
     use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, ITEM_PARAMS, POST_PARAMS,
-        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
+        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS,
+        POST_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -130,7 +130,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 21);
+        assert_eq!(paths.len(), 22);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -155,7 +155,8 @@ mod tests {
                 .filter_map(|parameter| parameter["name"].as_str())
                 .collect();
             let taken = match path.as_str() {
-                "/items" | "/events" | "/voids" => POST_PARAMS,
+                "/items" | "/voids" => POST_PARAMS,
+                "/events" => EVENTS_PARAMS,
                 "/items/{tenant}/usage" => USAGE_PARAMS,
                 "/tenant/usage" => &[&["tenant"], USAGE_PARAMS].concat(),
                 "/tenant/item" => &[&["tenant", "id"], ITEM_PARAMS].concat(),

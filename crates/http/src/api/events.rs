@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
 use super::event_schema::{CloudEvent, Event, EventOrEvents};
 use super::items::PostProblems;
-use super::post::{Accepted, Posted, partial, post};
+use super::post::{Accepted, Posted, post};
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::params::QueryParams;
+use crate::request::post_query::{FieldParams, TimeParams};
 use crate::response::Whole;
 
 /// The route of posts of events.
@@ -29,12 +29,17 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
 /// CloudEvents 1.0 are taken in structured, batched and binary mode. In binary mode the attributes
 /// are the headers `ce-specversion`, `ce-type`, `ce-source`, `ce-id`, `ce-subject` and `ce-time`,
 /// percent-encoded; the body may then have any type, and is ignored.
+///
+/// With `id_field`, `tenant_field`, `time_field`, `tenant` or `tz`, JSON and NDJSON are taken as
+/// they are, and `value` is ignored. The types of CloudEvents take none of these.
 #[utoipa::path(
     post,
     path = EVENTS_ROUTE,
     tag = "items",
     params(
         super::HeldParam,
+        FieldParams,
+        TimeParams,
         (
             "partial" = Option<bool>,
             Query,
@@ -68,10 +73,10 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
 pub(crate) async fn post_events(
     State(app): State<Arc<App>>,
     grant: Grant,
-    query: QueryParams,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = (Posted::Events, partial(&query)?);
+    let asked = Posted::Events.with(query.as_deref().unwrap_or_default());
     post(&app, &grant, asked, headers, body).await
 }

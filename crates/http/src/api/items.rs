@@ -5,19 +5,20 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 use serde::Serialize;
 use utoipa::{IntoResponses, ToSchema};
 
 use super::counts;
 use super::item_schema::{Item, ItemOrItems};
-use super::post::{Accepted, Posted, partial, post};
+use super::post::{Accepted, Posted, post};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
 use crate::request::params::{ITEM_PARAMS, PathParams, QueryParams, item_hash};
+use crate::request::post_query::FieldParams;
 use crate::response::{Whole, json};
 use headcount_rpc::ContainsQuery;
 
@@ -109,6 +110,7 @@ pub(crate) struct ItemAnswer {
     tag = "items",
     params(
         super::HeldParam,
+        FieldParams,
         (
             "partial" = Option<bool>,
             Query,
@@ -141,11 +143,11 @@ pub(crate) struct ItemAnswer {
 pub(crate) async fn post_items(
     State(app): State<Arc<App>>,
     grant: Grant,
-    query: QueryParams,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = (Posted::Items, partial(&query)?);
+    let asked = Posted::Items.with(query.as_deref().unwrap_or_default());
     post(&app, &grant, asked, headers, body).await
 }
 

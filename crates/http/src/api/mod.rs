@@ -9,6 +9,7 @@ pub(crate) mod docs;
 pub(crate) mod erasure;
 pub(crate) mod event_schema;
 pub(crate) mod events;
+mod flagged;
 pub(crate) mod gauges;
 pub(crate) mod growth;
 pub(crate) mod health;
@@ -193,6 +194,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(delete, routes!(purge::get_purge))
         .described(metrics, routes!(counters::get_counters))
         .described(metrics, routes!(health::get_metrics))
+        .described(Needed::Any, routes!(flagged::get_flagged))
         .described(Needed::Nothing, routes!(health::healthz))
         .described(Needed::Nothing, routes!(health::readyz))
 }

@@ -20,11 +20,12 @@ use crate::connection::audit::Voids;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
-use crate::request::params::{POST_PARAMS, QueryParams};
+use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
 use headcount_model::Token;
 use headcount_parse::{
-    Dated, Format, ItemError, Items, Rules, parse_binary_by, parse_by, parse_dated_by,
+    ByReason, Dated, Findings, Format, ItemError, Items, Layout, Rules, Timing, parse_binary_by,
+    parse_by, parse_dated_by, parse_named,
 };
 use headcount_runtime::clock::now_ms;
 
@@ -62,6 +63,11 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     errors: Option<Vec<ItemError>>,
+    /// Why accepted items may not count as their sender expects, such as an ignored field that
+    /// looks like a time or an amount. Absent if there is no such doubt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<String>,
 }
 
 impl Accepted {
@@ -73,6 +79,7 @@ impl Accepted {
             after: earlier.merged_with(&token),
             token: Some(token),
             errors: None,
+            warnings: Vec::new(),
         }
     }
 }
@@ -85,11 +92,19 @@ pub(crate) enum Posted {
     Voids,
 }
 
+impl Posted {
+    /// Adds the query. Its problem is that of the post, and is flagged with it.
+    pub(crate) fn with(self, query: &str) -> (Self, Result<PostQuery, Box<Problem>>) {
+        let query = PostQuery::parse(query, self == Self::Events);
+        (self, query.map_err(Box::new))
+    }
+}
+
 /// What a body has.
-#[derive(Clone, Copy)]
 enum Content {
     Items(Format),
     Dated(Dated),
+    Named(Box<Layout>, Timing, Format),
 }
 
 /// How a body is parsed.
@@ -100,27 +115,44 @@ struct ParseOptions {
     items_max: usize,
 }
 
-/// Whether the valid items of a body count without the others.
-pub(crate) fn partial(query: &QueryParams) -> Result<bool, Problem> {
-    query.only(POST_PARAMS)?;
-    query.flag("partial")
-}
-
 /// Handles a post, from the fast path or the router.
 pub(crate) async fn post<B>(
     app: &App,
     grant: &Grant,
-    (posted, partial): (Posted, bool),
-    mut headers: HeaderMap,
+    (posted, query): (Posted, Result<PostQuery, Box<Problem>>),
+    headers: HeaderMap,
     body: B,
 ) -> Result<Whole, Problem>
 where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin,
 {
+    let mut findings = Findings::default();
+    let answer = match query {
+        Ok(query) => accept(app, (grant, posted, query), headers, body, &mut findings).await,
+        Err(problem) => Err(*problem),
+    };
+    match &answer {
+        Ok(_) => app.flagged.accepted(grant, &findings),
+        Err(problem) => app.flagged.refused(grant, problem, &findings),
+    }
+    answer
+}
+
+async fn accept<B>(
+    app: &App,
+    asked: (&Grant, Posted, PostQuery),
+    mut headers: HeaderMap,
+    body: B,
+    findings: &mut Findings,
+) -> Result<Whole, Problem>
+where
+    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
+{
+    let (grant, posted, partial) = (asked.0, asked.1, asked.2.partial);
     // A key that is over its limit must not cost the parsing of a body.
     grant.take_items(0)?;
-    let (asked, earlier) = ((grant, posted, partial), HeldTokens::of(&headers));
-    let (items, permit) = receive_items(app, asked, &mut headers, body).await?;
+    let earlier = HeldTokens::of(&headers);
+    let (items, permit) = receive_items(app, asked, &mut headers, body, findings).await?;
     // The key may have been revoked while the body arrived.
     if !grant.is_valid(&app.keys) {
         return Err(unauthorized());
@@ -131,7 +163,11 @@ where
     let held = (!items.left_out.is_empty()).then_some(permit);
     let groups = match posted {
         Posted::Items | Posted::Events => items.tenants,
-        Posted::Voids => items.tenants.into_voids(),
+        Posted::Voids => {
+            // A void has neither a time nor an amount.
+            findings.doubtful = ByReason::default();
+            items.tenants.into_voids()
+        }
     };
     let voids = (posted == Posted::Voids).then(|| Voids::of(&groups));
     let written = app.coordinator.write(groups).await;
@@ -150,6 +186,7 @@ where
         after: token.as_ref().and_then(|it| earlier.merged_with(it)),
         token,
         errors: partial.then_some(items.left_out),
+        warnings: findings.warnings(),
     };
     let json = match held {
         Some(permit) => permit.hold(to_json(&answer)),
@@ -169,19 +206,24 @@ where
 /// dropped. So they are dropped before the items wait.
 async fn receive_items<B>(
     app: &App,
-    (grant, posted, partial): (&Grant, Posted, bool),
+    (grant, posted, query): (&Grant, Posted, PostQuery),
     headers: &mut HeaderMap,
     body: B,
+    findings: &mut Findings,
 ) -> Result<(Items, BodyPermit), Problem>
 where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin,
 {
     let declared = declared(posted, app.dates_items, headers)?;
+    let declared = match query.layout {
+        Some(layout) => Some(named(declared, layout)?),
+        None => declared,
+    };
     let client = grant.client();
     let (body, mut permit) = app.bodies.receive(client, body).await?;
-    let validity = Validity::now(app, grant, partial);
+    let validity = Validity::now(app, grant, query.partial);
     let Some((content, packing)) = declared else {
-        let event = validity.apply(&mut permit, |rules| of_headers(headers, rules));
+        let event = validity.apply(&mut permit, findings, |rules| of_headers(headers, rules));
         headers.clear();
         return Ok((event?, permit));
     };
@@ -193,7 +235,7 @@ where
     };
     headers.clear();
     if options.packing.is_none() && body.len() <= PARSE_INLINE_BYTES_MAX {
-        return Ok((options.parse(&body, &mut permit)?, permit));
+        return Ok((options.parse(&body, &mut permit, findings)?, permit));
     }
     let limits = app.limits.bodies;
     let unpacker = match options.packing {
@@ -209,22 +251,41 @@ where
     let parsed = tokio::task::spawn_blocking(move || {
         // The closure owns the permit: if the client disconnects, the permit is held as long as the
         // body is.
+        let mut found = Findings::default();
         let items = match options.packing {
-            None => options.parse(&body, &mut permit),
+            None => options.parse(&body, &mut permit, &mut found),
             Some(packing) => {
                 let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
                 drop((unpacker, body));
-                unpacked.and_then(|body| options.parse(&body, &mut permit))
+                unpacked.and_then(|body| options.parse(&body, &mut permit, &mut found))
             }
         };
-        items.map(|items| (items, permit))
-    })
-    .await;
-    parsed.unwrap_or_else(|_| {
-        Err(Problem::not_ready(
-            "The node is shutting down. No items were accepted. Resend the request.",
-        ))
-    })
+        (items.map(|items| (items, permit)), found)
+    });
+    let going_down = "The node is shutting down. No items were accepted. Resend the request.";
+    let items;
+    (items, *findings) = parsed.await.map_err(|_| Problem::not_ready(going_down))?;
+    items
+}
+
+/// Makes the fields of a declared body those that the query names.
+fn named(
+    declared: Option<(Content, Option<Packing>)>,
+    layout: Box<Layout>,
+) -> Result<(Content, Option<Packing>), Problem> {
+    let (timing, format, packing) = match declared {
+        Some((Content::Items(format), it)) => (Timing::Undated, format, it),
+        Some((Content::Dated(Dated::Items(format)), it)) => (Timing::Now(now()), format, it),
+        Some((Content::Dated(Dated::Events(format)), it)) => (Timing::Own(now()), format, it),
+        _ => {
+            return Err(Problem::invalid_parameter(
+                "A CloudEvent has its id, tenant and time in its attributes, so the URL must name \
+                 no fields, tenant or tz. To count by another field, send it as application/json, \
+                 with id_field.",
+            ));
+        }
+    };
+    Ok((Content::Named(layout, timing, format), packing))
 }
 
 /// What the headers say of the body; `None` if they have the event themselves.
@@ -248,23 +309,33 @@ fn declared(
 }
 
 impl ParseOptions {
-    fn parse(&self, body: &[u8], permit: &mut BodyPermit) -> Result<Items, Problem> {
+    fn parse(
+        &self,
+        body: &[u8],
+        permit: &mut BodyPermit,
+        findings: &mut Findings,
+    ) -> Result<Items, Problem> {
         self.validity
-            .apply(permit, |rules| self.parse_by(body, rules))
+            .apply(permit, findings, |rules| self.parse_by(body, rules))
     }
 
     fn parse_by(&self, body: &[u8], rules: Rules<'_>) -> Result<Items, Problem> {
-        let parsed = match self.content {
-            Content::Items(format) => parse_by(format, body, self.items_max, rules),
-            Content::Dated(dated) => parse_dated_by(dated, now(), body, self.items_max, rules),
+        let items_max = self.items_max;
+        let parsed = match &self.content {
+            Content::Items(format) => parse_by(*format, body, items_max, rules),
+            Content::Dated(dated) => parse_dated_by(*dated, now(), body, items_max, rules),
+            Content::Named(layout, timing, format) => {
+                parse_named((layout, *timing), *format, body, items_max, rules)
+            }
         };
-        match (parsed, self.content) {
+        match (parsed, &self.content) {
             (Ok(items), _) if items.left_out.is_empty() => Ok(items),
             (
                 faulty,
                 Content::Items(format)
+                | Content::Named(.., format)
                 | Content::Dated(Dated::Items(format) | Dated::Events(format)),
-            ) => sniff::explain(faulty, format, body),
+            ) => sniff::explain(faulty, *format, body),
             // The hints lead to formats that CloudEvents do not have.
             (faulty, Content::Dated(Dated::CloudEvent | Dated::CloudEventBatch)) => Ok(faulty?),
         }

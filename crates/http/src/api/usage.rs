@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
+use jiff::tz::TimeZone;
 use serde::Serialize;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
@@ -19,7 +20,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PARAMS};
 use crate::response::Whole;
-use headcount_calendar::{Asked, Schedule, Step, zone};
+use headcount_calendar::{Asked, Schedule, Step};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{Measure, Partition, Usage};
 use headcount_rpc::{Scanned, Share, UsageQuery};
@@ -44,7 +45,8 @@ pub(super) struct PeriodParams {
     /// bucket ends at `to`. There may be 10,000 buckets.
     #[param(inline, nullable = false)]
     step: Option<StepParam>,
-    /// An IANA time zone; `UTC` by default.
+    /// An IANA time zone. Without it, the calendar has the offset of `from`, or else that of UTC,
+    /// and boundaries are written in UTC.
     #[param(nullable = false, example = "Europe/Berlin")]
     tz: Option<String>,
     /// What to count; `distinct` by default.
@@ -126,6 +128,10 @@ pub(crate) struct UsageAnswer<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: Vec<Partition>,
+    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<&'a str>,
 }
 
 /// A tenant and its usage.
@@ -159,6 +165,10 @@ pub(crate) struct UsagePage<'a> {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
+    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<&'a str>,
 }
 
 /// Returns how many ids a tenant has in a period, and in each of its buckets.
@@ -205,6 +215,7 @@ pub(crate) async fn get_usage(
         buckets: buckets(&boundaries, &usage),
         exact: read.exact,
         missing_partitions: read.missing,
+        warnings: Vec::from_iter(schedule.warning()),
     };
     app.large_answer(&grant, &answer)
 }
@@ -258,6 +269,7 @@ pub(crate) async fn get_all_usage(
         next_cursor: page.next_cursor,
         exact: page.exact && read.exact,
         missing_partitions: page.missing_partitions,
+        warnings: Vec::from_iter(schedule.warning()),
     };
     app.large_answer(&grant, &answer)
 }
@@ -276,18 +288,20 @@ fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
             "measure must be {names}."
         )));
     };
-    // A URL turns the + of Etc/GMT+5 into a space.
-    let name = params.one("tz")?.unwrap_or("UTC").replace("GMT ", "GMT+");
-    let zone = zone(&name).map_err(|error| Problem::invalid_parameter(format!("tz {error}.")))?;
+    let (zone, utc) = (params.zone()?, TimeZone::UTC);
     let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
     let step = params.one("step")?.map(str::parse).transpose();
     let asked = Asked {
         from: params.one("from")?.ok_or_else(missing)?,
         to: params.one("to")?,
         step: step.map_err(|error| invalid(&error))?,
-        zone: &zone,
+        zone: zone.as_ref().unwrap_or(&utc),
     };
-    let schedule = Schedule::new(asked, (now_ms() / 1000) as i64);
+    let now = (now_ms() / 1000) as i64;
+    let schedule = match zone {
+        Some(_) => Schedule::new(asked, now),
+        None => Schedule::following_from(asked, now),
+    };
     Ok((schedule.map_err(|error| invalid(&error))?, measure))
 }
 

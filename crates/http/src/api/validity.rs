@@ -10,7 +10,7 @@ use crate::body::memory_budget::BodyPermit;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use headcount_model::ErasedTenants;
-use headcount_parse::{Invalid, Items, Rules};
+use headcount_parse::{Findings, Invalid, Items, Rules};
 
 /// The rules of one post.
 pub(super) struct Validity {
@@ -33,6 +33,7 @@ impl Validity {
     pub(super) fn apply(
         &self,
         permit: &mut BodyPermit,
+        findings: &mut Findings,
         parse: impl Fn(Rules<'_>) -> Result<Items, Problem>,
     ) -> Result<Items, Problem> {
         let mut reserved_bytes = 0;
@@ -40,7 +41,11 @@ impl Validity {
             reserved_bytes += bytes;
             permit.take(bytes)
         };
-        let parsed = parse(self.invalid(&mut has_room).into());
+        let parsed = parse(Rules {
+            invalid: self.invalid(&mut has_room),
+            erased: None,
+            findings: Some(findings),
+        });
         let (Some((erased, grant)), Ok(items)) = (&self.erased, &parsed) else {
             return parsed;
         };
@@ -59,6 +64,7 @@ impl Validity {
         parse(Rules {
             invalid: self.invalid(&mut has_room),
             erased: Some(erased),
+            findings: Some(findings),
         })
     }
 

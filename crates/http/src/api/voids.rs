@@ -5,17 +5,18 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
 use super::item_schema::{Item, ItemOrItems};
 use super::items::PostProblems;
-use super::post::{Accepted, Posted, partial, post};
+use super::post::{Accepted, Posted, post};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{PathParams, QueryParams, item_hash};
+use crate::request::post_query::FieldParams;
 use crate::response::{Whole, json};
 use headcount_model::TenantItems;
 use headcount_parse::{ERASED, ItemError, ParseError};
@@ -30,6 +31,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
     tag = "taking back",
     params(
         super::HeldParam,
+        FieldParams,
         (
             "partial" = Option<bool>,
             Query,
@@ -61,11 +63,11 @@ use headcount_parse::{ERASED, ItemError, ParseError};
 pub(crate) async fn post_voids(
     State(app): State<Arc<App>>,
     grant: Grant,
-    query: QueryParams,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = (Posted::Voids, partial(&query)?);
+    let asked = Posted::Voids.with(query.as_deref().unwrap_or_default());
     post(&app, &grant, asked, headers, body).await
 }
 

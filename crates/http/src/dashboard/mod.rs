@@ -60,12 +60,15 @@ const FILES: [(&str, &str, &str); 14] = {
     ]
 };
 
-/// The files that the page loads only when its user unfolds their part.
-const LATER_FILES: [(&str, &str, &str); 1] = [(
-    "taking-back.js",
-    JS,
-    include_str!("../../assets/taking-back.js"),
-)];
+/// The files that the page loads only when their part is shown.
+const LATER_FILES: [(&str, &str, &str); 2] = [
+    (
+        "taking-back.js",
+        JS,
+        include_str!("../../assets/taking-back.js"),
+    ),
+    ("flagged.js", JS, include_str!("../../assets/flagged.js")),
+];
 
 /// What the page may load, and who may show it in a frame (Content Security Policy, level 3).
 const POLICY: HeaderValue = HeaderValue::from_static(

@@ -7,3 +7,4 @@ pub(crate) mod headers;
 pub(crate) mod held_tokens;
 pub(crate) mod origin;
 pub(crate) mod params;
+pub(crate) mod post_query;

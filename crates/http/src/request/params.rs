@@ -13,10 +13,12 @@ use axum::extract::{FromRequestParts, Path, Request};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
+use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
 use crate::error::Problem;
+use headcount_calendar::zone;
 use headcount_coordinator::{Consistency, ReadOptions};
 use headcount_model::{
     ItemHash, Partition, Partitioning, TenantName, Token, check_item_id, is_percent_encoded,
@@ -34,8 +36,17 @@ pub(crate) const TOKENS_MAX: usize = 128;
 pub(crate) const READY_PARAMS: &[&str] = &["for"];
 /// The parameters of `DELETE /tenants/{tenant}`.
 pub(crate) const ERASE_PARAMS: &[&str] = &["dry_run"];
-/// The parameters of `POST /items`, `POST /events` and `POST /voids`.
-pub(crate) const POST_PARAMS: &[&str] = &["partial"];
+/// The parameters of `POST /events`.
+pub(crate) const EVENTS_PARAMS: &[&str] = &[
+    "time_field",
+    "tz",
+    "partial",
+    "id_field",
+    "tenant_field",
+    "tenant",
+];
+/// The parameters of `POST /items` and `POST /voids`: those without a time.
+pub(crate) const POST_PARAMS: &[&str] = EVENTS_PARAMS.split_at(2).1;
 /// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
 pub(crate) const COUNT_PARAMS: &[&str] = &["after", "consistency", "timeout_ms"];
 /// The parameters of `GET /items/{tenant}/ids/{id}`.
@@ -187,6 +198,14 @@ impl QueryParams {
                 "{name} must be true or false."
             ))),
         }
+    }
+
+    /// Returns the zone that `tz` names.
+    pub(crate) fn zone(&self) -> Result<Option<TimeZone>, Problem> {
+        // A URL turns the + of Etc/GMT+5 into a space.
+        let named = self.one("tz")?.map(|it| zone(&it.replace("GMT ", "GMT+")));
+        let invalid = |error| Problem::invalid_parameter(format!("tz {error}."));
+        named.transpose().map_err(invalid)
     }
 
     /// Returns the options of a read: `consistency`, `after` and `timeout_ms`. The tokens may

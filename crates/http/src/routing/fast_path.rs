@@ -253,19 +253,17 @@ impl Routes {
             Fast::Count => (&fast_path.counts, None),
         };
         let query = parts.uri.query().unwrap_or_default();
-        let answer = match posted.map(|posted| (posted, partial(query))) {
-            Some((posted, Ok(partial))) => {
+        let answer = match posted.map(|posted| posted.with(query)) {
+            Some(asked) => {
                 // The path also refers to the buffer of the connection, which must be free for
                 // reuse.
                 parts.uri = Uri::default();
-                let asked = (posted, partial);
                 let answer = post::post(&fast_path.app, &grant, asked, headers, to_read).await;
                 if answer.is_ok() {
                     *body = None;
                 }
                 answer
             }
-            Some((_, Err(problem))) => Err(problem),
             None => {
                 let by = (caller, &grant);
                 fast_path.count(by, headers, tenant, query).await
@@ -362,14 +360,6 @@ impl Routes {
             )),
             false => Ok(()),
         }
-    }
-}
-
-/// Whether the valid items of a post with this query count without the others.
-fn partial(query: &str) -> Result<bool, Problem> {
-    match query.is_empty() {
-        true => Ok(false),
-        false => post::partial(&QueryParams::parse(query)?),
     }
 }
 

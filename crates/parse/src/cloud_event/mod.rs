@@ -9,16 +9,16 @@ pub(crate) mod binary;
 mod tests;
 
 use std::borrow::Cow;
-use std::marker::PhantomData;
 
-use serde::de::{IgnoredAny, MapAccess};
+use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::collector::Shape;
 use crate::event::NOT_SUMMED;
-use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
-use crate::json::{Field, FieldName, NameSeed, field};
+use crate::faults::{Faults, MISSING, OwnTime, Place, REPEATED, UNPAIRED};
+use crate::ignored::Ignored;
+use crate::json::{Field, FieldName, field, next_name};
 use crate::{ItemError, ParseError};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_model::{
@@ -89,11 +89,14 @@ type Attribute<'a> = Result<Cow<'a, str>, Fault>;
 
 /// The attributes of a CloudEvent, by [`Name`]; `None` for one that did not occur.
 #[derive(Default)]
-pub(crate) struct Attributes<'a>([Option<Attribute<'a>>; Name::Value as usize + 1]);
+pub(crate) struct Attributes<'a> {
+    known: [Option<Attribute<'a>>; Name::Value as usize + 1],
+    ignored: Ignored<'a>,
+}
 
 impl<'a> Attributes<'a> {
     fn set(&mut self, name: Name, value: Attribute<'a>) {
-        let kept = &mut self.0[name as usize];
+        let kept = &mut self.known[name as usize];
         *kept = Some(match kept {
             None => value,
             Some(_) => Err(Fault::Repeated),
@@ -101,7 +104,7 @@ impl<'a> Attributes<'a> {
     }
 
     fn text(&self, name: Name) -> Result<&str, Fault> {
-        let kept = self.0[name as usize].as_ref().ok_or(Fault::Missing)?;
+        let kept = self.known[name as usize].as_ref().ok_or(Fault::Missing)?;
         kept.as_deref().map_err(|fault| *fault)
     }
 
@@ -208,15 +211,15 @@ impl Shape for CloudEventShape {
     const EXPECTED: &'static str = "a CloudEvent, which is an object";
 
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
         mut object: A,
     ) -> Result<Attributes<'de>, A::Error> {
         let mut attributes = Attributes::default();
-        while let Some(name) = object.next_key_seed(NameSeed::<_, UNPAIRED>(PhantomData))? {
-            match name {
-                Some(name) => attributes.set(name, attribute(object.next_value()?)),
-                None => {
-                    object.next_value::<IgnoredAny>()?;
-                }
+        while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
+            let value: &RawValue = object.next_value()?;
+            match Name::of(&name) {
+                Some(name) => attributes.set(name, attribute(value)),
+                None => attributes.ignored.note(name, value.get()),
             }
         }
         Ok(attributes)
@@ -237,8 +240,15 @@ impl Shape for CloudEventShape {
         }
         let is_kept = version.and(kind).and(id).is_some() && !faults.refuse_all();
         if let (Some(tenant), Some(quarter), true) = (tenant, quarter, is_kept) {
+            let (text, now) = (event.text(Name::Time).ok(), self.now);
+            let time = text.map(|text| OwnTime { text, now });
+            faults.doubt(place, tenant, time, &event.ignored);
             self.sightings.add(tenant, Some(quarter), &self.id);
         }
+    }
+
+    fn tenant<'f>(&'f self, event: &'f Attributes<'_>) -> Option<&'f str> {
+        event.text(Name::Subject).ok()
     }
 
     fn clear(&mut self) {

@@ -23,13 +23,18 @@ impl<S: Shape> Shape for General<S> {
     const EXPECTED: &'static str = S::EXPECTED;
 
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
         object: A,
     ) -> Result<Self::Fields<'de>, A::Error> {
-        S::read::<A, UNPAIRED>(object)
+        self.0.read::<A, UNPAIRED>(object)
     }
 
     fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>) {
         self.0.take(fields, place, faults);
+    }
+
+    fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str> {
+        self.0.tenant(fields)
     }
 
     fn clear(&mut self) {

@@ -1,0 +1,252 @@
+//! The flagged items of the last day, by reason, tenant and key, and when they are due in the log.
+//!
+//! Invariant: its size is limited, and no item is dropped for that: beyond the limit, items lose
+//! their tenant. The clock is an argument.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use headcount_keys::{AccessKey, Scope};
+use headcount_parse::Reason;
+
+/// How long an entry is kept after its last post.
+const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The number of entries from which new ones have no tenant.
+const ENTRIES_MAX: usize = 1_000;
+
+/// The interval at which the same outcome and reason are logged.
+const LINE_EVERY: Duration = Duration::from_secs(60);
+
+/// What became of flagged items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Outcome {
+    /// Their whole post was refused.
+    Refused,
+    /// Their post had `partial`, and the others count.
+    LeftOut,
+    /// They count, but perhaps not as their sender expects.
+    Warned,
+}
+
+impl Outcome {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Refused => "refused",
+            Self::LeftOut => "left-out",
+            Self::Warned => "warned",
+        }
+    }
+}
+
+/// What an entry is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subject {
+    pub outcome: Outcome,
+    pub reason: Reason,
+    pub tenant: Option<String>,
+    /// The name of the key that posted.
+    pub key: Option<String>,
+}
+
+/// Items, or posts whose items are not known.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    pub items: u64,
+    pub posts: u64,
+    /// The last ignored field.
+    pub field: Option<String>,
+}
+
+impl Tally {
+    pub(super) fn of_items(items: u64, field: Option<&str>) -> Self {
+        let (posts, field) = (0, field.map(str::to_owned));
+        Self {
+            items,
+            posts,
+            field,
+        }
+    }
+
+    pub(super) fn of_post() -> Self {
+        Self {
+            posts: 1,
+            ..Self::default()
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.items += other.items;
+        self.posts += other.posts;
+        self.field.clone_from(&other.field);
+    }
+}
+
+/// Items that share an outcome, a reason and a tenant.
+#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = FlaggedItems)]
+pub(crate) struct Row {
+    /// What became of them.
+    outcome: Outcome,
+    /// Why, as in the metrics.
+    reason: &'static str,
+    /// Their tenant; absent if that is not known, or the API key may not read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    tenant: Option<String>,
+    /// Their number. An item that was posted twice is in it twice.
+    items: u64,
+    /// The number of posts that were refused before their items were known.
+    posts: u64,
+    /// A field of theirs that was ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    field: Option<String>,
+    /// Time since the last of them, in milliseconds.
+    last_ms_ago: u64,
+    /// What the reason means, and what to do.
+    advice: &'static str,
+}
+
+/// The key of who asks; none if the service needs no keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Viewer<'k>(pub Option<&'k AccessKey>);
+
+impl Viewer<'_> {
+    /// Whether it sees an entry and, if so, with which tenant. A key sees what it has posted.
+    fn sees(self, subject: &Subject) -> Option<Option<&str>> {
+        let tenant = subject.tenant.as_deref();
+        let Some(key) = self.0 else {
+            return Some(tenant);
+        };
+        let is_within = tenant.map_or(!key.is_restricted(), |name| key.allows(name));
+        let is_own = subject.key.as_ref() == Some(&key.name) && (is_within || tenant.is_none());
+        match is_own || (is_within && key.may(Scope::Read)) {
+            true => Some(tenant),
+            false => key.may(Scope::Metrics).then_some(None),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// With the time of the last post.
+    entries: BTreeMap<Subject, (Tally, Instant)>,
+    /// What is not logged yet, with the time of the last line.
+    lines: BTreeMap<(Outcome, Reason), (Tally, Option<Instant>)>,
+    /// When old entries were removed.
+    swept: Option<Instant>,
+}
+
+impl Ledger {
+    /// Adds a tally. If a log line is due, returns all since the last one.
+    pub(super) fn add(
+        &mut self,
+        mut subject: Subject,
+        tally: &Tally,
+        now: Instant,
+    ) -> Option<Tally> {
+        let is_due = |last: Option<Instant>| last.is_none_or(|it| now - it >= LINE_EVERY);
+        if is_due(self.swept) {
+            self.entries.retain(|_, (_, last)| now - *last < KEPT);
+            self.swept = Some(now);
+        }
+        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&subject) {
+            subject.tenant = None;
+        }
+        let (unlogged, logged) = self
+            .lines
+            .entry((subject.outcome, subject.reason))
+            .or_default();
+        let (sum, last) = self
+            .entries
+            .entry(subject)
+            .or_insert((Tally::default(), now));
+        sum.add(tally);
+        *last = now;
+        unlogged.add(tally);
+        is_due(*logged).then(|| {
+            *logged = Some(now);
+            std::mem::take(unlogged)
+        })
+    }
+
+    /// What `viewer` may see: the worst outcome first, and in it the latest.
+    pub(super) fn rows(&self, viewer: Viewer<'_>, now: Instant) -> Vec<Row> {
+        let mut merged = BTreeMap::new();
+        for (subject, (tally, last)) in &self.entries {
+            if let (Some(tenant), true) = (viewer.sees(subject), now - *last < KEPT) {
+                let of = (subject.outcome, subject.reason, tenant);
+                let (sum, latest) = merged.entry(of).or_insert((Tally::default(), *last));
+                sum.add(tally);
+                *latest = (*latest).max(*last);
+            }
+        }
+        let rows = merged
+            .into_iter()
+            .map(|((outcome, reason, tenant), (sum, last))| Row {
+                outcome,
+                reason: reason.name,
+                tenant: tenant.map(str::to_owned),
+                items: sum.items,
+                posts: sum.posts,
+                field: sum.field,
+                last_ms_ago: (now - last).as_millis() as u64,
+                advice: reason.advice,
+            });
+        let mut rows = Vec::from_iter(rows);
+        rows.sort_by_key(|row| (row.outcome, row.last_ms_ago));
+        rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(ledger: &mut Ledger, tenant: &str, items: u64, now: Instant) -> Option<u64> {
+        let subject = Subject {
+            outcome: Outcome::LeftOut,
+            reason: Reason::TIME,
+            tenant: Some(tenant.to_owned()),
+            key: None,
+        };
+        let due = ledger.add(subject, &Tally::of_items(items, None), now);
+        due.map(|it| it.items)
+    }
+
+    #[test]
+    fn a_line_is_due_once_a_minute_with_all_since_the_last() {
+        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        let mut at = |seconds| add(&mut ledger, "a", 3, start + Duration::from_secs(seconds));
+        assert_eq!(
+            [at(0), at(1), at(59), at(60)],
+            [Some(3), None, None, Some(9)]
+        );
+    }
+
+    #[test]
+    fn items_beyond_the_limit_lose_their_tenant_until_old_entries_have_gone() {
+        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        for tenant in 0..2 * ENTRIES_MAX {
+            add(&mut ledger, &tenant.to_string(), 1, start);
+        }
+        let rows = ledger.rows(Viewer(None), start);
+        assert_eq!(rows.len(), ENTRIES_MAX + 1);
+        assert_eq!(
+            rows.iter().map(|it| it.items).sum::<u64>(),
+            2 * ENTRIES_MAX as u64
+        );
+        assert_eq!(ledger.rows(Viewer(None), start + KEPT), []);
+        add(&mut ledger, "new", 1, start + KEPT);
+        let rows = ledger.rows(Viewer(None), start + KEPT);
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|it| it.tenant.as_deref())),
+            [Some("new")]
+        );
+    }
+}

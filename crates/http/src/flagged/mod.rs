@@ -1,0 +1,176 @@
+//! What was wrong with posts, for operators whose senders never read a response: as metrics, as
+//! log lines, and in a ledger for `GET /flagged`.
+//!
+//! Invariant: nothing here has an id or a value of an item. A tenant is named only if the key that
+//! posted may name it, so that no key writes into the report of another's tenants.
+
+mod ledger;
+
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use self::ledger::{Ledger, Subject, Tally};
+pub(crate) use self::ledger::{Outcome, Row, Viewer};
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use headcount_parse::{ByReason, Findings, Reason};
+use headcount_telemetry as telemetry;
+
+/// Why valid items are refused.
+const BATCH: Reason = Reason {
+    name: "batch",
+    advice: "They are valid, but other items of their post are not. Add partial=true to the URL.",
+};
+const FORBIDDEN: Reason = Reason {
+    name: "forbidden",
+    advice: "Their post has a tenant that its API key is not for.",
+};
+
+/// Why a post is refused before its items are known.
+const PARAMETER: Reason = Reason {
+    name: "parameter",
+    advice: "A parameter of the URL is not valid. Post to it with curl to see which.",
+};
+const BODY: Reason = Reason {
+    name: "body",
+    advice: "The body is not what Content-Type and Content-Encoding declare. Send lines of JSON \
+             as application/x-ndjson.",
+};
+const TOO_LARGE: Reason = Reason {
+    name: "too-large",
+    advice: "The body is too large, or has too many items. Unless the sender splits it, as \
+             Headcount's clients do, make its batches smaller.",
+};
+
+/// The flagged posts of this coordinator.
+pub(crate) struct Flagged(Mutex<Ledger>);
+
+impl Flagged {
+    /// Also makes the metrics appear with 0, so that their first increase is visible.
+    pub(crate) fn new() -> Self {
+        for (outcome, reasons) in [
+            (Outcome::Refused, Reason::INVALID),
+            (Outcome::Refused, &[BATCH, FORBIDDEN]),
+            (Outcome::LeftOut, Reason::INVALID),
+            (Outcome::Warned, Reason::DOUBTFUL),
+        ] {
+            reasons.iter().for_each(|it| count_items(outcome, *it, 0));
+        }
+        for reason in [PARAMETER, BODY, TOO_LARGE] {
+            count_posts(reason, 0);
+        }
+        Self(Mutex::default())
+    }
+
+    /// Notes a post that was answered with 200.
+    #[inline]
+    pub(crate) fn accepted(&self, grant: &Grant, findings: &Findings) {
+        if !(findings.invalid.is_empty() && findings.doubtful.is_empty()) {
+            self.note_all(grant, Outcome::LeftOut, &findings.invalid);
+            self.note_all(grant, Outcome::Warned, &findings.doubtful);
+        }
+    }
+
+    /// Notes a post that was answered with `problem`, unless its sender will try it again.
+    #[cold]
+    pub(crate) fn refused(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
+        let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
+        let valid = Tally::of_items(findings.valid as u64, None);
+        match (problem.status(), problem.told().0.as_str()) {
+            (403, _) => note(FORBIDDEN, valid),
+            (422, _) if !findings.invalid.is_empty() => {
+                self.note_all(grant, Outcome::Refused, &findings.invalid);
+                note(BATCH, valid);
+            }
+            (_, "invalid-parameter") => note(PARAMETER, Tally::of_post()),
+            (400 | 415 | 422, _) => note(BODY, Tally::of_post()),
+            (413, _) => note(TOO_LARGE, Tally::of_post()),
+            _ => {}
+        }
+    }
+
+    /// What `viewer` may see.
+    pub(crate) fn rows(&self, viewer: Viewer<'_>) -> Vec<Row> {
+        self.0.lock().rows(viewer, Instant::now())
+    }
+
+    #[cold]
+    fn note_all(&self, grant: &Grant, outcome: Outcome, findings: &ByReason) {
+        for (reason, finding) in findings.iter() {
+            let field = finding.field.as_deref().filter(|it| is_harmless(it));
+            let named = finding.tenants.iter().map(|(name, items)| {
+                let is_allowed = grant.key().is_none_or(|key| key.allows(name));
+                (is_allowed.then_some(name.as_str()), *items)
+            });
+            for (tenant, items) in named.chain([(None, finding.others)]) {
+                self.note(
+                    grant,
+                    outcome,
+                    reason,
+                    tenant,
+                    Tally::of_items(items, field),
+                );
+            }
+        }
+    }
+
+    fn note(
+        &self,
+        grant: &Grant,
+        outcome: Outcome,
+        reason: Reason,
+        tenant: Option<&str>,
+        tally: Tally,
+    ) {
+        match (tally.items, tally.posts) {
+            (0, 0) => return,
+            (0, posts) => count_posts(reason, posts),
+            (items, _) => count_items(outcome, reason, items),
+        }
+        let key = grant.key().map(|key| key.name.as_str());
+        let subject = Subject {
+            outcome,
+            reason,
+            tenant: tenant.map(str::to_owned),
+            key: key.map(str::to_owned),
+        };
+        let due = self.0.lock().add(subject, &tally, Instant::now());
+        if let Some(Tally {
+            items,
+            posts,
+            field,
+        }) = due
+        {
+            let (outcome, advice, reason) = (outcome.as_str(), reason.advice, reason.name);
+            tracing::warn!(
+                outcome,
+                reason,
+                items,
+                posts,
+                tenant,
+                key,
+                field,
+                advice,
+                "post flagged"
+            );
+        }
+    }
+}
+
+fn count_items(outcome: Outcome, reason: Reason, items: u64) {
+    let labels = [("outcome", outcome.as_str()), ("reason", reason.name)];
+    metrics::counter!(telemetry::ITEMS_FLAGGED, &labels).increment(items);
+}
+
+fn count_posts(reason: Reason, posts: u64) {
+    metrics::counter!(telemetry::POSTS_UNREAD, "reason" => reason.name).increment(posts);
+}
+
+/// Whether the name of a field is words. Some senders have ids or addresses as names.
+fn is_harmless(field: &str) -> bool {
+    let words = field.strip_prefix('@').unwrap_or(field);
+    words
+        .bytes()
+        .all(|it| it.is_ascii_alphabetic() || b"_-.".contains(&it))
+}

@@ -1,0 +1,161 @@
+//! What is wrong or doubtful in the items of a body, counted by reason and tenant, for senders that
+//! never read a response.
+//!
+//! Invariant: it has no id and no value of an item, and its size does not grow with the body. An
+//! invalid item has one reason, that of its first error.
+
+use std::collections::BTreeMap;
+
+/// Maximum number of tenants that a finding tells apart.
+const TENANTS_MAX: usize = 32;
+
+/// Maximum number of characters of a field's name that are kept.
+const FIELD_CHARS_MAX: usize = 64;
+
+/// Why items are invalid or doubtful.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reason {
+    /// Its name in metrics and responses, which never changes.
+    pub name: &'static str,
+    /// What it means, and what to do.
+    pub advice: &'static str,
+}
+
+/// Declares groups of reasons: each reason as a constant, and each group as a list.
+macro_rules! reasons {
+    ($(#[$doc:meta] $group:ident { $($constant:ident $name:literal $advice:literal;)* })*) => {
+        impl Reason {$(
+            $(#[doc = $advice] pub const $constant: Self = Self { name: $name, advice: $advice };)*
+            #[$doc]
+            pub const $group: &[Self] = &[$(Self::$constant),*];
+        )*}
+    };
+}
+
+reasons! {
+    /// Why an item is invalid.
+    INVALID {
+        ID "id" "The id is missing or not valid. If it has another name, add id_field= to the URL.";
+        TENANT "tenant" "The tenant is missing, not valid, or not that of tenant= in the URL. If \
+            it has another name, add tenant_field=.";
+        ERASED "erased" "The tenant is erased. Stop sending its items.";
+        TIME "time" "The time is missing, not readable, before 1980 or more than a day ahead. Send \
+            RFC 3339 or a Unix time.";
+        OFFSET "time-without-offset" "The time has no offset. Send one, or add tz= to the URL.";
+        VALUE "value" "Events are counted, not summed. Leave the field value out.";
+        CLOUD_EVENT "cloud-event" "A CloudEvent lacks specversion, type or source, or was not sent \
+            as application/cloudevents+json.";
+        NO_OBJECT "not-an-object" "A line or an element is not a JSON object.";
+    }
+    /// Why a valid item may not count as its sender expects.
+    DOUBTFUL {
+        IGNORED_TIME "ignored-time" "The field looks like a time, but is ignored. Post to /events, \
+            and call it time or add time_field= to the URL.";
+        IGNORED_AMOUNT "ignored-amount" "The field looks like an amount, but is ignored: an id \
+            counts 1.";
+        TICKS "ticks" "The time looks like .NET's ticks, but is read as Unix nanoseconds, in 1989 \
+            or 1990. Send RFC 3339 or a Unix time.";
+    }
+}
+
+impl Reason {
+    /// The reason of an error in the field of an item, or in the attribute of a CloudEvent.
+    pub(crate) fn of_field(name: &str) -> Self {
+        match name {
+            "id" => Self::ID,
+            "tenant" | "subject" => Self::TENANT,
+            "time" => Self::TIME,
+            "value" => Self::VALUE,
+            _ => Self::CLOUD_EVENT,
+        }
+    }
+}
+
+/// The items of a body that share a reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Finding {
+    /// The index of the first.
+    pub index: usize,
+    /// The ignored field of the first.
+    pub field: Option<String>,
+    /// Their number, by tenant.
+    pub tenants: BTreeMap<String, u64>,
+    /// The number of those without a valid tenant, or beyond the limit of tenants.
+    pub others: u64,
+}
+
+impl Finding {
+    /// The number of all its items.
+    #[must_use]
+    pub fn items(&self) -> u64 {
+        self.others + self.tenants.values().sum::<u64>()
+    }
+
+    fn count(&mut self, tenant: Option<&str>) {
+        let has_room = self.tenants.len() < TENANTS_MAX;
+        match tenant.map(|name| (name, self.tenants.get_mut(name))) {
+            Some((_, Some(items))) => *items += 1,
+            Some((name, None)) if has_room => drop(self.tenants.insert(name.to_owned(), 1)),
+            _ => self.others += 1,
+        }
+    }
+}
+
+/// Findings, each under its reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ByReason(BTreeMap<Reason, Finding>);
+
+impl ByReason {
+    /// All findings, in the order of the names of their reasons.
+    pub fn iter(&self) -> impl Iterator<Item = (Reason, &Finding)> {
+        self.0.iter().map(|(reason, finding)| (*reason, finding))
+    }
+
+    /// Whether nothing was found.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        reason: Reason,
+        index: usize,
+        tenant: Option<&str>,
+        field: Option<&str>,
+    ) {
+        let first = || Finding {
+            index,
+            field: field.map(|name| name.chars().take(FIELD_CHARS_MAX).collect()),
+            ..Finding::default()
+        };
+        self.0.entry(reason).or_insert_with(first).count(tenant);
+    }
+}
+
+/// What was found in a body, whether it is accepted or not.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The number of valid items.
+    pub valid: usize,
+    /// The invalid items.
+    pub invalid: ByReason,
+    /// The valid items that may not count as their sender expects.
+    pub doubtful: ByReason,
+}
+
+impl Findings {
+    /// A sentence for each reason of doubt.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let sentence = |(reason, finding): (Reason, &Finding)| {
+            let field = finding.field.as_deref().unwrap_or("time");
+            let (index, advice) = (finding.index, reason.advice);
+            match finding.items() {
+                1 => format!("{field}, in the item at index {index}: {advice}"),
+                items => format!("{field}, in {items} items from index {index} on: {advice}"),
+            }
+        };
+        self.doubtful.iter().map(sentence).collect()
+    }
+}

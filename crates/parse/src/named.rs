@@ -1,0 +1,264 @@
+//! The shape of JSON that is taken as it is: the URL of the post names its fields.
+//!
+//! Invariant: a field that is named must be there; the clock and `tenant=` never stand in for it.
+//! Values mean what they mean under the usual names.
+
+use std::fmt;
+
+use jiff::tz::TimeZone;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::collector::Shape;
+use crate::event::{Clock, OTHER_TYPE};
+use crate::faults::{Faults, MISSING, Place};
+use crate::ignored::Ignored;
+use crate::item::checked_id;
+use crate::json::{Field, Written, field_of_json, next_name};
+use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, TenantName};
+
+/// Maximum number of characters of a path. It also limits how deep an item is searched.
+pub const PATH_CHARS_MAX: usize = 128;
+
+/// Where items have their fields. A path is the name of a field, or names with dots between them
+/// that lead into objects. The match that needs the fewest objects wins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Layout {
+    /// The path of the id; by default `id`.
+    pub id_field: Option<String>,
+    /// The path of the tenant; by default `tenant`.
+    pub tenant_field: Option<String>,
+    /// The path of the time; by default `time`, which may then be absent.
+    pub time_field: Option<String>,
+    /// The tenant of all items. One that names another is invalid.
+    pub tenant: Option<TenantName>,
+    /// The zone of times without an offset.
+    pub zone: Option<TimeZone>,
+}
+
+impl Layout {
+    /// The path of the field that is usually called `name`.
+    pub(crate) fn path<'l>(&'l self, name: &'l str) -> &'l str {
+        let named = match name {
+            "id" => &self.id_field,
+            "tenant" => &self.tenant_field,
+            "time" => &self.time_field,
+            _ => &None,
+        };
+        named.as_deref().unwrap_or(name)
+    }
+}
+
+/// Which time items get. The number is the present Unix time, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timing {
+    /// None.
+    Undated,
+    /// The present.
+    Now(i64),
+    /// Their own, as events.
+    Own(i64),
+}
+
+/// Reads items by a [`Layout`], and keeps them.
+pub(crate) struct NamedShape<'l> {
+    layout: &'l Layout,
+    timing: Timing,
+    items: Grouper,
+}
+
+pub(crate) struct NamedFields<'a> {
+    id: Field<'a>,
+    tenant: Field<'a>,
+    time: Written<'a>,
+    has_specversion: bool,
+    ignored: Ignored<'a>,
+}
+
+/// The search for one path in one item.
+struct Search<'l, 'a> {
+    path: &'l str,
+    /// For a time, which may be repeated if it is the same.
+    clock: Option<Clock<'l>>,
+    found: Written<'a>,
+    /// The number of objects around `found`.
+    depth: usize,
+}
+
+impl<'l, 'a> Search<'l, 'a> {
+    fn new(path: &'l str, clock: Option<Clock<'l>>) -> Self {
+        Self {
+            path,
+            clock,
+            found: Written::Missing,
+            depth: usize::MAX,
+        }
+    }
+
+    /// Looks at a field of the item. Returns whether it is the wanted one.
+    fn look(&mut self, name: &str, json: &'a str) -> bool {
+        self.look_for(self.path, 0, name, json);
+        name == self.path
+    }
+
+    fn look_for(&mut self, path: &str, depth: usize, name: &str, json: &'a str) {
+        match path.strip_prefix(name) {
+            Some("") if depth < self.depth => {
+                (self.found, self.depth) = (Written::Once(json), depth)
+            }
+            Some("") if depth == self.depth => match self.clock {
+                Some(clock) => clock.set(&mut self.found, json),
+                None => self.found = Written::Repeated,
+            },
+            Some(rest) if rest.starts_with('.') && json.starts_with('{') => {
+                let inner = Members(|name: &str, json: &'a str| {
+                    self.look_for(&rest[1..], depth + 1, name, json);
+                });
+                // The syntax has been checked.
+                let _ = serde_json::Deserializer::from_str(json).deserialize_map(inner);
+            }
+            _ => {}
+        }
+    }
+
+    fn field(&self) -> Field<'a> {
+        match self.found {
+            Written::Missing => Field::Missing,
+            Written::Repeated => Field::Repeated,
+            Written::Once(json) => field_of_json(json),
+        }
+    }
+}
+
+/// Passes the name and the JSON of each field of an object to a function.
+struct Members<F>(F);
+
+impl<'de, F: FnMut(&str, &'de str)> Visitor<'de> for Members<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
+        while let Some(name) = next_name::<A, true>(&mut object)? {
+            (self.0)(&name, object.next_value::<&RawValue>()?.get());
+        }
+        Ok(())
+    }
+}
+
+impl<'l> NamedShape<'l> {
+    pub(crate) fn new(layout: &'l Layout, timing: Timing) -> Self {
+        Self {
+            layout,
+            timing,
+            items: Grouper::default(),
+        }
+    }
+
+    /// What reads the times of events; `None` for items.
+    fn clock(&self) -> Option<Clock<'l>> {
+        let zone = self.layout.zone.as_ref();
+        match self.timing {
+            Timing::Own(now) => Some(Clock { now, zone }),
+            Timing::Undated | Timing::Now(_) => None,
+        }
+    }
+}
+
+/// The tenant of an item, or else that of the layout.
+fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<&'f str> {
+    match (field, &layout.tenant_field) {
+        (Field::Text(text), _) => Some(text),
+        (Field::Missing | Field::Other("null"), None) => {
+            layout.tenant.as_ref().map(|it| it.as_str())
+        }
+        _ => None,
+    }
+}
+
+fn checked_tenant<'f>(
+    layout: &'f Layout,
+    field: &'f Field<'_>,
+    place: Place,
+    faults: &mut Faults<'_>,
+) -> Option<CheckedTenant<'f>> {
+    let tenant = match tenant_of(layout, field) {
+        Some(name) => faults.checked(place, "tenant", CheckedTenant::new(name)),
+        None => faults.field(place, "tenant", field, CheckedTenant::new),
+    }?;
+    if (layout.tenant.as_ref()).is_some_and(|it| it.as_str() != tenant.as_str()) {
+        faults.of_field(place, "tenant", &"is not the tenant that the URL names");
+        return None;
+    }
+    faults.unless_erased(place, "tenant", tenant)
+}
+
+impl Shape for NamedShape<'_> {
+    type Fields<'a> = NamedFields<'a>;
+
+    const EXPECTED: &'static str = "an object";
+
+    fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
+        mut object: A,
+    ) -> Result<NamedFields<'de>, A::Error> {
+        let [mut id, mut tenant] =
+            ["id", "tenant"].map(|it| Search::new(self.layout.path(it), None));
+        let mut time = Search::new(self.layout.path("time"), self.clock());
+        let (mut ignored, mut has_specversion) = (Ignored::default(), false);
+        while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
+            let json = object.next_value::<&RawValue>()?.get();
+            has_specversion |= name == "specversion";
+            let is_time = time.clock.is_some() && time.look(&name, json);
+            if !(id.look(&name, json) | tenant.look(&name, json) | is_time) {
+                ignored.note(name, json);
+            }
+        }
+        Ok(NamedFields {
+            id: id.field(),
+            tenant: tenant.field(),
+            time: time.found,
+            has_specversion,
+            ignored,
+        })
+    }
+
+    fn take(&mut self, fields: &NamedFields<'_>, place: Place, faults: &mut Faults<'_>) {
+        let (layout, clock) = (self.layout, self.clock());
+        // Its `id` alone would count beside its `source` and `id`.
+        if fields.has_specversion && clock.is_some() && layout.id_field.is_none() {
+            return faults.of_field(place, "specversion", &OTHER_TYPE);
+        }
+        let id = checked_id(&fields.id, place, faults);
+        let tenant = checked_tenant(layout, &fields.tenant, place, faults);
+        let quarter = match (clock, self.timing, fields.time) {
+            (Some(_), _, Written::Missing) if layout.time_field.is_some() => {
+                return faults.of_field(place, "time", &MISSING);
+            }
+            (Some(clock), _, time) => clock.quarter(time, place, faults).map(Some),
+            (None, Timing::Now(now), _) => Some(Some(Quarter::nearest(now))),
+            (None, ..) => Some(None),
+        };
+        if let (Some(id), Some(tenant), Some(quarter)) = (id, tenant, quarter)
+            && !faults.refuse_all()
+        {
+            let time = clock.and_then(|it| it.own_time(fields.time));
+            faults.doubt(place, tenant, time, &fields.ignored);
+            self.items.add(tenant, quarter, id);
+        }
+    }
+
+    fn tenant<'f>(&'f self, fields: &'f NamedFields<'_>) -> Option<&'f str> {
+        tenant_of(self.layout, &fields.tenant)
+    }
+
+    fn clear(&mut self) {
+        self.items = Grouper::default();
+    }
+
+    fn into_groups(self) -> GroupedItems {
+        self.items.finish()
+    }
+}

@@ -1,0 +1,238 @@
+//! Tests of fields that the URL names, and of findings.
+//!
+//! Invariant: each rule of docs/shippers.md about fields has its case here.
+
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::event_tests::{NOON, NOW, events, faults};
+use super::*;
+use headcount_calendar::zone;
+use headcount_model::TenantName;
+
+fn paths(id: &str, tenant: &str, time: &str) -> Layout {
+    let path = |it: &str| (!it.is_empty()).then(|| it.to_owned());
+    Layout {
+        id_field: path(id),
+        tenant_field: path(tenant),
+        time_field: path(time),
+        ..Layout::default()
+    }
+}
+
+fn of_tenant(layout: Layout) -> Layout {
+    let tenant = TenantName::new("a").ok();
+    Layout { tenant, ..layout }
+}
+
+fn read(layout: &Layout, body: &str) -> Result<Items, ParseError> {
+    let (named, rules) = ((layout, Timing::Own(NOW)), Invalid::RefusesAll.into());
+    parse_named(named, Format::Json, body.as_bytes(), 1_000, rules)
+}
+
+/// What `parse` finds, if invalid items refuse the body or not.
+fn found(partial: bool, parse: impl Fn(Rules<'_>) -> Result<Items, ParseError>) -> Findings {
+    let (mut findings, mut room) = (Findings::default(), |_| true);
+    let invalid = match partial {
+        true => Invalid::IsLeftOut(&mut room),
+        false => Invalid::RefusesAll,
+    };
+    let _ = parse(Rules {
+        findings: Some(&mut findings),
+        ..invalid.into()
+    });
+    findings
+}
+
+fn found_in(dated: Dated, body: &str) -> Findings {
+    let parse = |rules: Rules<'_>| parse_dated_by(dated, NOW, body.as_bytes(), 1_000, rules);
+    found(true, parse)
+}
+
+#[test]
+fn a_path_leads_into_objects_and_a_field_of_that_very_name_wins() {
+    let layout = paths("user.id", "user.org.name", "@t");
+    for user in [
+        r#""user":{"id":7,"org":{"name":"a"}}"#,
+        r#""user.id":"7","user.org.name":"a""#,
+        r#""user.org":{"name":"a"},"user":{"\ud800":0,"\u0069d":7}"#,
+        r#""user":{"id":8,"org.name":"a"},"user.id":7"#,
+        r#""user.id":7,"user":{"id":8,"id":9,"org.name":"a"}"#,
+    ] {
+        let body = format!(r#"{{"id":1,"tenant":"b","time":null,"value":3,{user},"@t":{NOON}}}"#);
+        assert_eq!(
+            read(&layout, &body),
+            Ok(events(&[("a", "7", NOON)])),
+            "{user}"
+        );
+    }
+}
+
+#[test]
+fn an_item_that_lacks_a_named_field_is_invalid() {
+    let layout = of_tenant(paths("user.id", "org", "a/b"));
+    let body = r#"{"id":1,"tenant":"a","time":1746100800,"user":[{"id":1}]}"#;
+    let expected = [
+        "/user/id: user.id is missing",
+        "/org: org is missing",
+        "/a~1b: a/b is missing",
+    ];
+    assert_eq!(faults(read(&layout, body)), expected);
+    let twice = r#"[{"user":{"id":1},"user":{"id":1},"org":"a","a/b":1746100800}]"#;
+    let expected = ["/0/user/id: user.id occurs more than once"];
+    assert_eq!(faults(read(&layout, twice)), expected);
+}
+
+#[test]
+fn the_tenant_of_the_url_stands_in_for_a_missing_one_only() {
+    let layout = of_tenant(Layout::default());
+    let body = r#"[{"id":1},{"id":2,"tenant":"a"},{"id":3,"tenant":null}]"#;
+    let expected = events(&[("a", "1", NOW), ("a", "2", NOW), ("a", "3", NOW)]);
+    assert_eq!(read(&layout, body), Ok(expected));
+    let expected = ["/tenant: tenant is not the tenant that the URL names"];
+    assert_eq!(faults(read(&layout, r#"{"id":1,"tenant":"b"}"#)), expected);
+    assert!(read(&layout, r#"{"id":1,"tenant":{"name":"b"}}"#).is_err());
+}
+
+#[test]
+fn a_zone_applies_to_times_without_an_offset() {
+    let layout = Layout {
+        zone: zone("Europe/Berlin").ok(),
+        ..of_tenant(Layout::default())
+    };
+    for (time, seconds) in [
+        (json!("2025-05-01 14:00:00.5"), NOON),
+        (json!("2025-05-01T12:00:00Z"), NOON),
+        (json!(NOON), NOON),
+        (json!("2025-05-01"), NOON - 14 * 3_600),
+        (json!("2024-10-27T02:30"), 1_729_989_000),
+    ] {
+        let body = json!({"id": 1, "time": time}).to_string();
+        assert_eq!(
+            read(&layout, &body),
+            Ok(events(&[("a", "1", seconds)])),
+            "{time}"
+        );
+    }
+}
+
+#[test]
+fn a_time_may_be_repeated_if_it_is_the_same() {
+    let body = |time| format!(r#"{{"time":1746100800.25,"id":1,"tenant":"a","time":{time}}}"#);
+    for layout in [Layout::default(), paths("", "", "time")] {
+        let same = body(r#""2025-05-01T14:00:00+02:00""#);
+        assert_eq!(read(&layout, &same), Ok(events(&[("a", "1", NOON)])));
+        assert_eq!(
+            event_tests::read(Dated::Events(Format::Json), &same),
+            read(&layout, &same)
+        );
+        for other in ["1746100801", "null", "1746100800,\"time\":1746100801"] {
+            let expected = ["/time: time occurs more than once"];
+            assert_eq!(faults(read(&layout, &body(other))), expected);
+        }
+    }
+}
+
+#[test]
+fn a_cloud_event_is_taken_as_it_is_only_if_its_id_is_named() {
+    let body = r#"{"specversion":"1.0","id":"1","data":{"user":"u"}}"#;
+    assert!(faults(read(&of_tenant(Layout::default()), body))[0].starts_with("/specversion"));
+    let layout = of_tenant(paths("data.user", "", ""));
+    assert_eq!(read(&layout, body), Ok(events(&[("a", "u", NOW)])));
+}
+
+#[test]
+fn each_invalid_item_is_found_once_by_its_first_reason_and_its_tenant() {
+    let lines = [
+        r#"{"id":1,"tenant":"a","time":"2025-05-01 12:00:00"}"#,
+        r#"{"tenant":"b","time":0}"#,
+        r#"{"id":1,"tenant":""}"#,
+        r#"{"id":1,"tenant":"a","value":1}"#,
+        "7",
+        r#"{"id":1,"tenant":"a"}"#,
+    ];
+    // More than a refusal names.
+    let body = (lines.join("\n") + "\n").repeat(INVALID_ITEMS_MAX);
+    let dated = Dated::Events(Format::Ndjson);
+    let parse = |rules: Rules<'_>| parse_dated_by(dated, NOW, body.as_bytes(), 1_000, rules);
+    let findings = found(true, parse);
+    assert_eq!(findings, found(false, parse));
+    let seen = findings.invalid.iter().map(|(reason, it)| {
+        let tenants = Vec::from_iter(it.tenants.keys().cloned()).concat();
+        format!("{} {} {tenants}", reason.name, it.items())
+    });
+    let expected = [
+        "id 100 b",
+        "not-an-object 100 ",
+        "tenant 100 ",
+        "time-without-offset 100 a",
+        "value 100 a",
+    ];
+    assert_eq!(Vec::from_iter(seen), expected);
+    assert_eq!(findings.valid, 100);
+}
+
+#[test]
+fn findings_do_not_grow_with_the_tenants() {
+    let body = (0..900).map(|n| format!("{{\"tenant\":{n}}}\n"));
+    let findings = found_in(Dated::Events(Format::Ndjson), &String::from_iter(body));
+    let (_, finding) = findings.invalid.iter().next().expect("one");
+    assert_eq!((finding.tenants.len(), finding.items()), (32, 900));
+}
+
+#[test]
+fn ignored_times_and_amounts_and_ticks_get_warnings() {
+    let (events, items) = (Dated::Events(Format::Json), Dated::Items(Format::Json));
+    for (dated, fields, expected) in [
+        (events, r#""timestamp":1746100800"#, &["timestamp"][..]),
+        (
+            events,
+            r#""x":[],"\u0074s":1746100800.5,"qty":5"#,
+            &["qty", "ts"],
+        ),
+        (events, r#""timestamp":1746100800,"time":1746100800"#, &[]),
+        (events, r#""time":638816976000000000"#, &["time"]),
+        (events, r#""time":"638816976000000000""#, &["time"]),
+        (events, r#""path":"/a","status":200"#, &[]),
+        (items, r#""time":1746100800,"value":2"#, &["value", "time"]),
+    ] {
+        let findings = found_in(dated, &format!(r#"{{"id":1,"tenant":"a",{fields}}}"#));
+        let warnings = findings.warnings();
+        let named = Vec::from_iter(warnings.iter().filter_map(|it| it.split(',').next()));
+        assert_eq!((&named[..], findings.valid), (expected, 1), "{fields}");
+    }
+    let cloud_event = json!({
+        "specversion": "1.0", "type": "t", "source": "s", "id": "1", "subject": "a", "ts": NOON,
+    });
+    let warnings = found_in(Dated::CloudEvent, &cloud_event.to_string()).warnings();
+    assert!(
+        warnings[0].starts_with("ts, in the item at index 0"),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn a_named_field_is_not_ignored() {
+    let layout = of_tenant(paths("count", "", "ts"));
+    let body = br#"{"count":5,"ts":1746100800,"created_at":1746100800,"value":2}"#;
+    let named = (&layout, Timing::Own(NOW));
+    let warnings = found(false, |it| parse_named(named, Format::Json, body, 9, it)).warnings();
+    assert!(
+        matches!(&warnings[..], [it] if it.starts_with("value,")),
+        "{warnings:?}"
+    );
+}
+
+proptest! {
+    #[test]
+    fn the_usual_names_mean_the_same_when_they_are_named(
+        fields in prop::collection::vec(
+            r#""(id|tenant|time|x)":("a"|""|7|1\.5|null|\{\}|1746100800|"2025-05-01T12:00Z")"#,
+            0..5,
+        ),
+    ) {
+        let body = format!("[{{{}}}]", fields.join(","));
+        let usual = event_tests::read(Dated::Events(Format::Json), &body);
+        prop_assert_eq!(read(&paths("id", "tenant", ""), &body), usual);
+    }
+}

@@ -1,0 +1,232 @@
+//! Senders that never read a response: fields that the URL names, and the report of flagged items.
+//!
+//! Invariant: each sentence of docs/shippers.md has a test here or in `crates/parse`.
+
+use std::io::Write;
+use std::process::Command;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::node::{ApiResponse, Node, free_address, run};
+use crate::security::keys::add;
+use headcount_testkit::reaper;
+use headcount_testkit::wait::until;
+
+const NOON: &str = "2025-05-01T12:00:00Z";
+
+async fn post(node: &Node, key: &str, target: &str, body: &Value) -> ApiResponse {
+    let request = node.request(Method::POST, target).json(body);
+    ApiResponse::of(request.bearer_auth(key)).await
+}
+
+/// The ids of a tenant in the quarter-hour of [`NOON`].
+async fn at_noon(node: &Node, tenant: &str) -> Value {
+    let path = format!("/items/{tenant}/usage?from={NOON}&to=2025-05-01T12:15Z");
+    node.get(&path).await.json["total"].clone()
+}
+
+/// What `key` sees of the report, sorted.
+async fn flagged(node: &Node, key: &str) -> Vec<String> {
+    let answer = ApiResponse::of(node.request(Method::GET, "/flagged").bearer_auth(key)).await;
+    let rows = answer.json["flagged"].as_array().expect("a list").iter();
+    let mut rows = Vec::from_iter(rows.map(|row| {
+        let parts = ["outcome", "reason", "tenant", "field", "items", "posts"];
+        let parts = parts
+            .iter()
+            .filter_map(|it| row.get(it))
+            .filter(|it| **it != 0);
+        Vec::from_iter(parts.map(Value::to_string))
+            .join(" ")
+            .replace('"', "")
+    }));
+    rows.sort();
+    rows
+}
+
+#[tokio::test]
+async fn the_url_names_the_fields_of_items_events_and_voids() {
+    let node = Node::start(&[]);
+    let rows = json!([
+        {"user": {"id": 7}, "ts": "2025-05-01 14:00:00"},
+        {"user": {"id": 8}, "ts": NOON, "tenant": "a"},
+    ]);
+    let named = "id_field=user.id&tenant=a";
+    let answer = post(&node, "", &format!("/items?{named}"), &rows).await;
+    assert_eq!(
+        (&answer.json["new"], at_noon(&node, "a").await),
+        (&json!(2), json!(0))
+    );
+    let dated = format!("/events?{named}&time_field=ts&tz=Europe/Berlin");
+    let answer = post(&node, "", &dated, &rows).await;
+    assert_eq!(
+        (answer.json.get("warnings"), at_noon(&node, "a").await),
+        (None, json!(2))
+    );
+    let answer = post(&node, "", &format!("/voids?{named}"), &rows[0]).await;
+    assert_eq!(
+        (answer.json.get("warnings"), node.count("a").await),
+        (None, 1)
+    );
+
+    for target in [
+        "/items?time_field=ts",
+        "/voids?tz=UTC",
+        "/events?id_field=",
+        "/events?tenant=a&tenant=b",
+        "/events?tenant=..",
+        "/events?tz=GMT%2B2",
+    ] {
+        let answer = post(&node, "", target, &rows).await;
+        answer.assert_problem(400, "invalid-parameter");
+    }
+    let cloud_event = node.request(Method::POST, "/events?tenant=a").body("{}");
+    let cloud_event = cloud_event.header("content-type", "application/cloudevents+json");
+    ApiResponse::of(cloud_event)
+        .await
+        .assert_problem(400, "invalid-parameter");
+}
+
+#[tokio::test]
+async fn what_does_not_count_as_sent_is_in_the_report_the_metrics_and_the_status() {
+    let node = Node::start(&[]);
+    ApiResponse::of(node.request(Method::DELETE, "/tenants/gone")).await;
+    // Large enough to be parsed on another thread.
+    let local = |n| json!({"id": format!("secret-{n}"), "tenant": "a", "time": "2025-05-01 12:00"});
+    let answer = post(
+        &node,
+        "",
+        "/events?partial=true",
+        &(0..3_000).map(local).collect(),
+    )
+    .await;
+    assert_eq!(answer.json["accepted"], 0);
+    let mixed = json!([{"id": 1, "tenant": "gone"}, {"id": 1, "tenant": "b", "ts": NOON}]);
+    assert_eq!(post(&node, "", "/events", &mixed).await.status, 422);
+    let odd = json!({"id": "secret", "tenant": "b", "secret@example.com": NOON, "quantity": 5});
+    let warnings = post(&node, "", "/events", &odd).await.json["warnings"].to_string();
+    assert!(
+        warnings.contains("quantity, in") && warnings.contains("secret@"),
+        "{warnings}"
+    );
+    node.post_as(None, "{}\n{}").await;
+    post(&node, "", "/events?partail=true", &odd).await;
+
+    let expected = [
+        "left-out time-without-offset a 3000",
+        "refused batch 1",
+        "refused body 1",
+        "refused erased gone 1",
+        "refused parameter 1",
+        "warned ignored-amount b quantity 1",
+        "warned ignored-time b 1",
+    ];
+    assert_eq!(flagged(&node, "").await, expected);
+    let metrics = node.get("/metrics").await.text;
+    for line in [
+        r#"headcount_items_flagged_total{outcome="left-out",reason="time-without-offset"} 3000"#,
+        r#"headcount_items_flagged_total{outcome="left-out",reason="erased"} 0"#,
+        r#"headcount_posts_unread_total{reason="body"} 1"#,
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line}");
+    }
+    let status = run(&["status", "--url", node.url()]).stdout;
+    for part in [
+        "items left out (time-without-offset): 3,000",
+        "add tz=",
+        "field quantity",
+    ] {
+        assert!(status.contains(part), "{part} in {status}");
+    }
+    assert!(!status.contains("secret"), "{status}");
+}
+
+#[tokio::test]
+async fn a_key_sees_and_names_only_its_tenants_in_the_report() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let [write, write_a, read_b, read, metrics] = [
+        &["write", "--scope=write"][..],
+        &["write-a", "--scope=write", "--tenant=a"],
+        &["read-b", "--scope=read", "--tenant=b"],
+        &["read", "--scope=read"],
+        &["metrics", "--scope=metrics"],
+    ]
+    .map(|it| add(&data_dir, it[0], &it[1..]));
+    let node = Node::start_in(&data_dir, &[]);
+    let without_ids = json!([{"tenant": "a"}, {"tenant": "b"}]);
+    for key in [&write, &write_a] {
+        post(&node, key, "/items?partial=true", &without_ids).await;
+    }
+    let answer = post(&node, &write_a, "/items?tenant=b", &json!({"id": 1})).await;
+    answer.assert_problem(403, "forbidden");
+
+    let forbidden = "refused forbidden 1";
+    let all = [
+        "left-out id 1",
+        "left-out id a 2",
+        "left-out id b 1",
+        forbidden,
+    ];
+    assert_eq!(flagged(&node, &read).await, all);
+    assert_eq!(flagged(&node, &read_b).await, ["left-out id b 1"]);
+    assert_eq!(flagged(&node, &metrics).await, ["left-out id 4", forbidden]);
+    let own = ["left-out id 1", "left-out id a 1", forbidden];
+    assert_eq!(flagged(&node, &write_a).await, own);
+}
+
+#[tokio::test]
+async fn syslog_ng_ships_a_log_past_an_erased_tenant_a_broken_line_and_an_outage() {
+    let (dir, address) = (
+        tempfile::tempdir().expect("a directory"),
+        free_address().to_string(),
+    );
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let page = Vec::from_iter(include_str!("../../../docs/shippers.md").split("```"));
+    let config = (page[3].replace("localhost:3000", &address))
+        .replace("/var/log/app.jsonl", &path("app.jsonl"))
+        .replace("/var/lib/syslog-ng", &path(""));
+    let config = format!("@version: 3.38\noptions {{ time-reopen(1); }};{config}");
+    std::fs::write(path("conf"), config).expect("written");
+    let mut log = std::fs::File::create(path("app.jsonl")).expect("a file");
+    let mut write = |tenant: &str, id: u32| {
+        let line = page[1].trim_start_matches("json\n").replace("acme", tenant);
+        write!(log, "{}", line.replace(":7", &format!(":{id}"))).expect("written");
+    };
+    let flags = ["--listen", &address];
+    let mut node = Node::start(&flags);
+    ApiResponse::of(node.request(Method::DELETE, "/tenants/gone")).await;
+    for (tenant, id) in [
+        ("acme", 1),
+        ("gone", 1),
+        ("\"", 1),
+        ("acme", 2),
+        ("acme", 1),
+    ] {
+        write(tenant, id);
+    }
+    let mut command = Command::new("sh");
+    // This directory is in that of all builds, beside the tools.
+    command.arg(concat!(
+        env!("CARGO_TARGET_TMPDIR"),
+        "/../tools/syslog-ng/run"
+    ));
+    command.args(["--foreground", "--no-caps", "--cfgfile", &path("conf")]);
+    command.args(["--persist-file", &path("state"), "--pidfile", &path("pid")]);
+    let mut shipper = reaper::spawn(command.args(["--control", &path("control")]));
+    let counts = async |node: &Node, ids: u32| {
+        let total = async || {
+            Some(at_noon(node, "acme").await)
+                .filter(|it| *it == ids)
+                .ok_or("less")
+        };
+        until("the shipped lines", total).await
+    };
+    counts(&node, 2).await;
+    let expected = ["left-out erased gone 1", "left-out not-an-object 1"];
+    assert_eq!(flagged(&node, "").await, expected);
+    (3..=2_500).for_each(|id| write("acme", id));
+    node.kill_and_restart(&flags);
+    counts(&node, 2_500).await;
+    reaper::kill(&mut shipper);
+}
