@@ -23,6 +23,13 @@ const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
 /// patterns of callers.
 const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 
+/// How the type of each problem of a coordinator begins.
+pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
+/// What this client adds to the detail of another server's refusal, likewise.
+const FOREIGN: &str = ", in a response that is not from Headcount";
+/// The statuses with which a proxy refuses a request for its size, as a coordinator may.
+const TOO_LARGE: [u16; 3] = [413, 414, 431];
+
 /// Why a request failed.
 #[derive(Debug, Clone, Error)]
 pub enum ClientError {
@@ -84,6 +91,16 @@ impl ClientError {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::NoAnswer(_) | Self::Unavailable { .. })
+    }
+
+    /// Whether something else than a coordinator has answered: a redirect, a login page, another
+    /// site. That says nothing of the request, and another URL may take it.
+    #[must_use]
+    pub fn is_foreign(&self) -> bool {
+        match self {
+            Self::Refused { detail, .. } => detail.contains(FOREIGN),
+            _ => matches!(self, Self::Redirected { .. } | Self::Unexpected(_)),
+        }
     }
 
     /// Whether a post was too large (413) or too slow (408). If it has several items, they are then
@@ -185,6 +202,10 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
             detail,
             retry_after: retry_after(headers, SystemTime::now()),
         };
+    }
+    let is_ours = problem.kind.is_some_and(|it| it.starts_with(TYPE_PREFIX));
+    if !is_ours && !TOO_LARGE.contains(&status) {
+        detail += FOREIGN;
     }
     ClientError::Refused {
         status,

@@ -7,7 +7,7 @@ use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
-use super::error::{ClientError, ItemError, by_index, no_answer};
+use super::error::{ClientError, ItemError, TYPE_PREFIX, by_index, no_answer};
 use super::public::{Answer, PublicClient, endpoint};
 
 /// The types of 503 with which a coordinator accepts nothing.
@@ -118,7 +118,7 @@ fn may_count(answer: &Answer) -> bool {
     let problem: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let kind = problem["type"]
         .as_str()
-        .and_then(|it| it.strip_prefix("urn:headcount:problem:"));
+        .and_then(|it| it.strip_prefix(TYPE_PREFIX));
     match answer.status.as_u16() {
         300..500 => kind == Some("batch-too-large"),
         _ => !kind.is_some_and(|kind| REJECTIONS.contains(&kind)),

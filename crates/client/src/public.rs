@@ -18,10 +18,9 @@ use super::tenants::Row;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a health check. It is short because the callers of health checks do not wait long.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of tenants in one request; the limit of the API.
-const TENANTS_PER_REQUEST: usize = 1_000;
-/// Maximum size of the tenants in one request, in bytes. A request line may have 64 KiB.
-const QUERY_BYTES_MAX: usize = 32 * 1024;
+/// Maximum size of the tenants in one request, in bytes. nginx takes a request line of 8 KiB, and
+/// tokens need up to half of that.
+const QUERY_BYTES_MAX: usize = 3_500;
 
 /// A request for counts.
 #[derive(Debug, Clone, Default)]
@@ -324,18 +323,15 @@ impl PublicClient {
 }
 
 /// Splits tenants into slices that fit into one request each.
-fn requests(mut tenants: &[String]) -> impl Iterator<Item = &[String]> {
+pub(super) fn requests(mut tenants: &[String]) -> impl Iterator<Item = &[String]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
-        let fitting = tenants
-            .iter()
-            .take(TENANTS_PER_REQUEST)
-            .take_while(|tenant| {
-                // Percent-encoding takes at most three bytes for each byte, and each tenant needs
-                // the name of the parameter.
-                bytes += "tenant=&".len() + 3 * tenant.len();
-                bytes <= QUERY_BYTES_MAX
-            });
+        let fitting = tenants.iter().take_while(|tenant| {
+            let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._".contains(byte);
+            let plain = tenant.bytes().filter(is_plain).count();
+            bytes += "tenant=&".len() + plain + 3 * (tenant.len() - plain);
+            bytes <= QUERY_BYTES_MAX
+        });
         let count = fitting.count().max(1).min(tenants.len());
         let (slice, rest) = tenants.split_at(count);
         tenants = rest;
@@ -378,15 +374,15 @@ mod tests {
 
     #[test]
     fn tenants_are_asked_for_in_requests_that_fit() {
-        let many: Vec<String> = (0..2_500).map(|n| n.to_string()).collect();
+        let many: Vec<String> = (0..200).map(|n| format!("{n:-<36}")).collect();
         assert_eq!(
             requests(&many).map(<[String]>::len).collect::<Vec<_>>(),
-            [1_000, 1_000, 500]
+            [79, 79, 42]
         );
         let long = vec!["é".repeat(256); 50];
         let slices: Vec<_> = requests(&long).map(<[String]>::len).collect();
         assert_eq!(slices.iter().sum::<usize>(), 50);
-        assert!(slices.iter().all(|&count| count <= 21), "{slices:?}");
+        assert!(slices.iter().all(|&count| count == 2), "{slices:?}");
         assert_eq!(requests(&["x".repeat(100_000)]).count(), 1);
         assert_eq!(requests(&[]).count(), 0);
     }

@@ -1,8 +1,8 @@
 //! When, and at which coordinator, a failed request is sent again. The batching client and all
 //! commands decide here.
 //!
-//! Invariant: only a request that may succeed later is sent again, only for a limited time, and
-//! never before its coordinator's `Retry-After`.
+//! Invariant: only a request that may succeed later or elsewhere is sent again, only for a limited
+//! time, and never before its coordinator's `Retry-After`, up to a limit.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use crate::error::ClientError;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The longest `Retry-After` that is obeyed. A proxy's page for maintenance may ask for an hour.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 /// Why a coordinator is left alone, and for how long.
 #[derive(Debug, Clone)]
@@ -46,12 +48,13 @@ impl Coordinators {
     }
 
     /// Chooses the coordinator that is ready first, preferably the current one.
-    fn choose(&mut self, now: Instant) -> (usize, Duration) {
+    fn choose(&mut self, now: Instant, except: &[usize]) -> (usize, Duration) {
         let wait = |node: &usize| match &self.pauses[*node] {
             Some(it) => it.backoff.max(it.asked).saturating_sub(now - it.since),
             None => Duration::ZERO,
         };
         let nodes = (self.current..self.pauses.len()).chain(0..self.current);
+        let nodes = nodes.filter(|node| !except.contains(node));
         let node = nodes.min_by_key(wait).unwrap_or_default();
         self.current = node;
         (node, wait(&node))
@@ -70,7 +73,7 @@ impl Coordinators {
         let pause = Some(Pause {
             since: now,
             backoff: backoff.mul_f64(0.5 + jitter),
-            asked: asked.unwrap_or_default(),
+            asked: asked.unwrap_or_default().min(RETRY_AFTER_MAX),
             error,
         });
         if is_limited {
@@ -92,6 +95,8 @@ pub struct Retries {
     begun: Instant,
     limit: Duration,
     failures: usize,
+    /// The URLs at which something else than a coordinator has answered.
+    foreign: Vec<usize>,
     backoff: Duration,
 }
 
@@ -109,6 +114,7 @@ impl Retries {
             begun: Instant::now(),
             limit,
             failures: 0,
+            foreign: Vec::new(),
             backoff: BACKOFF_MIN,
         }
     }
@@ -122,6 +128,15 @@ impl Retries {
     }
 
     fn after_at(&mut self, error: ClientError, now: Instant) -> Result<Duration, ClientError> {
+        if error.is_foreign() {
+            self.foreign.push(self.node);
+            let has_others = self.foreign.len() < self.coordinators.lock().pauses.len();
+            return if has_others {
+                self.choose(now)
+            } else {
+                Err(error)
+            };
+        }
         if !error.is_retryable() {
             return Err(error);
         }
@@ -135,7 +150,7 @@ impl Retries {
     /// Chooses the coordinator of the next attempt. Returns the delay before it.
     pub(crate) fn choose(&mut self, now: Instant) -> Result<Duration, ClientError> {
         let mut coordinators = self.coordinators.lock();
-        let (node, wait) = coordinators.choose(now);
+        let (node, wait) = coordinators.choose(now, &self.foreign);
         self.node = node;
         let left = match self.failures {
             // A request whose first attempt timed out is retried too.
@@ -197,6 +212,27 @@ mod tests {
         assert_eq!(with_limit(20 * SECOND), [7 * SECOND; 2]);
         assert_eq!(with_limit(7 * SECOND), [7 * SECOND]);
         assert_eq!(with_limit(6 * SECOND), []);
+    }
+
+    #[test]
+    fn a_long_retry_after_counts_as_the_limit() {
+        let an_hour = unavailable(Some(3_600 * SECOND));
+        assert_eq!(
+            delays(25 * SECOND, Duration::ZERO, &an_hour),
+            [RETRY_AFTER_MAX; 2]
+        );
+    }
+
+    #[test]
+    fn a_url_with_a_foreign_response_is_asked_once_while_others_are_retried() {
+        let page = || ClientError::Unexpected("html".into());
+        let mut retries = Retries::over(Coordinators::new(2), 60 * SECOND);
+        let now = retries.begun;
+        assert_eq!(retries.after_at(page(), now).ok(), Some(Duration::ZERO));
+        assert_eq!(retries.node, 1);
+        assert!(retries.after_at(unavailable(None), now).is_ok());
+        assert_eq!(retries.node, 1);
+        assert!(retries.after_at(page(), now).is_err());
     }
 
     #[test]

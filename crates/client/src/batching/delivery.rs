@@ -51,8 +51,9 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item
                     size = batch.len() / 2;
                     continue;
                 }
-                Err(ClientError::Refused { status: 403, .. })
-                    if batch.iter().any(|item| item.tenant != batch[0].tenant) =>
+                Err(error @ ClientError::Refused { status: 403, .. })
+                    if !error.is_foreign()
+                        && batch.iter().any(|item| item.tenant != batch[0].tenant) =>
                 {
                     groups.extend(halve_tenants(batch));
                 }

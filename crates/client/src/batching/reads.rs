@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::Client;
 use super::types::ReadError;
 use crate::error::ClientError;
-use crate::public::TenantCount;
+use crate::public::{TenantCount, requests};
 use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
 use crate::usage::{self, TenantUsage, UsagePage, UsageRequest};
@@ -63,7 +63,7 @@ impl Client {
         exact(&self.read(&route.target, Query::new()).await?, count)
     }
 
-    /// Returns the counts of up to 1,000 tenants at one moment.
+    /// Returns the counts of tenants. Those in one request, about 80 UUIDs, are of one moment.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -71,16 +71,18 @@ impl Client {
         &self,
         tenants: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
-        let query: Query = tenants
-            .into_iter()
-            .map(|it| ("tenant", it.into()))
-            .collect();
-        if query.is_empty() {
-            return Ok(Vec::new());
+        let tenants = Vec::from_iter(tenants.into_iter().map(Into::into));
+        let (mut counts, mut is_exact) = (Vec::new(), true);
+        for some in requests(&tenants) {
+            let query = some.iter().map(|it| ("tenant", it.clone())).collect();
+            let answer = self.read("counts", query).await?;
+            is_exact &= answer["exact"] == true;
+            counts.extend(decode::<Vec<Count>>(&answer["counts"])?);
         }
-        exact(&self.read("counts", query).await?, |it| {
-            decode(&it["counts"])
-        })
+        match is_exact {
+            true => Ok(counts),
+            false => Err(ReadError::Inexact(counts)),
+        }
     }
 
     /// Looks up an id.

@@ -74,8 +74,9 @@ impl Transport {
             let node = &self.nodes[retries.node];
             let request = build(&node.http, endpoint(&node.base, path)?);
             match node.ask(request).await {
-                Err(error) if error.is_retryable() && !is_final(&error) => {
-                    delay = retries.after(error)?;
+                Err(error) if !is_final(&error) => {
+                    let after = retries.after(error);
+                    delay = after.map_err(|it| explain(path, without_remedy(it)))?;
                 }
                 outcome => return outcome.map_err(|it| explain(path, without_remedy(it))),
             }
