@@ -25,5 +25,5 @@ fi
 cd typescript
 [ -d node_modules ] || npm install --include=dev --ignore-scripts --no-audit --no-fund
 # The compiler is at hand, so the script need not ask a registry for it.
-npm pkg set scripts.prepare=tsc
+npm pkg set scripts.prepare='npm run build'
 npm pack --ignore-scripts=false --loglevel=warn --pack-destination "$out"

@@ -40,15 +40,18 @@ def service(program: str) -> Iterator[str]:
             process.kill()
 
 
-def rate(command: list[str], url: str, items: int) -> float:
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver:
+def rate(command: list[str], url: str, items: int, has_spool: bool) -> float:
+    with (
+        tempfile.TemporaryDirectory() as spool,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver,
+    ):
 
         def call(*words: object) -> object:
             assert driver.stdout
             print(json.dumps(words), file=driver.stdin, flush=True)
             return json.loads(driver.stdout.readline())
 
-        call("open", [url], {})
+        call("open", [url], {"spool": spool} if has_spool else {})
         begun = time.perf_counter()
         call("fill", "acme", items)
         if (count := call("count", "acme")) != items:
@@ -77,18 +80,19 @@ def main() -> None:
             "Python": [sys.executable, python, "Client"],
             "Python, asyncio": [sys.executable, python, "AsyncClient"],
             "TypeScript": ["node", shutil.copy(ROOT / "clients/tests/driver.mjs", f"{app}/package")],
-            "Rust": [args.rust_driver],
         }
+        commands |= {f"{name}, spool": commands[name] for name in ("Python", "TypeScript")}
+        commands["Rust"] = [args.rust_driver]
         rates: dict[str, list[float]] = {name: [] for name in commands}
         cpu = dict.fromkeys(commands, 0.0)
         for _ in range(args.runs):
             for name, command in commands.items():
                 with service(args.program) as url:
                     before = cpu_of_children()
-                    rates[name].append(rate(command, url, args.items))
+                    rates[name].append(rate(command, url, args.items, name.endswith("spool")))
                     cpu[name] += cpu_of_children() - before
     for name, runs in rates.items():
-        print(f"{name:16} {statistics.median(runs):10,.0f} items/s ({min(runs):,.0f} to {max(runs):,.0f})", end="")
+        print(f"{name:18} {statistics.median(runs):10,.0f} items/s ({min(runs):,.0f} to {max(runs):,.0f})", end="")
         print(f", {args.items * args.runs / cpu[name]:,.0f} per second of the client's CPU time")
 
 

@@ -3,9 +3,10 @@
 import os
 import shutil
 import tempfile
+import textwrap
 
 import pytest
-from harness import EXAMPLES, PYTHON, ROOT, Driver, Proxy, Service, run
+from harness import PYTHON, ROOT, Driver, Proxy, Service, driver_command, run
 
 
 @pytest.fixture(scope="session")
@@ -59,14 +60,31 @@ def drivers():
 @pytest.fixture(params=["python", "asyncio", "typescript", "rust"])
 def client(request, drivers, app, proxy):
     name = request.param
-    commands = {
-        "python": [PYTHON, app / "driver.py", "Client"],
-        "asyncio": [PYTHON, app / "driver.py", "AsyncClient"],
-        "typescript": ["node", app / "driver.mjs"],
-        "rust": [EXAMPLES / "client_driver"],
-    }
-    driver = drivers[name] = drivers.get(name) or Driver(*commands[name])
+    driver = drivers[name] = drivers.get(name) or Driver(*driver_command(name, app))
     driver.open(proxy)
     yield driver
     if driver.is_busy:
         drivers.pop(name).kill()
+
+
+@pytest.fixture
+def launch(app):
+    """Starts drivers that end with the test, because a client that keeps items would go on trying."""
+    started = []
+    yield lambda name: started.append(Driver(*driver_command(name, app))) or started[-1]
+    for driver in started:
+        with driver:
+            driver.kill()
+
+
+@pytest.fixture
+def python(app, proxy):
+    prelude = f"from headcount import *\nurl = {proxy.url!r}\nclient = Client(url, max_age=3600)\n"
+    return lambda code: run(PYTHON, "-c", prelude + textwrap.dedent(code), cwd=app)
+
+
+@pytest.fixture
+def node(app, proxy):
+    prelude = f"""import assert from "node:assert/strict"; import {{ Client }} from "headcount";
+        const client = new Client("{proxy.url}", {{ maxPending: 5 }});"""
+    return lambda code: run("node", "--input-type=module", "-e", prelude + code, cwd=app)

@@ -1,7 +1,7 @@
 // Calls the TypeScript client, as harness.py describes.
 
 import { createInterface } from "node:readline";
-import { Client, DeliveryError, InexactError, RequestError } from "headcount";
+import { Client, DeliveryError, InexactError, KeptError, RequestError, SpoolError } from "headcount";
 
 let client;
 
@@ -12,15 +12,18 @@ async function all(rows) {
 }
 
 const methods = {
-  open(urls, { key, strong, batch_size: batchSize, max_pending: maxPending, max_age, timeout, retry_for }) {
+  open(urls, { key, strong, batch_size: batchSize, max_pending: maxPending, max_age, timeout, retry_for, ...rest }) {
+    const { spool, spool_max_bytes: spoolMaxBytes, keep_trying: keepTrying, block } = rest;
     const [maxAgeMs, timeoutMs, retryForMs] = [max_age, timeout, retry_for].map((seconds) => seconds && seconds * 1000);
-    client = new Client(urls, { key, strong, batchSize, maxPending, maxAgeMs, timeoutMs, retryForMs });
+    const keeping = { spool, spoolMaxBytes, keepTrying, block };
+    client = new Client(urls, { key, strong, batchSize, maxPending, maxAgeMs, timeoutMs, retryForMs, ...keeping });
   },
   async fill(tenant, count) {
     for (let n = 0; n < count; n++) await client.add(tenant, `user-${n}`);
   },
   add: (tenant, id, seconds) => client.add(tenant, id, seconds && new Date(seconds * 1000)),
   flush: () => client.flush(),
+  close: () => client.close(),
   count: (tenant) => client.count(tenant),
   counts: (tenants) => client.counts(tenants),
   lookup: async (tenant, id) => (await client.lookup(tenant, id)).counted,
@@ -28,7 +31,7 @@ const methods = {
   void: (tenant, ids) => client.void(tenant, ids),
   erase: (tenant) => client.erase(tenant),
   reopen: (tenant) => client.reopen(tenant),
-  usage: (tenant, from, to, step, tz) => client.usage(tenant, { from, to, step, tz }),
+  usage: (tenant, from, to, step, tz) => client.usage(tenant, { from, to, step, tz: tz ?? undefined }),
   tenants: (prefix) => all(client.tenants({ prefix, pageSize: 2 })),
   usage_by_tenant: (prefix, from) => all(client.usageByTenant({ prefix, from, pageSize: 2 })),
 };
@@ -37,6 +40,8 @@ async function run([method, ...args]) {
   try {
     return (await methods[method](...args)) ?? null;
   } catch (error) {
+    if (error instanceof KeptError) return { kept: error.failures.map((f) => f.item.id).sort() };
+    if (error instanceof SpoolError) return { spool: error.message };
     if (error instanceof DeliveryError) return { undelivered: error.failures.map((f) => [f.item.id, f.error.retryable]) };
     if (error instanceof InexactError) return { inexact: error.answer };
     if (error instanceof RequestError) return { status: error.status ?? null };

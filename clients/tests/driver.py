@@ -18,6 +18,7 @@ async def run(client, method, args):
         return None
     adapters = {
         "add": lambda tenant, id, at=None: client.add(tenant, id, at and datetime.fromtimestamp(at, timezone.utc)),
+        "close": getattr(client, "aclose", None),
         "state": client.lookup,
         "usage": lambda tenant, start, end, step, tz: client.usage(tenant, start, end, step=step, tz=tz),
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
@@ -40,6 +41,10 @@ async def main():
                 client, result = getattr(headcount, sys.argv[1])(args[0], **args[1]), None
             else:
                 result = await run(client, method, args)
+        except headcount.KeptError as error:
+            result = {"kept": sorted(f.item.id for f in error.failures)}
+        except headcount.SpoolError as error:
+            result = {"spool": str(error)}
         except headcount.DeliveryError as error:
             result = {"undelivered": [[f.item.id, f.error.retryable] for f in error.failures]}
         except headcount.InexactError as error:

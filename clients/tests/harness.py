@@ -1,7 +1,8 @@
 """A real service, a proxy that injects faults, and the drivers of the clients.
 
 A driver reads lines of JSON, `[method, argument, …]`, and answers each with a line: the result,
-`{"undelivered": [[id, retryable], …]}`, `{"inexact": answer}` or `{"status": status}`.
+`{"undelivered": [[id, retryable], …]}`, `{"kept": [id, …]}`, `{"spool": message}`, `{"inexact": answer}` or
+`{"status": status}`.
 """
 
 import contextlib
@@ -39,6 +40,14 @@ def run(*command, **options):
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_MAX_S, **options)
     assert done.returncode == 0, done.stdout + done.stderr
     return done
+
+
+def answer(status, **response):
+    return lambda forward: httpx.Response(status, **response)
+
+
+def problem(status, kind):
+    return answer(status, json={"type": f"urn:headcount:problem:{kind}", "detail": kind})
 
 
 class Service:
@@ -104,6 +113,7 @@ class Handler(BaseHTTPRequestHandler):
         query = dict(parse_qsl(urlsplit(self.path).query))
         seen = SimpleNamespace(body=body, query=query, at=time.monotonic(), peer=self.client_address, response=None)
         seen.path = urlsplit(self.path).path
+        seen.target, seen.headers = self.path, self.headers
         seen.tokens = parse_qs(urlsplit(self.path).query).get("after", [])
         fault = proxy.faults.pop(0) if proxy.faults else lambda forward: forward()
         proxy.seen.append(seen)
@@ -125,6 +135,15 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_DELETE = do_GET
 
 
+def driver_command(name, app):
+    return {
+        "python": [PYTHON, app / "driver.py", "Client"],
+        "asyncio": [PYTHON, app / "driver.py", "AsyncClient"],
+        "typescript": ["node", app / "driver.mjs"],
+        "rust": [EXAMPLES / "client_driver"],
+    }[name]
+
+
 class Driver(subprocess.Popen):
     def __init__(self, *command):
         super().__init__(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -132,7 +151,8 @@ class Driver(subprocess.Popen):
 
     def open(self, *proxies, **options):
         """No timer fires unless a case asks for it, so a slow machine changes no batch."""
-        self("open", [proxy.url for proxy in proxies], {"max_age": 3600, "timeout": 3600, "retry_for": 3600, **options})
+        options = {"max_age": 3600, "timeout": 3600, "retry_for": 3600, **options}
+        return self("open", [proxy.url for proxy in proxies], options)
 
     def begin(self, *call):
         self.is_busy = True

@@ -1,24 +1,12 @@
 """The READMEs, the packages, and what only one language has."""
 
+import base64
 import os
 import re
-import textwrap
 
 import pytest
-from harness import EXAMPLES, PYTHON, ROOT, TARGET, run
-
-
-@pytest.fixture
-def python(app, proxy):
-    prelude = f"from headcount import *\nurl = {proxy.url!r}\nclient = Client(url, max_age=3600)\n"
-    return lambda code: run(PYTHON, "-c", prelude + textwrap.dedent(code), cwd=app)
-
-
-@pytest.fixture
-def node(app, proxy):
-    prelude = f"""import assert from "node:assert/strict"; import {{ Client }} from "headcount";
-        const client = new Client("{proxy.url}", {{ maxPending: 5 }});"""
-    return lambda code: run("node", "--input-type=module", "-e", prelude + code, cwd=app)
+from harness import EXAMPLES, PYTHON, ROOT, TARGET, Proxy, run
+from httpx import Response
 
 
 def readme(directory, language):
@@ -27,16 +15,18 @@ def readme(directory, language):
     return "\n".join(blocks)
 
 
-def test_readme_of_python(app, proxy):
-    run(PYTHON, "-c", readme("clients/python", "python").replace("http://localhost:3000", proxy.url), cwd=app)
+def test_readme_of_python(app, proxy, tmp_path):
+    code = readme("clients/python", "python").replace("http://localhost:3000", proxy.url)
+    run(PYTHON, "-c", code, cwd=tmp_path, env={**os.environ, "PYTHONPATH": app})
 
 
-def test_readme_of_typescript(app, proxy):
+def test_readme_of_typescript(app, proxy, tmp_path):
     code = readme("clients/typescript", "ts").replace("http://localhost:3000", proxy.url)
     (app / "readme.mts").write_text(code)
     flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext"]
     run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, "readme.mts", cwd=app)
-    assert run("node", app / "readme.mjs").stdout.splitlines() == re.findall(r"// prints (.*)", code)
+    printed = run("node", app / "readme.mjs", cwd=tmp_path).stdout.splitlines()
+    assert printed == re.findall(r"// prints (.*)", code)
 
 
 def test_readme_of_rust(proxy):
@@ -135,7 +125,7 @@ def test_python_reads_the_name_that_it_adds(python):
         assert client.counts([tenant]) == list(client.tenants(tenant)) == [TenantCount("acme", 1)]
         raises(TypeError, client.counts, [True])
         raises(RequestError, client.count, "\\ud800")
-        raises(RequestError, client.counts, ["a" * 256] * 1000)
+        raises(RequestError, client.counts, ["a" * 70_000])
     """)
 
 
@@ -208,3 +198,121 @@ def test_typescript_reads_no_other_name(node):
         await assert.rejects(client.counts(["\\ud800"]), { status: 400 });
         await assert.rejects(client.count("\\ud800"), { status: 400 });
     """)
+
+
+def test_typescript_logs_what_a_crash_drops(node):
+    done = node("""
+        process.on("exit", () => { process.exitCode = 0; });
+        await client.add("a", 1);
+        throw new Error("crash");
+    """)
+    assert "1 item(s) not delivered, because the process exits" in done.stderr
+
+
+def test_typescript_loads_as_commonjs(app, proxy, service):
+    def use(id):
+        return f"""const client = new Client("{proxy.url}", {{ spool: "commonjs-spool" }});
+            await client.add("a", "{id}"); await client.close();"""
+
+    tools = TARGET / "tools/web/node_modules/.bin"
+    for module, resolution in (("commonjs", "node10"), ("node16", "node16")):
+        (app / "old.cts").write_text(f'import {{ Client }} from "headcount"; (async () => {{ {use(resolution)} }})();')
+        flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2020", "--module", module]
+        run(tools / "tsc", *flags, "--moduleResolution", resolution, "old.cts", cwd=app)
+        run("node", "old.cjs", cwd=app)
+    (app / "a.test.js").write_text(
+        f'const {{ Client }} = require("headcount"); test("adds", async () => {{ {use("jest")} }}, 300_000);'
+    )
+    run(tools / "jest", "--config", '{"transform": {}}', "--no-cache", "--no-watchman", cwd=app)
+    assert service.count("a") == 3
+
+
+def test_python_takes_uuids_and_integers_of_numpy_and_voids_only_values(python):
+    python("""
+        import io, unittest, uuid, numpy, pandas
+        tenant, id = uuid.uuid4(), uuid.uuid4()
+        for it in (id, str(id), numpy.int64(5), 5, numpy.uint8(6), 7, "user"):
+            client.add(tenant, it)
+        assert client.count(tenant) == client.count(str(tenant)) == client.counts([tenant])[0].count == 5
+        assert client.lookup(tenant, id) and client.usage(tenant, "2025-05-01").tenant == str(tenant)
+        frame = pandas.DataFrame({"user": [6, 7]})
+        wrong = [frame, {"user": 6}, frame.to_numpy(), io.StringIO("user"), bytearray(b"5"), frame.user > 6]
+        for ids in (*wrong, numpy.float64(5), numpy.True_, numpy.timedelta64(5, "s")):
+            unittest.TestCase().assertRaises(TypeError, client.void, tenant, ids)
+        unittest.TestCase().assertRaises(TypeError, client.counts, frame)
+        for ids in (id, numpy.int64(5), frame.user):
+            client.void(tenant, ids)
+        assert client.count(tenant) == 1 and client.lookup(tenant, "user")
+        client.erase(tenant)
+        assert client.reopen(tenant)
+    """)
+
+
+def test_python_sends_the_zone_of_a_datetime(python, proxy):
+    python("""
+        from datetime import date, datetime, timedelta, timezone
+        from zoneinfo import ZoneInfo
+        march, may = (datetime(2025, month, 1, tzinfo=ZoneInfo("Europe/Berlin")) for month in (3, 5))
+        assert [it.end.isoformat() for it in client.usage("a", march, may, step="month").buckets] == [
+            "2025-04-01T00:00:00+02:00", "2025-05-01T00:00:00+02:00"
+        ]
+        list(client.usage_by_tenant(date(2025, 3, 1), may))
+        client.usage("a", march, may, tz="Asia/Tokyo")
+        client.usage("a", march.replace(tzinfo=timezone(timedelta(hours=1))), may)
+    """)
+    assert [seen.query.get("tz") for seen in proxy.seen] == ["Europe/Berlin", "Europe/Berlin", "Asia/Tokyo", None]
+
+
+def test_python_follows_the_proxies_of_the_environment_except_for_loopback(python, service):
+    with Proxy(service) as forward_proxy:
+        forward_proxy.faults = [lambda forward: Response(200, json={"count": 7, "exact": True})]
+        python(f"""
+            import os
+            from headcount._endpoints import parse
+            os.environ.update(http_proxy="{forward_proxy.url}", no_proxy="fd00::/8, 10.0.0.0/8,.corp.test,b.test:81")
+            assert Client(url).count("a") == 0
+            assert Client("http://headcount.test").count("a") == 7
+            for host in ("localhost", "127.0.0.2", "[::1]:3000", "[fd00::5]", "10.1.2.3", "a.corp.test", "b.test:81"):
+                assert not parse(f"http://{{host}}").proxy, host
+            for host in ("[fe00::5]", "11.1.2.3", "acorp.test", "b.test", "localhost.test"):
+                assert parse(f"http://{{host}}").proxy, host
+        """)
+    assert [seen.target.split("?")[0] for seen in forward_proxy.seen] == ["http://headcount.test/items/a/count"]
+
+
+def test_no_password_is_shown(python, node, proxy):
+    secret = proxy.url.replace("//", "//ann:hunter2%40@")
+    wrong = ["http://ann:hunter2@", "http://ann:hunter2/x@localhost", "http://ann:1/hunter2@localhost"]
+    proxy.faults = [lambda forward: None] * 2
+    logs = [
+        python(f"""
+            import logging
+            logging.basicConfig(level=logging.DEBUG)
+            for url in {[*wrong, secret]}:
+                try:
+                    client = Client(url, retry_for=0)
+                    client.count("a")
+                except (ValueError, RequestError):
+                    logging.exception("CAUGHT")
+        """),
+        node(f"""
+            for (const url of {[*wrong, secret]}) {{
+                try {{ await new Client(url, {{ retryForMs: 0 }}).count("a"); }}
+                catch (error) {{ console.error("CAUGHT", error); }}
+            }}
+        """),
+        python(f"import logging; logging.basicConfig(level=logging.INFO); Client({secret!r}).count('a')"),
+    ]
+    assert [done.stderr.count("CAUGHT") for done in logs[:2]] == [4, 4]
+    assert "HTTP Request" in logs[2].stderr and not any("hunter2" in done.stderr for done in logs)
+    basic = "Basic " + base64.b64encode(b"ann:hunter2@").decode()
+    assert [seen.headers["Authorization"] for seen in proxy.seen] == [basic] * 3
+
+
+def test_warnings_about_posts_are_logged_once(python, node, proxy):
+    proxy.faults = [lambda forward: Response(200, json={**forward().json(), "warnings": ["look here"]})] * 4
+    logs = [
+        python("for id in (1, 2): client.add('a', id); client.flush()"),
+        node("for (const id of [1, 2]) { await client.add('a', id); await client.flush(); }"),
+    ]
+    assert [done.stderr.count("look here") for done in logs] == [1, 1]

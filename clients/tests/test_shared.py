@@ -4,7 +4,7 @@ import threading
 import time
 from email.utils import formatdate
 
-from harness import WAIT_MAX_S, until
+from harness import WAIT_MAX_S, answer, problem, until
 from httpx import Response
 
 # 2025-05-01T23:00:00Z, which is 2 May in Berlin.
@@ -25,10 +25,6 @@ def cut_in_response(forward):
 
 def inexact(forward):
     return Response(200, json={**forward().json(), "exact": False})
-
-
-def answer(status, **response):
-    return lambda forward: Response(status, **response)
 
 
 def hang_until(event):
@@ -105,10 +101,20 @@ def test_429_waits_for_retry_after(client, proxy, second):
 
 def test_a_retry_after_beyond_the_budget_returns_the_items(client, proxy):
     proxy.faults = [answer(503, headers={"Retry-After": formatdate(time.time() + 86400, usegmt=True)})]
+    client.open(proxy, retry_for=5)
     for id in "12":
         client("add", "a", id)
         assert client("flush") == {"undelivered": [[id, True]]}
     assert len(proxy.seen) == 1
+
+
+def test_a_long_retry_after_counts_as_ten_seconds(client, proxy):
+    proxy.faults = [answer(503, headers={"Retry-After": "3600"})]
+    client.open(proxy, retry_for=60)
+    client.begin("count", "a")
+    until(lambda: proxy.seen)
+    # An hour would be beyond the budget, and so fail at once.
+    assert not client.has_answered(within=0.3) or client.result() == 0
 
 
 def test_the_rate_limit_of_a_key_loses_nothing(client, proxy, service):
@@ -257,6 +263,62 @@ def test_a_response_of_something_else_is_no_acknowledgement(client, proxy):
         assert client("flush") == {"undelivered": [["1", False]]}
 
 
+FOREIGN = [
+    answer(302, headers={"Location": "/healthz"}),
+    answer(200, text="<html>Log in"),
+    answer(200, json={"ok": True}),
+    answer(403, json={"message": "Forbidden"}),
+    *(answer(status, text="<html>") for status in (401, 403, 404, 405)),
+]
+
+
+def test_a_response_of_something_else_causes_failover(client, proxy, second):
+    for id, fault in enumerate(FOREIGN):
+        proxy.faults = [fault] * 2
+        client.open(proxy, second)
+        client("add", "a", str(id))
+        assert client("flush") is None
+        client.open(proxy, second)
+        assert client("count", "a") == id + 1
+    assert len(proxy.seen) == len(second.seen) == 2 * len(FOREIGN)
+
+
+def test_a_response_of_something_else_at_all_urls_fails_at_once(client, proxy, second):
+    for fault in FOREIGN:
+        proxy.faults, second.faults = [fault], [fault]
+        client.open(proxy, second)
+        for tenant in "ab":
+            client("add", tenant, tenant)
+        assert client("flush") == {"undelivered": [["a", False], ["b", False]]}
+    assert len(proxy.seen) == len(second.seen) == len(FOREIGN)
+
+
+def test_counts_of_many_names_take_several_requests(client, proxy):
+    names = [f"{n:036}" for n in range(200)] + ["😀" * 256] + [str(n) for n in range(900)]
+    for name in (names[0], names[200], names[-1]):
+        client("add", name, "1")
+    rows = client("counts", names)
+    assert [row["tenant"] for row in rows] == names
+    assert [at for at, row in enumerate(rows) if row["count"]] == [0, 200, 1100]
+    assert max(len(seen.target) for seen in proxy.seen) < 3700
+    client.open(proxy)
+    proxy.faults = [inexact]
+    assert len(client("counts", names)["inexact"]) == len(names)
+
+
+def test_usage_sends_the_period_as_given_and_returns_warnings(client, proxy):
+    def warned(forward):
+        return Response(200, json={**forward().json(), "warnings": ["look"]})
+
+    period = ("2025-03-01T00:00:00+01:00", "2025-05-01T00:00:00+01:00", "month", None)
+    assert client("usage", "a", *period).get("warnings", []) == []
+    assert proxy.seen[-1].query["from"] == period[0] and "tz" not in proxy.seen[-1].query
+    proxy.faults = [warned] * 2
+    assert client("usage", "a", *period)["warnings"] == ["look"]
+    client("add", "a", "1")
+    assert client("count", "a") == 1
+
+
 def test_an_inexact_answer_is_an_error(client, proxy, second):
     client("add", "a", "1")
     client("flush")
@@ -326,12 +388,9 @@ def test_erase_and_reopen_come_after_what_is_queued(client, proxy):
 
 
 def test_taking_back_is_retried_or_refused(client, proxy, service):
-    def conflict(kind):
-        return answer(409, json={"type": f"urn:headcount:problem:{kind}", "detail": kind})
-
     proxy.faults = [cut_after_commit]
     assert client("erase", "a") is None
-    proxy.faults = [conflict("in-cluster"), conflict("reopening")]
+    proxy.faults = [problem(409, "in-cluster"), problem(409, "reopening")]
     assert client("reopen", "a") == {"status": 409}
     assert client("reopen", "a") is True
     client.open(proxy, key=service.require_key())

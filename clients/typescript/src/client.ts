@@ -1,10 +1,16 @@
+// The calls of a client.
+//
+// Invariant: a read includes all that the client has added, or throws.
+
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { deliver } from "./delivery.js";
+import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { Queue } from "./queue.js";
 import { route } from "./routes.js";
+import type { Concern, Sender } from "./sender.js";
 import type { Written } from "./session.js";
+import { SpoolSender } from "./spooled.js";
 import { Transport } from "./transport.js";
 import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } from "./types.js";
 
@@ -14,8 +20,13 @@ const ITEM_CHARS_MAX = 3072;
 const SCAN_TIMEOUT_MS = 60_000;
 /** How long it may purge for a reopening. */
 const PURGE_TIMEOUT_MS = 3_600_000;
+/** The length of the names in one query. With the tokens, that stays below the 8 KiB that nginx takes. */
+const NAMES_BYTES_MAX = 3500;
 
 type Answer<T> = T & { exact: boolean };
+
+/** The service omits `warnings` if there are none. */
+type Warned<T> = Omit<T, "warnings"> & { warnings?: string[] };
 
 interface Change extends Written {
   erased?: boolean;
@@ -29,19 +40,24 @@ interface Change extends Written {
  */
 export class Client {
   readonly #transport: Transport;
-  readonly #queue: Queue;
+  readonly #sender: Sender;
   #closed = false;
 
   /** @param url The service, or the coordinators of one cluster. */
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
     this.#transport = new Transport([url].flat(), options);
-    this.#queue = new Queue(this.#transport, options);
-    if (options.strong) this.#transport.session.fallBack();
+    const { spool } = options;
+    this.#sender =
+      spool === undefined ? new Queue(this.#transport, options) : new SpoolSender(this.#transport, spool, options);
+    // Another client of the spool may deliver our items, and then only it has their tokens.
+    if (options.strong || spool !== undefined) this.#transport.session.fallBack();
   }
 
   /**
-   * Queues an item, or with `time` an event. Await it: it waits while the queue is full.
+   * Queues an item, or with `time` an event. With a spool, it is in a file when this call returns. Without one, await
+   * it: it waits while the queue is full.
    *
+   * @throws {SpoolError} if the spool cannot take it.
    * @throws {DeliveryError} with this item, if it is far too long, or too many calls wait or failures are uncollected.
    */
   async add(tenant: string, id: Id, time?: Date | string): Promise<void> {
@@ -51,22 +67,23 @@ export class Client {
       const error = new RequestError("a tenant has at most 256 characters, and an id 512", { status: 422 });
       throw new DeliveryError([{ item, error }]);
     }
-    return this.#queue.add(item);
+    const wait = this.#sender.add(item);
+    if (wait) await wait;
   }
 
   /**
-   * Waits until everything added so far is durable.
+   * Waits until everything added so far is durable. With a spool, that includes what other clients have left.
    *
-   * @throws {DeliveryError} with the items that are not.
+   * @throws {DeliveryError} with the items that are not, or a `KeptError` if some stay for a retry.
    */
   flush(): Promise<void> {
-    return this.#queue.flush();
+    return this.#sender.flush();
   }
 
   /** Flushes, and refuses further calls. */
   close(): Promise<void> {
     this.#closed = true;
-    return this.flush();
+    return this.#sender.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -81,14 +98,17 @@ export class Client {
   async void(tenant: string, ids: Id | readonly Id[]): Promise<void> {
     this.#checkOpen();
     const items = [ids].flat().map((id) => ({ tenant: text(tenant), id: text(id) }));
-    const failures = await deliver(this.#transport, items, this.#queue.batchSize, true);
+    const failures = failuresOf(await deliver(this.#transport, items, this.#sender.batchSize, { asVoids: true }));
     if (failures.length > 0) throw new DeliveryError(failures);
   }
 
   /** Sends what is queued, then erases a tenant durably. Its items are invalid from then on. */
   async erase(tenant: string): Promise<void> {
-    const { erased, token } = await this.#change("DELETE", tenant);
-    if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200 });
+    const target = this.#tenantTarget(tenant);
+    await this.#sender.drain();
+    const { erased, token } = await this.#change("DELETE", target, "erased");
+    if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
+    if (this.#sender.keeps) await this.#sender.discard(text(tenant));
   }
 
   /**
@@ -97,50 +117,60 @@ export class Client {
    * @returns false if the last attempt found it not erased.
    */
   async reopen(tenant: string): Promise<boolean> {
-    const { reopened } = await this.#change("POST", tenant, "/reopen", PURGE_TIMEOUT_MS);
-    if (reopened === undefined) throw new RequestError("the response is not from Headcount", { status: 200 });
+    const target = this.#tenantTarget(tenant, "/reopen");
+    await this.#sender.drain();
+    const isClear = await this.#discardIfErased(text(tenant));
+    const { reopened = false } = await this.#change("POST", target, "reopened", PURGE_TIMEOUT_MS);
+    if (reopened && !isClear) await this.#sender.discard(text(tenant));
     return reopened;
   }
 
   /** Returns the number of distinct ids of a tenant. */
   async count(tenant: string): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
-    const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query);
+    const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, is(tenant));
     return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
 
-  /** Returns the counts of up to 1,000 tenants at one moment. */
+  /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
   async counts(tenants: readonly string[]): Promise<TenantCount[]> {
-    if (tenants.length === 0) return [];
-    const query = new URLSearchParams(tenants.map((tenant) => ["tenant", encodable(tenant)]));
-    const answer = await this.#read<{ counts: TenantCount[] }>("/counts", query);
-    return exact(answer, answer.counts);
+    const names = tenants.map(encodable);
+    if (names.length === 0) return [];
+    this.#checkOpen();
+    const asked = new Set(names);
+    await this.#sender.flush((tenant) => asked.has(tenant));
+    const parts: Answer<{ counts: TenantCount[] }>[] = [];
+    for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query));
+    const counts = parts.flatMap((part) => part.counts);
+    return exact({ exact: parts.every((part) => part.exact) }, counts);
   }
 
   /** Looks up an id. */
   async lookup(tenant: string, id: Id): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
-    const answer = await this.#read<Lookup>(path, query);
+    const answer = await this.#read<Lookup>(path, query, is(tenant));
     return exact(answer, answer);
   }
 
   /** Returns the usage of a tenant in a period. */
   async usage(tenant: string, period: Period): Promise<Usage> {
     const { path, query } = route("/items/{tenant}/usage", "/tenant/usage", { tenant: encodable(tenant) });
-    const answer = await this.#read<Usage>(path, new URLSearchParams([...query, ...toQuery({ ...period })]));
-    return exact(answer, answer);
+    const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
+    const answer = await this.#read<Warned<Usage>>(path, params, is(tenant));
+    return exact(answer, { warnings: [], ...answer });
   }
 
   /** Iterates over the tenants in byte order, reading page by page. */
   tenants({ prefix, pageSize }: Paging = {}): AsyncGenerator<TenantCount, void> {
-    return this.#pages("/tenants", toQuery({ prefix, limit: pageSize }));
+    return this.#pages("/tenants", toQuery({ prefix, limit: pageSize }), (row: TenantCount) => row);
   }
 
   /** Iterates over the usage of all tenants in one period, reading page by page. */
   async *usageByTenant({ pageSize, ...rest }: Period & Paging): AsyncGenerator<Usage, void> {
     const query = toQuery({ ...rest, limit: pageSize });
-    for await (const usage of this.#pages<Usage>("/usage", query)) {
+    const decode = (row: Warned<Usage>, warnings: string[]): Usage => ({ warnings: [...warnings], ...row });
+    for await (const usage of this.#pages("/usage", query, decode)) {
       // The default end of a period moves every quarter of an hour.
       const last = usage.buckets.at(-1);
       if (last && !query.has("to")) query.set("to", last.to);
@@ -148,21 +178,31 @@ export class Client {
     }
   }
 
-  async *#pages<T>(path: string, query: URLSearchParams): AsyncGenerator<T, void> {
+  async *#pages<T>(
+    path: string,
+    query: URLSearchParams,
+    decode: (row: T, warnings: string[]) => T,
+  ): AsyncGenerator<T, void> {
+    const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
     for (;;) {
-      const page = await this.#read<{ tenants: T[]; next_cursor?: string }>(path, query);
+      const page = await this.#read<{ tenants: T[]; next_cursor?: string; warnings?: string[] }>(path, query, concerns);
       if (page.next_cursor && page.next_cursor === query.get("cursor")) {
         throw new RequestError("a page repeats; check that no proxy ignores the query", { status: 200 });
       }
-      yield* exact(page, page.tenants);
+      const rows = page.tenants.map((row) => decode(row, page.warnings ?? []));
+      yield* exact(page, rows);
       if (!page.next_cursor) return;
       query.set("cursor", page.next_cursor);
     }
   }
 
-  async #read<T>(path: string, query = new URLSearchParams()): Promise<Answer<T>> {
+  async #read<T>(path: string, query: URLSearchParams, concerns: Concern): Promise<Answer<T>> {
     this.#checkOpen();
-    await this.flush();
+    await this.#sender.flush(concerns);
+    return this.#readFlushed(path, query);
+  }
+
+  async #readFlushed<T>(path: string, query: URLSearchParams): Promise<Answer<T>> {
     const { session } = this.#transport;
     const { tokens, needsStrong } = session;
     try {
@@ -183,29 +223,67 @@ export class Client {
     const query = new URLSearchParams(given);
     for (const token of tokens) query.append("after", token);
     if (strong) query.set("consistency", "strong");
+    const target = `${path}?${query.toString()}`;
     const extraTimeMs = query.has("from") ? SCAN_TIMEOUT_MS : 0;
     for (let asked = 1; ; asked++) {
-      const answer = await this.#transport.request("GET", `${path}?${query.toString()}`, { extraTimeMs });
-      if (!("exact" in answer)) throw new RequestError("the response is not from Headcount", { status: 200 });
-      if (answer.exact || asked === coordinators.length) return answer as Answer<T>;
+      const answer = (await this.#transport.request("GET", target, "exact", { extraTimeMs })) as Answer<T>;
+      if (answer.exact || asked === coordinators.length) return answer;
       this.#transport.demote(0);
     }
   }
 
-  async #change(method: string, tenant: string, action = "", extraTimeMs = 0): Promise<Change> {
+  #tenantTarget(tenant: string, action = ""): string {
     const { path, query } = route(`/tenants/{tenant}${action}`, `/tenant${action}`, { tenant: encodable(tenant) });
-    const target = query.has("tenant") ? `${path}?${query.toString()}` : path;
     this.#checkOpen();
-    await this.#queue.drain();
+    return query.has("tenant") ? `${path}?${query.toString()}` : path;
+  }
+
+  async #change(method: string, target: string, field: keyof Change, extraTimeMs = 0): Promise<Change> {
     const held = this.#transport.session.held();
-    const change: Change = await this.#transport.request(method, target, { held, extraTimeMs });
+    const change: Change = await this.#transport.request(method, target, field, { held, extraTimeMs });
     this.#transport.session.record(held, change);
     return change;
+  }
+
+  /** Returns whether no kept items can reach the name once it is reopened. Afterwards a sender might be faster. */
+  async #discardIfErased(tenant: string): Promise<boolean> {
+    if (!this.#sender.keeps) return true;
+    let answer: { counts?: TenantCount[] };
+    try {
+      answer = await this.#transport.request("GET", `/counts?${toQuery({ tenant }).toString()}`, "counts");
+    } catch (error) {
+      // The key may lack the scope `read`.
+      if (error instanceof RequestError && !error.retryable) return false;
+      throw error;
+    }
+    const isErased = answer.counts?.[0]?.erased ?? false;
+    if (isErased) await this.#sender.discard(tenant);
+    return isErased;
   }
 
   #checkOpen(): void {
     if (this.#closed) throw new HeadcountError("the client is closed");
   }
+}
+
+function is(tenant: string): Concern {
+  return (other) => other === text(tenant);
+}
+
+/** Returns as many queries as the names need. */
+function countQueries(names: readonly string[]): URLSearchParams[] {
+  const queries: URLSearchParams[] = [];
+  let room = 0;
+  for (const tenant of names) {
+    const size = `${new URLSearchParams({ tenant }).toString()}&`.length;
+    if (size > room) {
+      queries.push(new URLSearchParams());
+      room = NAMES_BYTES_MAX;
+    }
+    queries.at(-1)?.append("tenant", tenant);
+    room -= size;
+  }
+  return queries;
 }
 
 function exact<T>(answer: Answer<unknown>, result: T): T {

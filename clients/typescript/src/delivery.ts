@@ -1,3 +1,7 @@
+// Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+//
+// Invariant: an item that was not acknowledged is in the result, once.
+
 import { RequestError, type Failure } from "./errors.js";
 import type { Written } from "./session.js";
 import type { Transport } from "./transport.js";
@@ -9,34 +13,55 @@ const BODY_CHARS_MAX = 1024 * 1024;
 interface Receipt extends Written {
   accepted?: number;
   errors?: { index: number; detail: string }[];
+  warnings?: string[];
 }
 
-/** Posts items in batches, splitting one that is refused for its size or for one tenant. It never rejects. */
-export async function deliver(transport: Transport, items: Item[], size: number, asVoids = false): Promise<Failure[]> {
+export interface Result {
+  readonly refused: Failure[];
+  /** The items that were left when `error` ended the delivery. */
+  readonly unsent: Item[];
+  readonly error?: RequestError;
+}
+
+interface Mode {
+  asVoids?: boolean;
+  /** The caller retries, so the first error that is no verdict on items ends the delivery. */
+  once?: boolean;
+}
+
+/** It never rejects. */
+export async function deliver(transport: Transport, items: Item[], size: number, mode: Mode): Promise<Result> {
   const groups = partition(items, (item) => item.time !== undefined);
-  const failures: Failure[][] = [];
+  const refused: Failure[][] = [];
   for (let group; (group = groups.pop()); ) {
     for (let done = 0; done < group.length; ) {
       const batch = group.slice(done, done + size);
       try {
-        failures.push(await post(transport, batch, asVoids));
+        refused.push(await post(transport, batch, mode));
       } catch (cause) {
         const error = cause instanceof RequestError ? cause : new RequestError(String(cause), { cause });
-        const fail = (item: Item) => ({ item, error });
         if ((error.status === 408 || error.status === 413) && batch.length > 1) {
           size = Math.floor(batch.length / 2);
           continue;
         }
-        // The other items have waited as long as those that were retried.
-        if (error.retryable) return failures.flat().concat([group.slice(done), ...groups].flat().map(fail));
+        const isForbidden = error.status === 403 && !error.foreign;
+        if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
+          // The other items have waited as long as those that were retried.
+          return { refused: refused.flat(), unsent: [group.slice(done), ...groups].flat(), error };
+        }
         const half = new Set([...new Set(batch.map((item) => item.tenant))].filter((_, index) => index % 2));
-        if (error.status === 403 && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
-        else failures.push(batch.map(fail));
+        if (isForbidden && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
+        else refused.push(batch.map((item) => ({ item, error })));
       }
       done += batch.length;
     }
   }
-  return failures.flat();
+  return { refused: refused.flat(), unsent: [] };
+}
+
+/** Gives up all that was not acknowledged. */
+export function failuresOf({ refused, unsent, error }: Result): Failure[] {
+  return error ? refused.concat(unsent.map((item) => ({ item, error }))) : refused;
 }
 
 function partition(items: Item[], test: (item: Item) => boolean): Item[][] {
@@ -44,7 +69,7 @@ function partition(items: Item[], test: (item: Item) => boolean): Item[][] {
 }
 
 /** About twice as fast as `JSON.stringify` of the item. */
-function line({ tenant, id, time }: Item): string {
+export function line({ tenant, id, time }: Item): string {
   return `{"tenant":${quote(tenant)},"id":${quote(id)}${time === undefined ? "" : `,"time":${quote(time)}`}}`;
 }
 
@@ -53,21 +78,22 @@ function quote(text: string): string {
 }
 
 /** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[], asVoids: boolean): Promise<Failure[]> {
+async function post(transport: Transport, batch: Item[], { asVoids, once }: Mode): Promise<Failure[]> {
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const path = asVoids ? "/voids" : batch[0]?.time === undefined ? "/items" : "/events";
   const held = transport.session.held();
-  const extras = { body, held, hasHalves: batch.length > 1 };
-  const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, extras);
+  const extras = { body, held, once, hasHalves: batch.length > 1 };
+  const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
   transport.session.record(held, receipt);
-  const { accepted, errors = [] } = receipt;
+  const { accepted, errors = [], warnings = [] } = receipt;
+  if (warnings.length > 0) transport.warnings.warn(`the service warns: ${warnings.join("; ")}`);
   const invalid = [...new Map(errors.map((it) => [it.index, it.detail]))].flatMap(([index, detail]) => {
     const item = batch[index];
     return item ? [{ item, error: new RequestError(detail, { status: 422 }) }] : [];
   });
   if (accepted !== batch.length - invalid.length) {
-    throw new RequestError("the response does not account for every item; check the URL", { status: 200 });
+    throw new RequestError("the response does not account for every item; check the URL", { status: 200, foreign: true });
   }
   return invalid;
 }

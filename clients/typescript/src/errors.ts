@@ -1,3 +1,7 @@
+// The errors that a client throws.
+//
+// Invariant: each is a `HeadcountError`, and none holds a key or a password.
+
 import type { Item } from "./types.js";
 
 /** The base of this package's errors. */
@@ -12,11 +16,14 @@ export class RequestError extends HeadcountError {
   readonly status: number | undefined;
   /** The stable type of the problem, such as `urn:headcount:problem:limited`. */
   readonly type: string | undefined;
+  /** Whether the response was not Headcount's, but a proxy's. */
+  readonly foreign: boolean;
 
-  constructor(message: string, options: { status?: number; type?: string; cause?: unknown } = {}) {
+  constructor(message: string, options: { status?: number; type?: string; foreign?: boolean; cause?: unknown } = {}) {
     super(message, options);
     this.status = options.status;
     this.type = options.type;
+    this.foreign = options.foreign ?? false;
   }
 
   /** Whether the same request may succeed later. */
@@ -36,10 +43,27 @@ export interface Failure {
 export class DeliveryError extends HeadcountError {
   override name = "DeliveryError";
 
-  constructor(readonly failures: readonly Failure[]) {
+  constructor(
+    readonly failures: readonly Failure[],
+    message?: string,
+  ) {
     const cause = failures[0]?.error;
-    super(`${String(failures.length)} item(s) not delivered: ${cause?.message ?? ""}`, { cause });
+    super(message ?? `${String(failures.length)} item(s) not delivered: ${cause?.message ?? ""}`, { cause });
   }
+}
+
+/**
+ * Items are not delivered yet, but the client keeps them and goes on trying. Do not add them again.
+ *
+ * `failures` has the items that were given up meanwhile, if any, and then some of the kept ones.
+ */
+export class KeptError extends DeliveryError {
+  override name = "KeptError";
+}
+
+/** A spool is full, cannot be written, or has other URLs or another version. An `add` that throws it has failed. */
+export class SpoolError extends HeadcountError {
+  override name = "SpoolError";
 }
 
 /** The service has only an `answer` that may lack items. It has the type of the read's result, or of a page. */

@@ -1,3 +1,4 @@
 export { Client } from "./client.js";
-export { DeliveryError, HeadcountError, InexactError, RequestError, type Failure } from "./errors.js";
-export type * from "./types.js";
+export { DeliveryError, HeadcountError, InexactError, KeptError, RequestError, SpoolError } from "./errors.js";
+export type { Failure } from "./errors.js";
+export * from "./types.js";

@@ -28,5 +28,5 @@ export function explain(target: string, error: RequestError): RequestError {
   const detail =
     "a proxy could change this name in a path, and the service has no routes below /tenant: " +
     "upgrade it, or let the proxy pass them";
-  return new RequestError(`404: ${detail}`, { status: error.status, type: error.type });
+  return new RequestError(`404: ${detail}`, { status: error.status, type: error.type, foreign: error.foreign });
 }

@@ -1,15 +1,23 @@
+// Retries a request, at one coordinator after another.
+//
+// Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
+
+import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { RequestError } from "./errors.js";
+import { Throttle } from "./log.js";
 import { explain } from "./routes.js";
 import { Session } from "./session.js";
 import type { ClientOptions } from "./types.js";
 
 const BACKOFF_MIN_MS = 50;
 const BACKOFF_MAX_MS = 2000;
+/** A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this. */
+const RETRY_AFTER_MAX_MS = 10_000;
+const PROBLEM_PREFIX = "urn:headcount:problem:";
 /** A longer timer would fire at once. */
 export const TIMER_MAX_MS = 2 ** 31 - 1;
 
-interface Coordinator {
-  readonly url: string;
+interface Coordinator extends Endpoint {
   readyAt: number;
   error?: RequestError;
 }
@@ -20,68 +28,89 @@ interface Extras {
   held?: readonly string[];
   /** Whether a 408 is thrown, instead of sending the same bytes again. */
   hasHalves?: boolean;
+  /** Whether each URL is asked once, and only a rate limit is waited for. */
+  once?: boolean;
   extraTimeMs?: number;
 }
 
 type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
 
-/** Retries a request, at one coordinator after another. */
 export class Transport {
   readonly session = new Session();
+  readonly warnings = new Throttle();
   /** In the order of preference. */
   readonly coordinators: Coordinator[];
-  readonly #headers: Record<string, string>;
+  readonly retryForMs: number;
+  readonly #bearer: string | undefined;
   readonly #timeoutMs: number;
-  readonly #retryForMs: number;
   readonly #fetch: typeof fetch | undefined;
 
   constructor(urls: readonly (string | URL)[], options: ClientOptions) {
     const { key = "", timeoutMs = 15_000, retryForMs = 60_000 } = options;
-    const parsed = urls.map((url) => new URL(url));
-    if (parsed.length === 0 || !parsed.every((url) => /^https?:$/.test(url.protocol))) {
-      throw new TypeError("give at least one URL, each like http://localhost:3000");
-    }
+    if (urls.length === 0) throw new TypeError(USAGE);
     if (/[^ -~]/.test(key.trim())) throw new TypeError("the API key has characters that no key has");
     if (!(timeoutMs > 0 && retryForMs >= 0)) throw new RangeError("timeoutMs must be positive, retryForMs at least 0");
-    this.coordinators = parsed.map((url) => ({ url: url.href.replace(/\/+$/, ""), readyAt: 0 }));
-    this.#headers = key ? { Authorization: `Bearer ${key.trim()}` } : {};
+    this.coordinators = urls.map((url) => ({ ...parseEndpoint(url), readyAt: 0 }));
+    this.#bearer = key ? `Bearer ${key.trim()}` : undefined;
     this.#timeoutMs = timeoutMs;
-    this.#retryForMs = retryForMs;
+    this.retryForMs = retryForMs;
     this.#fetch = options.fetch;
   }
 
-  async request(method: string, path: string, extras: Extras = {}): Promise<object> {
-    const { body, held = [], hasHalves = false, extraTimeMs = 0 } = extras;
-    const headers = { ...this.#headers };
+  /** Returns the answer, which has `field`. */
+  async request(method: string, path: string, field: string, extras: Extras = {}): Promise<object> {
+    const { body, held = [], hasHalves = false, once = false, extraTimeMs = 0 } = extras;
+    const headers: Record<string, string> = {};
     if (body) headers["Content-Type"] = "application/x-ndjson";
     if (held.length > 0) headers["Headcount-After"] = held.join();
-    const deadline = performance.now() + this.#retryForMs;
+    const deadline = performance.now() + this.retryForMs;
+    const errors = new Map<Coordinator, RequestError>();
     for (let attempts = 0; ; attempts++) {
       const now = performance.now();
       const node = this.coordinators.reduce((best, it) => (Math.max(it.readyAt, now) < best.readyAt ? it : best));
       const wait = Math.max(0, node.readyAt - now);
       // A coordinator that hangs must not use up the turn of the others.
       const hasTurn = attempts < this.coordinators.length && wait === 0;
-      if (node.error && now + wait > deadline && !hasTurn) throw node.error;
+      if (node.error && !hasTurn && (now + wait > deadline || (once && node.error.status !== 429))) {
+        // That a coordinator is down says more than that another URL leads elsewhere.
+        throw [node.error, ...errors.values()].find((error) => error.retryable) ?? node.error;
+      }
       await sleepUntil(node.readyAt);
 
-      const outcome = await this.#attempt(node.url + path, { method, headers, body }, this.#timeoutMs + extraTimeMs);
+      const authorization = node.authorization ?? this.#bearer;
+      const request = { method, body, headers: authorization ? { ...headers, Authorization: authorization } : headers };
+      const outcome = await this.#attempt(node.url + path, request, field, this.#timeoutMs + extraTimeMs);
       if ("answer" in outcome) return outcome.answer;
-      const { error, retryAfterMs } = outcome;
-      if (!error.retryable || (hasHalves && error.status === 408)) throw explain(path, error);
-      const backoff = Math.min(BACKOFF_MIN_MS * 2 ** attempts, BACKOFF_MAX_MS) * (0.5 + Math.random() / 2);
-      const pause = { error, readyAt: performance.now() + Math.max(backoff, retryAfterMs) };
-      // A rate limit is meant for the key, so failing over would evade it.
-      for (const paused of error.status === 429 ? this.coordinators : [node]) Object.assign(paused, pause);
-      if (error.status !== 429) this.demote(this.coordinators.indexOf(node));
+      const error = explain(path, outcome.error);
+      if (hasHalves && error.status === 408) throw error;
+      this.#note(errors, node, error, Math.max(backoffMs(attempts), outcome.retryAfterMs));
     }
+  }
+
+  /** When some coordinator may be asked again. */
+  readyAt(): number {
+    return Math.min(...this.coordinators.map(({ readyAt }) => readyAt));
   }
 
   demote(index: number): void {
     this.coordinators.push(...this.coordinators.splice(index, 1));
   }
 
-  async #attempt(url: string, request: RequestInit, timeoutMs: number): Promise<Outcome> {
+  /** Leaves a coordinator alone after its error, or throws the error if no retry can help. */
+  #note(errors: Map<Coordinator, RequestError>, node: Coordinator, error: RequestError, pauseMs: number): void {
+    errors.set(node, error);
+    if (!isAstray(error) && !error.retryable) throw error;
+    if ([...errors.values()].filter(isAstray).length === this.coordinators.length) {
+      for (const it of this.coordinators) Object.assign(it, { error: undefined, readyAt: 0 });
+      throw error;
+    }
+    const pause = { error, readyAt: performance.now() + (isAstray(error) ? BACKOFF_MAX_MS : pauseMs) };
+    // A rate limit is meant for the key, so failing over would evade it.
+    for (const paused of error.status === 429 ? this.coordinators : [node]) Object.assign(paused, pause);
+    if (error.status !== 429) this.demote(this.coordinators.indexOf(node));
+  }
+
+  async #attempt(url: string, request: RequestInit, field: string, timeoutMs: number): Promise<Outcome> {
     // Unlike `AbortSignal.timeout`, this timer keeps the process alive and is released with its request.
     const timeout = new AbortController();
     const abort = () => {
@@ -92,12 +121,13 @@ export class Transport {
       // A redirect can turn a POST into a GET, which loses its body.
       const response = await (this.#fetch ?? fetch)(url, { ...request, redirect: "manual", signal: timeout.signal });
       const answer = parse(await response.text());
-      if (response.ok && answer) return { answer };
+      if (response.ok && answer && field in answer) return { answer };
       const { status } = response;
       const detail = answer?.detail ?? "the response is not from Headcount";
+      const foreign = !String(answer?.type).startsWith(PROBLEM_PREFIX);
       return {
-        error: new RequestError(`${String(status)}: ${detail}`, { status, type: answer?.type }),
-        retryAfterMs: retryAfter(response.headers.get("Retry-After") ?? ""),
+        error: new RequestError(`${String(status)}: ${detail}`, { status, type: answer?.type, foreign }),
+        retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
       };
     } catch (cause) {
       return { error: new RequestError(`no response: ${String(cause)}`, { cause }), retryAfterMs: 0 };
@@ -105,6 +135,15 @@ export class Transport {
       clearTimeout(timer);
     }
   }
+}
+
+export function backoffMs(earlierAttempts: number): number {
+  return Math.min(BACKOFF_MIN_MS * 2 ** earlierAttempts, BACKOFF_MAX_MS) * (0.5 + Math.random() / 2);
+}
+
+/** Whether the URL leads to something else. A proxy's 413 and 414 are about the request. */
+function isAstray(error: RequestError): boolean {
+  return error.foreign && !error.retryable && error.status !== 413 && error.status !== 414;
 }
 
 function parse(text: string): { detail?: string; type?: string } | null {

@@ -9,12 +9,23 @@ export interface ClientOptions {
   maxPending?: number;
   /** The timeout of one attempt. A read of usage gets a minute more. Default: 15,000. */
   timeoutMs?: number;
-  /** How long a request is retried. Default: 60,000. */
+  /** How long a request is retried, or a flush waits for items that are kept. Default: 60,000. */
   retryForMs?: number;
   /** Whether reads also include what other clients have posted to other coordinators. */
   strong?: boolean;
   /** Replaces the global `fetch`, as for a proxy or a private certificate authority. */
   fetch?: typeof fetch;
+  /**
+   * A folder that keeps items until they are delivered, through crashes and outages. Processes may share it. Reads are
+   * then strong.
+   */
+  spool?: string | undefined;
+  /** The size of the spool at which `add` throws a `SpoolError`. Default: 1 GiB. */
+  spoolMaxBytes?: number;
+  /** Without a spool, whether items are retried for as long as the queue has space. */
+  keepTrying?: boolean;
+  /** Without a spool, whether `add` waits while the queue is full, or throws a `DeliveryError`. Default: true. */
+  block?: boolean;
 }
 
 /** An integer stands for its digits. */
@@ -50,7 +61,7 @@ export interface Period {
   to?: string | Date;
   /** Default: one bucket. */
   step?: "15m" | "hour" | "day" | "week" | "month" | "year";
-  /** An IANA zone. Default: UTC. */
+  /** An IANA zone. Default: the offset of `from` if it is a string with one, or else UTC. A `Date` has none. */
   tz?: string;
   /** The ids seen in a bucket (the default), or those first seen in it. */
   measure?: "distinct" | "new";
@@ -75,6 +86,8 @@ export interface Usage {
   /** Each id of the period once, so it may be less than the sum of the buckets. */
   total: number;
   buckets: Bucket[];
+  /** What the service finds doubtful about the period. */
+  warnings: string[];
   /** Present if the tenant is erased. */
   erased?: true;
 }

@@ -8,8 +8,10 @@ from ._types import (
     HeadcountError,
     InexactError,
     Item,
+    KeptError,
     Lookup,
     RequestError,
+    SpoolError,
     TenantCount,
     Usage,
 )
@@ -24,8 +26,10 @@ __all__ = [
     "HeadcountError",
     "InexactError",
     "Item",
+    "KeptError",
     "Lookup",
     "RequestError",
+    "SpoolError",
     "TenantCount",
     "Usage",
 ]

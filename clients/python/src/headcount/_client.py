@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from datetime import date, datetime
@@ -11,12 +12,16 @@ from typing import TypeVar
 import httpx
 
 from . import _reads
-from ._delivery import Row, deliver, fail
+from ._delivery import Row, deliver, failure
+from ._names import text, texts
 from ._queue import Queue
 from ._routes import Route
+from ._sender import Sender
 from ._session import with_one_token
+from ._spool import Spool
+from ._spooled import SpoolSender
 from ._transport import Json, Transport
-from ._types import DeliveryError, InexactError, Lookup, Measure, RequestError, Step, TenantCount, Usage
+from ._types import DeliveryError, InexactError, Lookup, Measure, Name, RequestError, Step, TenantCount, Usage
 
 # Above the length of any valid tenant and id together. This bounds memory; the service checks the rest.
 ITEM_CHARS_MAX = 3072
@@ -41,6 +46,10 @@ class _Base:
         retry_for: float = 60,
         strong: bool = False,
         ssl_context: ssl.SSLContext | None = None,
+        spool: str | os.PathLike[str] | None = None,
+        spool_max_bytes: int = 2**30,
+        keep_trying: bool = False,
+        block: bool = True,
     ) -> None:
         """Create a client. It connects on first use.
 
@@ -51,20 +60,32 @@ class _Base:
             max_age: Seconds that an item waits for its batch to fill.
             max_pending: The number of unacknowledged items at which `add` waits.
             timeout: Seconds of silence after which an attempt fails. A read of usage gets a minute more.
-            retry_for: Seconds for which a request is retried.
+            retry_for: Seconds for which a request is retried, or for which a flush waits for items that are kept.
             strong: Whether reads also include what other clients have posted to other coordinators.
             ssl_context: For a private certificate authority or a client certificate.
+            spool: A folder that keeps items until they are delivered, through crashes and outages. Processes may
+                share it. Reads are then strong.
+            spool_max_bytes: The size of the spool at which `add` raises `SpoolError`.
+            keep_trying: Without a spool, whether items are retried for as long as the queue has space.
+            block: Without a spool, whether `add` waits while the queue is full, or raises `DeliveryError`.
         """
         if not (batch_size >= 1 and max_pending >= 1 and timeout > 0 and max_age >= 0 and retry_for >= 0):
             raise ValueError("batch_size, max_pending and timeout must be positive, max_age and retry_for at least 0")
+        if not spool_max_bytes >= 1:
+            raise ValueError("spool_max_bytes must be positive")
         self._transport = Transport([url] if isinstance(url, str) else url, key, timeout, retry_for, ssl_context)
-        self._queue = Queue(self._transport, batch_size, max_age, max_pending)
+        self._sender: Sender
+        if spool is None:
+            self._sender = Queue(self._transport, batch_size, max_age, max_pending, keep_trying, block)
+        else:
+            files = Spool(spool, self._transport.urls, spool_max_bytes)
+            self._sender = SpoolSender(self._transport, batch_size, max_age, max_pending, files)
         self._batch_size = batch_size
-        if strong:
+        # Another client of the spool may deliver our items, and then only it has their tokens.
+        if strong or spool is not None:
             self._transport.session.fall_back()
 
     def _request(self, read: _reads.Read[T], session: Json) -> Json:
-        self._queue.check_open()
         params = {**read.params, **session}
         return {
             "params": {name: value for name, value in params.items() if value is not None},
@@ -72,38 +93,51 @@ class _Base:
         }
 
     def _void(self, rows: list[Row]) -> None:
-        self._queue.check_open()
-        if failures := deliver(self._transport, rows, self._batch_size, void=True):
+        self._sender.check_open()
+        if failures := deliver(self._transport, rows, self._batch_size, void=True).failures():
             raise DeliveryError(failures)
 
-    def _tenant_route(self, tenant: str, action: str = "") -> Route:
-        self._queue.check_open()
+    def _tenant_route(self, tenant: Name, action: str = "") -> Route:
+        self._sender.check_open()
         return _reads.route("/tenants/{tenant}" + action, "/tenant" + action, tenant=tenant)
+
+    def _discard_if_erased(self, tenant: str) -> bool:
+        """Return whether no kept items can reach the name once it is reopened. Afterwards a sender might be faster."""
+        if not self._sender.keeps:
+            return True
+        try:
+            answer = self._transport.request("GET", "/counts", "counts", params={"tenant": tenant})
+        except RequestError as error:
+            # The key may lack the scope `read`.
+            if error.retryable:
+                raise
+            return False
+        is_erased = any(row.get("erased") for row in answer["counts"])
+        if is_erased:
+            self._sender.discard(tenant)
+        return is_erased
 
     def _accept_erasure(self, headers: dict[str, str], answer: Json) -> None:
         if answer.get("erased") is not True or not answer.get("token"):
-            raise RequestError("the response is not from Headcount", 200)
+            raise RequestError("the response is not from Headcount", 200, foreign=True)
         self._transport.session.record(headers, answer)
 
 
 def _reopened(answer: Json) -> bool:
     reopened = answer.get("reopened")
     if not isinstance(reopened, bool):
-        raise RequestError("the response is not from Headcount", 200)
+        raise RequestError("the response is not from Headcount", 200, foreign=True)
     return reopened
 
 
-def _voids(tenant: str, ids: str | int | Iterable[str | int]) -> list[Row]:
-    # Each byte would be voided as a number.
-    if isinstance(ids, (bytes, bytearray, memoryview)):
-        raise TypeError("an id must be str or int, not bytes")
-    tenant = _reads.text(tenant)
-    return [(tenant, _reads.text(id), None) for id in ([ids] if isinstance(ids, (str, int)) else ids)]
+def _voids(tenant: Name, ids: Name | Iterable[Name]) -> list[Row]:
+    name = text(tenant)
+    return [(name, id, None) for id in texts(ids)]
 
 
-def _row(tenant: str, id: str | int, time: datetime | None) -> Row:
+def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
     if type(tenant) is not str or type(id) is not str:
-        tenant, id = _reads.text(tenant), _reads.text(id)
+        tenant, id = text(tenant), text(id)
     if time is not None:
         if not isinstance(time, datetime):
             raise TypeError(f"time must be a datetime, not {type(time).__name__}")
@@ -111,7 +145,7 @@ def _row(tenant: str, id: str | int, time: datetime | None) -> Row:
             raise ValueError("time needs a time zone, as in datetime.now(timezone.utc)")
     if len(tenant) + len(id) > ITEM_CHARS_MAX:
         error = RequestError("a tenant has at most 256 characters, and an id 512", 422)
-        raise DeliveryError(fail([(tenant, id, time)], error))
+        raise DeliveryError([failure((tenant, id, time), error)])
     return tenant, id, time
 
 
@@ -127,75 +161,93 @@ class Client(_Base):
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def add(self, tenant: str, id: str | int, time: datetime | None = None) -> None:
-        """Queue an item, or with `time` an event. Wait while the queue is full.
+    def add(self, tenant: Name, id: Name, time: datetime | None = None) -> None:
+        """Queue an item, or with `time` an event. With a spool, it is in a file when this returns.
 
-        Raises `DeliveryError`, with this item too, if it is far too long or `max_pending` failures are uncollected.
+        Raises `DeliveryError`, with this item, if it is far too long, and `SpoolError` if the spool cannot take it.
+        Without a spool, it waits while the queue is full, and raises once `max_pending` failures are uncollected.
         """
         row = _row(tenant, id, time)
-        while settled := self._queue.offer(row):
-            self._queue.wait(settled)
+        while has_room := self._sender.offer(row):
+            self._sender.wait(has_room)
 
     def flush(self) -> None:
-        """Wait until everything added so far is durable, or raise `DeliveryError` with what is not."""
-        self._queue.flush()
+        """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
+
+        With a spool, that includes what other clients have left. Items that stay for a retry raise `KeptError`.
+        """
+        self._sender.flush()
 
     def close(self) -> None:
         """Flush, and close the connections."""
-        self._queue.close()
+        self._sender.close()
         self.flush()
 
-    def void(self, tenant: str, ids: str | int | Iterable[str | int]) -> None:
+    def void(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take one id or many out of the count and every period, durably, even if they are added later.
 
         Raises `DeliveryError` with the ids of this call whose voids were not acknowledged.
         """
         self._void(_voids(tenant, ids))
 
-    def erase(self, tenant: str) -> None:
+    def erase(self, tenant: Name) -> None:
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
         path, names = self._tenant_route(tenant)
-        self._queue.drain()
+        self._sender.drain()
         headers = self._transport.session.headers()
-        self._accept_erasure(headers, self._transport.request("DELETE", path, params=names, headers=headers))
+        self._accept_erasure(headers, self._transport.request("DELETE", path, "erased", params=names, headers=headers))
+        if self._sender.keeps:
+            self._sender.discard(text(tenant))
 
-    def reopen(self, tenant: str) -> bool:
+    def reopen(self, tenant: Name) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
 
         Returns False if the last attempt found it not erased.
         """
         path, names = self._tenant_route(tenant, "/reopen")
-        self._queue.drain()
+        self._sender.drain()
+        is_clear = self._discard_if_erased(text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
-        return _reopened(self._transport.request("POST", path, params=names, timeout=timeout))
+        reopened = _reopened(self._transport.request("POST", path, "reopened", params=names, timeout=timeout))
+        if reopened and not is_clear:
+            self._sender.discard(text(tenant))
+        return reopened
 
-    def count(self, tenant: str) -> int:
+    def count(self, tenant: Name) -> int:
         """Return the number of distinct ids of a tenant."""
         return self._read(_reads.count(tenant))
 
-    def counts(self, tenants: Iterable[str]) -> list[TenantCount]:
-        """Return the counts of up to 1,000 tenants at one moment."""
-        read = _reads.counts(tenants)
-        return self._read(read) if read.has_more else []
+    def counts(self, tenants: Iterable[Name]) -> list[TenantCount]:
+        """Return the counts of tenants. A long list takes several requests, and so is not of one moment."""
+        parts: list[list[TenantCount] | InexactError] = []
+        for read in _reads.counts(tenants):
+            try:
+                parts.append(self._read(read, flush=not parts))
+            except InexactError as error:
+                parts.append(error)
+        return _reads.merge(parts)
 
-    def lookup(self, tenant: str, id: str | int) -> Lookup:
+    def lookup(self, tenant: Name, id: Name) -> Lookup:
         """Return whether an id is counted."""
         return self._read(_reads.lookup(tenant, id))
 
     def usage(
         self,
-        tenant: str,
+        tenant: Name,
         start: date | str,
         end: date | str | None = None,
         *,
         step: Step | None = None,
-        tz: str = "UTC",
+        tz: str | None = None,
         measure: Measure = "distinct",
     ) -> Usage:
-        """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`."""
+        """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
+
+        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC.
+        """
         return self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure)))
 
-    def tenants(self, prefix: str = "", *, page_size: int | None = None) -> Iterator[TenantCount]:
+    def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> Iterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
         return self._pages(_reads.tenants(prefix, page_size))
 
@@ -205,9 +257,9 @@ class Client(_Base):
         end: date | str | None = None,
         *,
         step: Step | None = None,
-        tz: str = "UTC",
+        tz: str | None = None,
         measure: Measure = "distinct",
-        prefix: str = "",
+        prefix: Name = "",
         page_size: int | None = None,
     ) -> Iterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
@@ -217,8 +269,10 @@ class Client(_Base):
         while read.has_more:
             yield from self._read(read)
 
-    def _read(self, read: _reads.Read[T]) -> T:
-        self.flush()
+    def _read(self, read: _reads.Read[T], flush: bool = True) -> T:
+        self._sender.check_open()
+        if flush:
+            self._sender.flush(read.concerns)
         params = self._transport.session.params()
         try:
             return read.accept(self._ask(read, params))
@@ -229,7 +283,7 @@ class Client(_Base):
 
     def _ask(self, read: _reads.Read[T], session: Json) -> Json:
         for _ in self._transport.urls:
-            answer = self._transport.request("GET", read.path, **self._request(read, session))
+            answer = self._transport.request("GET", read.path, "exact", **self._request(read, session))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()
@@ -245,78 +299,97 @@ class AsyncClient(_Base):
     async def __aexit__(self, *exception: object) -> None:
         await self.aclose()
 
-    async def add(self, tenant: str, id: str | int, time: datetime | None = None) -> None:
-        """Queue an item, or with `time` an event. Wait while the queue is full.
+    async def add(self, tenant: Name, id: Name, time: datetime | None = None) -> None:
+        """Queue an item, or with `time` an event. With a spool, it is in a file when this returns.
 
-        Raises `DeliveryError`, with this item too, if it is far too long or `max_pending` failures are uncollected.
+        Raises `DeliveryError`, with this item, if it is far too long, and `SpoolError` if the spool cannot take it.
+        Without a spool, it waits while the queue is full, and raises once `max_pending` failures are uncollected.
         """
         row = _row(tenant, id, time)
-        while settled := self._queue.offer(row):
-            await self._queue.async_wait(settled)
+        while has_room := self._sender.offer(row):
+            await self._sender.async_wait(has_room)
 
     async def flush(self) -> None:
-        """Wait until everything added so far is durable, or raise `DeliveryError` with what is not."""
-        await self._queue.aflush()
+        """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
+
+        With a spool, that includes what other clients have left. Items that stay for a retry raise `KeptError`.
+        """
+        await self._sender.aflush()
 
     async def aclose(self) -> None:
         """Flush, and close the connections."""
-        self._queue.close()
+        self._sender.close()
         try:
             await self.flush()
         finally:
             await self._transport.aclose()
 
-    async def void(self, tenant: str, ids: str | int | Iterable[str | int]) -> None:
+    async def void(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take one id or many out of the count and every period, durably, even if they are added later.
 
         Raises `DeliveryError` with the ids of this call whose voids were not acknowledged.
         """
         await asyncio.to_thread(self._void, _voids(tenant, ids))
 
-    async def erase(self, tenant: str) -> None:
+    async def erase(self, tenant: Name) -> None:
         """Send what is queued, then erase a tenant durably. Its items are invalid from then on."""
         path, names = self._tenant_route(tenant)
-        await self._queue.adrain()
+        await self._sender.adrain()
         headers = self._transport.session.headers()
-        self._accept_erasure(headers, await self._transport.arequest("DELETE", path, params=names, headers=headers))
+        answer = await self._transport.arequest("DELETE", path, "erased", params=names, headers=headers)
+        self._accept_erasure(headers, answer)
+        if self._sender.keeps:
+            await asyncio.to_thread(self._sender.discard, text(tenant))
 
-    async def reopen(self, tenant: str) -> bool:
+    async def reopen(self, tenant: Name) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
 
         Returns False if the last attempt found it not erased.
         """
         path, names = self._tenant_route(tenant, "/reopen")
-        await self._queue.adrain()
+        await self._sender.adrain()
+        is_clear = await asyncio.to_thread(self._discard_if_erased, text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
-        return _reopened(await self._transport.arequest("POST", path, params=names, timeout=timeout))
+        reopened = _reopened(await self._transport.arequest("POST", path, "reopened", params=names, timeout=timeout))
+        if reopened and not is_clear:
+            await asyncio.to_thread(self._sender.discard, text(tenant))
+        return reopened
 
-    async def count(self, tenant: str) -> int:
+    async def count(self, tenant: Name) -> int:
         """Return the number of distinct ids of a tenant."""
         return await self._read(_reads.count(tenant))
 
-    async def counts(self, tenants: Iterable[str]) -> list[TenantCount]:
-        """Return the counts of up to 1,000 tenants at one moment."""
-        read = _reads.counts(tenants)
-        return await self._read(read) if read.has_more else []
+    async def counts(self, tenants: Iterable[Name]) -> list[TenantCount]:
+        """Return the counts of tenants. A long list takes several requests, and so is not of one moment."""
+        parts: list[list[TenantCount] | InexactError] = []
+        for read in _reads.counts(tenants):
+            try:
+                parts.append(await self._read(read, flush=not parts))
+            except InexactError as error:
+                parts.append(error)
+        return _reads.merge(parts)
 
-    async def lookup(self, tenant: str, id: str | int) -> Lookup:
+    async def lookup(self, tenant: Name, id: Name) -> Lookup:
         """Return whether an id is counted."""
         return await self._read(_reads.lookup(tenant, id))
 
     async def usage(
         self,
-        tenant: str,
+        tenant: Name,
         start: date | str,
         end: date | str | None = None,
         *,
         step: Step | None = None,
-        tz: str = "UTC",
+        tz: str | None = None,
         measure: Measure = "distinct",
     ) -> Usage:
-        """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`."""
+        """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
+
+        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC.
+        """
         return await self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure)))
 
-    def tenants(self, prefix: str = "", *, page_size: int | None = None) -> AsyncIterator[TenantCount]:
+    def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> AsyncIterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
         return self._pages(_reads.tenants(prefix, page_size))
 
@@ -326,9 +399,9 @@ class AsyncClient(_Base):
         end: date | str | None = None,
         *,
         step: Step | None = None,
-        tz: str = "UTC",
+        tz: str | None = None,
         measure: Measure = "distinct",
-        prefix: str = "",
+        prefix: Name = "",
         page_size: int | None = None,
     ) -> AsyncIterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
@@ -339,8 +412,10 @@ class AsyncClient(_Base):
             for row in await self._read(read):
                 yield row
 
-    async def _read(self, read: _reads.Read[T]) -> T:
-        await self.flush()
+    async def _read(self, read: _reads.Read[T], flush: bool = True) -> T:
+        self._sender.check_open()
+        if flush:
+            await self._sender.aflush(read.concerns)
         params = self._transport.session.params()
         try:
             return read.accept(await self._ask(read, params))
@@ -351,7 +426,7 @@ class AsyncClient(_Base):
 
     async def _ask(self, read: _reads.Read[T], session: Json) -> Json:
         for _ in self._transport.urls:
-            answer = await self._transport.arequest("GET", read.path, **self._request(read, session))
+            answer = await self._transport.arequest("GET", read.path, "exact", **self._request(read, session))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()

@@ -1,10 +1,15 @@
-"""Posts items in batches, and splits a batch that is refused for its size or for one tenant."""
+"""Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+
+Invariant: an item that was not acknowledged is in the result, once.
+"""
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterable
 from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
-from typing import Optional
+from typing import NamedTuple, Optional, Union, cast
 
 from ._transport import Transport
 from ._types import Failure, Item, RequestError
@@ -12,54 +17,85 @@ from ._types import Failure, Item, RequestError
 # The default limit of nginx.
 BODY_BYTES_MAX = 1024 * 1024
 
-# An `Item` as a plain tuple, which is much cheaper to create.
-Row = tuple[str, str, Optional[datetime]]
+# An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
+Row = tuple[str, str, Union[datetime, str, None]]
 
 
-def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = False) -> list[Failure]:
-    """Return the items that were not acknowledged."""
-    groups = [[row for row in rows if row[2]], [row for row in rows if not row[2]]]
-    failures: list[Failure] = []
+class Result(NamedTuple):
+    refused: list[tuple[Row, RequestError]]
+    # The items that were left when `error` ended the delivery.
+    unsent: list[Row]
+    error: RequestError | None = None
+
+    def failures(self) -> list[Failure]:
+        """Give up all that was not acknowledged."""
+        return [failure(*it) for it in self.refused] + (fail(self.unsent, self.error) if self.error else [])
+
+
+def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = False, once: bool = False) -> Result:
+    """With `once`, the caller retries, so the first error that is no verdict on items ends the delivery."""
+    groups = [[row for row in rows if row[2] is not None], [row for row in rows if row[2] is None]]
+    refused: list[tuple[Row, RequestError]] = []
     while groups:
         group, done = groups.pop(), 0
         while batch := group[done : done + size]:
             try:
-                failures += _post(transport, batch, void)
+                refused += _post(transport, batch, void, once)
             except RequestError as error:
                 if error.status in (408, 413) and len(batch) > 1:
                     size = len(batch) // 2
                     continue
-                if error.retryable:
+                # A traceback would keep all items in memory for as long as this error.
+                error.with_traceback(None)
+                is_forbidden = error.status == 403 and not error.foreign
+                if error.retryable or (once and not is_forbidden and error.status != 413):
                     # The other items have waited as long as those that were retried.
-                    return failures + fail([row for rest in (group[done:], *groups) for row in rest], error)
-                if error.status == 403 and (half := set(sorted({row[0] for row in batch})[1::2])):
+                    return Result(refused, [row for rest in (group[done:], *groups) for row in rest], error)
+                if is_forbidden and (half := set(sorted({row[0] for row in batch})[1::2])):
                     groups += [[row for row in batch if row[0] in half], [row for row in batch if row[0] not in half]]
                 else:
-                    # A traceback would keep all items in memory for as long as this failure.
-                    failures += fail(batch, error.with_traceback(None))
+                    refused += [(row, error) for row in batch]
             done += len(batch)
-    return failures
+    return Result(refused, [])
 
 
-def fail(rows: list[Row], error: RequestError) -> list[Failure]:
-    return [Failure(Item(*row), error) for row in rows]
+def fail(rows: Iterable[Row], error: RequestError) -> list[Failure]:
+    return [failure(row, error) for row in rows]
 
 
-def _post(transport: Transport, batch: list[Row], void: bool) -> list[Failure]:
-    body = "".join(
-        f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":"{time.isoformat()}"}}\n'
-        if time
-        else f'{{"tenant":{quote(tenant)},"id":{quote(id)}}}\n'
-        for tenant, id, time in batch
-    )
+def failure(row: Row, error: RequestError) -> Failure:
+    tenant, id, time = row
+    if isinstance(time, str):
+        # Node.js spools any text as a time. Dropping one that is none would make the event an item.
+        with contextlib.suppress(ValueError):
+            time = datetime.fromisoformat(time.replace("Z", "+00:00"))
+    return Failure(Item(tenant, id, cast(Optional[datetime], time)), error)
+
+
+def line(row: Row) -> str:
+    """Return an item as JSON, in ASCII."""
+    tenant, id, time = row
+    if time is None:
+        return f'{{"tenant":{quote(tenant)},"id":{quote(id)}}}'
+    text = time if isinstance(time, str) else time.isoformat()
+    return f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)}}}'
+
+
+def _post(transport: Transport, batch: list[Row], void: bool, once: bool) -> list[tuple[Row, RequestError]]:
+    """Return the invalid items. The others are durable."""
+    body = "\n".join(map(line, batch)) + "\n"
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
-    path = ("/voids" if void else "/events" if batch[0][2] else "/items") + "?partial=true"
+    path = ("/voids" if void else "/items" if batch[0][2] is None else "/events") + "?partial=true"
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
-    receipt = transport.request("POST", path, has_halves=len(batch) > 1, content=body, headers=headers)
+    receipt = transport.request(
+        "POST", path, "accepted", has_halves=len(batch) > 1, once=once, content=body, headers=headers
+    )
     if receipt.get("token"):
         transport.session.record(headers, receipt)
+    if warnings := receipt.get("warnings"):
+        transport.warnings.warn("the service warns: " + "; ".join(map(str, warnings)))
     invalid = {error["index"]: error["detail"] for error in receipt.get("errors", ())}
-    if receipt.get("accepted") != len(batch) - len(invalid):
-        raise RequestError("the response does not account for every item; check the URL", 200)
-    return [Failure(Item(*batch[index]), RequestError(detail, 422)) for index, detail in invalid.items()]
+    if receipt["accepted"] != len(batch) - len(invalid):
+        raise RequestError("the response does not account for every item; check the URL", 200, foreign=True)
+    return [(batch[index], RequestError(detail, 422)) for index, detail in invalid.items()]

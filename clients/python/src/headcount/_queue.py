@@ -1,230 +1,91 @@
-"""The items that wait, and the thread that posts them.
+"""The items of a client without a spool, which wait in memory.
 
-The thread runs only while there are items, and is no daemon. So the interpreter waits for them at exit, also in a
-child of `multiprocessing`, which skips `atexit`.
+Invariant: at most `max_pending` items are unacknowledged, and one that is given up is logged and raised.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import logging
 import os
-import threading
-import time
-import traceback
-import weakref
-from concurrent.futures import Future
+from collections.abc import Callable
 
-from ._delivery import Row, deliver, fail
+from ._delivery import Result, Row, deliver, fail, failure
+from ._sender import KEPT_LISTED_MAX, Condition, Outcome, Sender
 from ._transport import Transport
-from ._types import DeliveryError, Failure, RequestError
-
-# How soon a batch that waits to fill notices that the program is ending.
-EXIT_POLL_S = 0.1
-THREAD_NAME = "headcount"
-
-log = logging.getLogger("headcount")
+from ._types import DeliveryError, RequestError
 
 
-class Queue:
-    def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int) -> None:
-        self._transport = transport
-        self._batch_size = min(batch_size, max_pending)
-        self._max_age = max_age
-        self._max_pending = max_pending
-        self._closed = False
-        self.reset()
-        _queues.add(self)
+class Queue(Sender):
+    def __init__(
+        self, transport: Transport, batch_size: int, max_age: float, max_pending: int, keep_trying: bool, block: bool
+    ) -> None:
+        super().__init__(transport, batch_size, max_age, max_pending)
+        self.keeps = keep_trying
+        self._block = block
 
     def reset(self) -> None:
-        """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
-        self._transport.session.reset_lock()
-        # Reentrant, so that a signal handler can flush.
-        self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)
+        super().reset()
         self._rows: list[Row] = []
-        self._due = 0.0
-        self._has_sender = False
-        self._is_exiting = False
-        self._logging_thread: int | None = None
-        # How many items the thread has taken and has settled, and up to which one a flush waits.
-        self._taken = self._settled = self._flushed = 0
-        self._progress = _promise()
-        self._failures: list[Failure] = []
-        self._last_report: DeliveryError | None = None
+        self._in_flight = 0
+        # The tenants that were erased while the running round had their items.
+        self._erased: set[str] = set()
 
-    def offer(self, row: Row) -> int:
-        """Queue an item and return 0, or return the number of settled items at which there is room."""
+    def offer(self, row: Row) -> Condition | None:
         with self._lock:
             if self._closed:
-                raise RuntimeError("the client is closed")
+                self.check_open()
             if len(self._failures) >= self._max_pending:
-                self._failures += fail([row], RequestError("not sent, after too many failures"))
-                self._report(None)
-            if self._taken + len(self._rows) - self._settled >= self._max_pending:
-                return self._settled + 1
-            # A daemon thread that keeps adding must not keep the sender, and so the process, alive.
-            if self._is_exiting and self._has_sender:
-                return self._settled + 1
-            if not self._rows:
-                self._due = time.monotonic() + self._max_age
+                self._failures.append(failure(row, RequestError("not sent, after too many failures")))
+                self._report(None, None)
+            if self._in_flight + len(self._rows) >= self._max_pending:
+                return self._refuse_or_wait(row)
             self._rows.append(row)
-            if not self._has_sender:
-                self._start()
-            elif len(self._rows) == self._batch_size:
-                self._changed.notify_all()
-        return 0
+            self._schedule(len(self._rows))
+        if self._thread is None:
+            self._start()
+        # Nothing else would wait for this item.
+        if self._is_exiting:
+            self.drain()
+        return None
 
-    def wait(self, settled: int) -> None:
-        if self._logging_thread == threading.get_ident():
-            raise RuntimeError("a log handler cannot wait for the client whose failure it handles")
+    def discard(self, tenant: str) -> None:
         with self._lock:
-            self._changed.wait_for(lambda: self._settled >= settled)
+            self._rows = [row for row in self._rows if row[0] != tenant]
+            self._erased.add(tenant)
 
-    async def async_wait(self, settled: int) -> None:
-        while True:
-            with self._lock:
-                if self._settled >= settled:
-                    return
-                progress = self._progress
-            await asyncio.wrap_future(progress)
+    def _refuse_or_wait(self, row: Row) -> Condition:
+        if not self._block:
+            error = RequestError("not sent, because the queue is full; add it later, or raise max_pending")
+            raise DeliveryError([failure(row, error)])
+        return lambda: self._in_flight + len(self._rows) < self._max_pending
 
-    def drain(self) -> None:
-        """Wait until everything added so far has settled, and leave the failures to a flush."""
-        self.wait(self._hurry())
+    def _needs_round(self) -> bool:
+        return bool(self._rows or (self.keeps and self._in_flight))
 
-    async def adrain(self) -> None:
-        await self.async_wait(self._hurry())
+    def _take(self) -> Callable[[], Outcome]:
+        rows, self._rows = self._rows, []
+        self._in_flight = len(rows)
+        self._erased.clear()
+        # `close`, the exit and an `add` at a full queue wait for this round, so it must come to an end.
+        is_awaited = self._closed or self._is_exiting or (self._block and len(rows) >= self._max_pending)
+        return lambda: self._deliver(rows, once=self.keeps and not is_awaited)
 
-    def flush(self) -> None:
-        known = self._last_report
-        self.drain()
-        self._report(known)
-
-    async def aflush(self) -> None:
-        known = self._last_report
-        await self.adrain()
-        self._report(known)
-
-    def check_open(self) -> None:
-        if self._closed:
-            raise RuntimeError("the client is closed")
-
-    def close(self) -> None:
-        """Take no more items. The connections close when the last one has settled."""
-        with self._lock:
-            self._closed = True
-            if not self._has_sender:
-                self._transport.close()
-
-    def _hurry(self) -> int:
-        with self._lock:
-            added = self._flushed = self._taken + len(self._rows)
-            if self._rows and not self._has_sender:
-                self._start()
-            self._changed.notify_all()
-            return added
-
-    def _report(self, known: DeliveryError | None) -> None:
-        with self._lock:
-            if self._failures:
-                self._last_report, self._failures = DeliveryError(self._failures), []
-            # Also if a concurrent call has collected the failures: they may be this caller's.
-            if self._last_report and self._last_report is not known:
-                raise DeliveryError(self._last_report.failures)
-
-    def _start(self) -> None:
-        # In a handler of `atexit` nobody would wait for a thread, and newer versions of Python refuse to start one.
-        if threading.current_thread().is_alive() and not _program_has_ended():
-            try:
-                threading.Thread(target=self._send, name=THREAD_NAME, daemon=False).start()
-            except RuntimeError:
-                pass
-            else:
-                self._changed.wait_for(lambda: self._has_sender or not self._rows)
-                return
-        self._due = 0
-        self._send()
-
-    def _send(self) -> None:
-        # Only the thread claims its role, so an interrupt in `_start` leaves neither two senders nor none.
-        with self._lock:
-            if self._has_sender or not self._rows:
-                return
-            self._has_sender = True
-            self._changed.notify_all()
-        # With gevent this thread is a greenlet, which a child inherits. It must leave the child's queue alone.
+    def _deliver(self, rows: list[Row], once: bool) -> Outcome:
         pid = os.getpid()
-        while rows := self._take(pid):
-            try:
-                failures = deliver(self._transport, rows, self._batch_size)
-            except Exception as error:  # Callers wait for these items, whatever went wrong.
-                failures = fail(rows, RequestError(repr(error)))
-            if os.getpid() != pid:
-                return
-            if failures:
-                self._log(failures)
-            with self._lock:
-                self._failures += failures
-                self._settled += len(rows)
-                self._changed.notify_all()
-                self._progress.set_result(None)
-                self._progress = _promise()
-                if not self._rows:
-                    self._has_sender = False
-                    if self._closed:
-                        self._transport.close()
-                    return
-
-    def _log(self, failures: list[Failure]) -> None:
-        """There may never be another flush to raise them."""
-        self._logging_thread = threading.get_ident()
         try:
-            log.error("headcount: %s", DeliveryError(failures), extra={"failures": failures})
-        except Exception:  # A faulty handler must not end the sender.
-            with contextlib.suppress(OSError, ValueError):
-                traceback.print_exc()
-        finally:
-            self._logging_thread = None
-
-    def _take(self, pid: int) -> list[Row]:
+            result = deliver(self._transport, rows, self._batch_size, once=once)
+        except Exception as unforeseen:  # Callers wait for these items, whatever went wrong.
+            result = Result([], rows, RequestError(repr(unforeseen)))
+        if os.getpid() != pid:
+            return Outcome()
+        error = result.error
+        if not (once and error and (error.retryable or error.foreign)):
+            self._give_up(result.failures())
+            self._in_flight = 0
+            return Outcome()
+        self._give_up([failure(*it) for it in result.refused])
         with self._lock:
-            while (
-                len(self._rows) < self._batch_size
-                and self._flushed <= self._settled
-                and (wait := self._due - time.monotonic()) > 0
-                and threading.main_thread().is_alive()
-            ):
-                self._changed.wait(min(wait, EXIT_POLL_S))
-                if os.getpid() != pid:
-                    return []
-            self._is_exiting = _program_has_ended()
-            rows, self._rows = self._rows, []
-            self._taken += len(rows)
-            return rows
-
-
-def _program_has_ended() -> bool:
-    """Return whether only senders keep the interpreter from exiting. Then each `add` posts its own item."""
-    main = threading.main_thread()
-    if main.is_alive():
-        return False
-    return all(it is main or it.daemon or it.name == THREAD_NAME for it in threading.enumerate())
-
-
-def _promise() -> Future[None]:
-    """Return a future that one cancelled waiter cannot cancel for the others."""
-    future: Future[None] = Future()
-    future.set_running_or_notify_cancel()
-    return future
-
-
-def _after_fork() -> None:
-    for queue in _queues:
-        queue.reset()
-
-
-_queues: weakref.WeakSet[Queue] = weakref.WeakSet()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+            kept = [row for row in result.unsent if row[0] not in self._erased]
+            self._rows[:0] = kept
+            self._in_flight = 0
+        note = f"{len(kept)} item(s) not delivered yet, but kept in memory and retried: {error}"
+        return Outcome(error, fail(kept[:KEPT_LISTED_MAX], error), note, due=0)

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import date, datetime
 from typing import Generic, TypeVar
+from urllib.parse import urlencode
 
+from ._names import text, texts
 from ._routes import Route, choose
 from ._transport import Json
-from ._types import Bucket, InexactError, Lookup, Measure, RequestError, Step, TenantCount, Usage
+from ._types import Bucket, InexactError, Lookup, Measure, Name, RequestError, Step, TenantCount, Usage
+
+# The length of the names in one query. With the tokens, that stays below the 8 KiB that nginx takes.
+NAMES_BYTES_MAX = 3500
 
 T = TypeVar("T")
 
@@ -18,7 +23,9 @@ T = TypeVar("T")
 class Read(Generic[T]):
     path: str
     decode: Callable[[Json], T]
-    params: Json = field(default_factory=dict)
+    params: Json
+    # Whether the answer depends on the items of a tenant.
+    concerns: Callable[[str], bool]
     has_more: bool = True
 
     def accept(self, answer: Json) -> T:
@@ -26,7 +33,7 @@ class Read(Generic[T]):
         try:
             result = self.decode(answer)
         except (LookupError, TypeError, ValueError) as error:
-            raise RequestError("the response is not from Headcount", 200) from error
+            raise RequestError("the response is not from Headcount", 200, foreign=True) from error
         if answer.get("exact") is not True:
             raise InexactError(result)
         cursor = answer.get("next_cursor")
@@ -41,60 +48,89 @@ class Read(Generic[T]):
         return result
 
 
-def count(tenant: str) -> Read[int]:
+def count(tenant: Name) -> Read[int]:
     path, names = route("/items/{tenant}/count", "/counts", tenant=tenant)
-    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names})
+    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names}, _is(tenant))
 
 
-def counts(tenants: Iterable[str]) -> Read[list[TenantCount]]:
+def counts(tenants: Iterable[Name]) -> list[Read[list[TenantCount]]]:
+    """Return as many reads as the names need."""
     if isinstance(tenants, str):
         raise TypeError("give a list of tenants, or call count()")
-    names = [_encodable(tenant) for tenant in tenants]
-    return Read("/counts", lambda answer: _counts(answer["counts"]), {"tenant": names}, has_more=bool(names))
+    parts: list[list[str]] = []
+    room = 0
+    for name in map(_encodable, texts(tenants)):
+        size = len(urlencode({"tenant": name})) + len("&")
+        if size > room:
+            parts.append([])
+            room = NAMES_BYTES_MAX
+        parts[-1].append(name)
+        room -= size
+    concerns = {name for part in parts for name in part}.__contains__
+    return [Read("/counts", lambda answer: _counts(answer["counts"]), {"tenant": part}, concerns) for part in parts]
 
 
-def lookup(tenant: str, id: str | int) -> Read[Lookup]:
+def merge(parts: list[list[TenantCount] | InexactError]) -> list[TenantCount]:
+    """Join the results of `counts`. The whole is exact only if each part is."""
+    rows = [row for part in parts for row in (part.answer if isinstance(part, InexactError) else part)]
+    if any(isinstance(part, InexactError) for part in parts):
+        raise InexactError(rows)
+    return rows
+
+
+def lookup(tenant: Name, id: Name) -> Read[Lookup]:
     path, names = route("/items/{tenant}/ids/{id}", "/tenant/item", tenant=tenant, id=id)
-    return Read(path, _lookup, {**names})
+    return Read(path, _lookup, {**names}, _is(tenant))
 
 
-def usage(tenant: str, period: Json) -> Read[Usage]:
+def usage(tenant: Name, period: Json) -> Read[Usage]:
     path, names = route("/items/{tenant}/usage", "/tenant/usage", tenant=tenant)
-    return Read(path, _usage, {**names, **period})
+    return Read(path, _usage, {**names, **period}, _is(tenant))
 
 
-def tenants(prefix: str, limit: int | None) -> Read[list[TenantCount]]:
-    return Read("/tenants", lambda page: _counts(page["tenants"]), {"prefix": _encodable(prefix), "limit": limit})
+def tenants(prefix: Name, limit: int | None) -> Read[list[TenantCount]]:
+    params = {"prefix": _encodable(prefix), "limit": limit}
+    return Read("/tenants", lambda page: _counts(page["tenants"]), params, _begins_with(prefix))
 
 
-def usage_by_tenant(prefix: str, limit: int | None, period: Json) -> Read[list[Usage]]:
+def usage_by_tenant(prefix: Name, limit: int | None, period: Json) -> Read[list[Usage]]:
     params = {**period, "prefix": _encodable(prefix), "limit": limit}
-    return Read("/usage", lambda page: [_usage(row) for row in page["tenants"]], params)
+    return Read("/usage", _usages, params, _begins_with(prefix))
 
 
-def period(start: date | str, end: date | str | None, step: Step | None, tz: str, measure: Measure) -> Json:
+def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: Measure) -> Json:
     first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
+    if tz is None:
+        # A start with an offset of its own decides alone.
+        is_local = isinstance(start, date) and getattr(start, "tzinfo", None) is None
+        tz = _zone(end if is_local else start)
     return {"from": first, "to": last, "step": step, "tz": tz, "measure": measure}
 
 
-def text(name: str | int) -> str:
-    """Refuse other types: `str` would count `None`, or `5.0` apart from `5`."""
-    if isinstance(name, str):
-        # `str` of a member of an enum is its name, not its value.
-        return str.__str__(name)
-    if isinstance(name, int) and not isinstance(name, bool):
-        return f"{name:d}"
-    raise TypeError(f"a tenant or id must be str or int, not {type(name).__name__}")
+def _zone(at: date | str | None) -> str | None:
+    """Return the IANA name of a zone of `zoneinfo` or pytz. The offset alone would miss daylight saving time."""
+    zone = getattr(at, "tzinfo", None)
+    name: str | None = getattr(zone, "key", None) or getattr(zone, "zone", None)
+    # These are files of the system's database, but no names of IANA.
+    return name.removeprefix("posix/").removeprefix("right/") if name and name != "localtime" else None
 
 
-def _encodable(name: str | int) -> str:
+def _is(tenant: Name) -> Callable[[str], bool]:
+    return lambda other: other == text(tenant)
+
+
+def _begins_with(prefix: Name) -> Callable[[str], bool]:
+    return lambda tenant: tenant.startswith(text(prefix))
+
+
+def _encodable(name: Name) -> str:
     try:
         return text(name).encode().decode()
     except UnicodeEncodeError:
         raise RequestError(f"{name!r} has a lone surrogate, which no tenant or id has", 400) from None
 
 
-def route(by_path: str, by_query: str, **names: str | int) -> Route:
+def route(by_path: str, by_query: str, **names: Name) -> Route:
     return choose(by_path, by_query, **{key: _encodable(name) for key, name in names.items()})
 
 
@@ -108,7 +144,11 @@ def _counts(rows: list[Json]) -> list[TenantCount]:
 
 def _usage(row: Json) -> Usage:
     buckets = [Bucket(_instant(it["from"]), _instant(it["to"]), it["count"]) for it in row["buckets"]]
-    return Usage(row["tenant"], row["total"], buckets, row.get("erased", False))
+    return Usage(row["tenant"], row["total"], buckets, row.get("erased", False), row.get("warnings", []))
+
+
+def _usages(page: Json) -> list[Usage]:
+    return [_usage({"warnings": list(page.get("warnings", ())), **row}) for row in page["tenants"]]
 
 
 def _instant(rfc3339: str) -> datetime:

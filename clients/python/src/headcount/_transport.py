@@ -1,4 +1,7 @@
-"""Retries a request, at one coordinator after another. Blocking and async calls share the decisions."""
+"""Retries a request, at one coordinator after another. Blocking and async calls share the decisions.
+
+Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,17 @@ from typing import Any
 
 import httpx
 
+from . import _endpoints
+from ._log import Throttle
 from ._routes import explain
 from ._session import Session
 from ._types import RequestError
 
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 2.0
+# A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this.
+RETRY_AFTER_MAX_S = 10.0
+PROBLEM_PREFIX = "urn:headcount:problem:"
 
 Json = dict[str, Any]
 
@@ -28,78 +36,102 @@ class Transport:
     def __init__(
         self, urls: Sequence[str], key: str | None, timeout: float, retry_for: float, tls: ssl.SSLContext | None
     ) -> None:
-        if not urls or not all(url.scheme in ("http", "https") and url.host for url in map(httpx.URL, urls)):
-            raise ValueError("give at least one URL, each like http://localhost:3000")
+        self._endpoints = [_endpoints.parse(url) for url in urls]
+        if not self._endpoints:
+            raise ValueError(_endpoints.USAGE)
         key = (key or "").strip()
         if not (key.isascii() and key.isprintable()):
             raise ValueError("the API key has characters that no key has")
-        self.urls = [url.rstrip("/") for url in urls]
+        self.urls = [endpoint.url for endpoint in self._endpoints]
         self.timeout = timeout
+        self.retry_for = retry_for
         self.session = Session()
-        self._retry_for = retry_for
-        self._settings: Json = {
-            "headers": {"Authorization": f"Bearer {key}"} if key else {},
-            "timeout": timeout,
-            "verify": tls or httpx.create_ssl_context(),
-        }
+        self.warnings = Throttle()
+        self._headers = {"Authorization": f"Bearer {key}"} if key else {}
+        self._is_tls_given = tls is not None
+        self._tls = tls or httpx.create_ssl_context()
         # Threads share these two without a lock: a race costs one attempt at a worse coordinator.
         self._current = 0
-        self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(urls)
-        # Connections belong to one process, and async ones to one event loop.
-        self._pools = {os.getpid(): httpx.Client(**self._settings)}
-        self._async_pools: dict[asyncio.AbstractEventLoop, httpx.AsyncClient] = {}
+        self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(self.urls)
+        # Connections belong to one process, and async ones to one event loop. Each URL has a pool.
+        self._pools = {os.getpid(): [httpx.Client(**it) for it in self._settings()]}
+        self._async_pools: dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]] = {}
         # The first pool and this codec import modules. If the thread did that during a fork, the child would hang.
         codecs.lookup("idna")
 
-    def request(self, method: str, path: str, *, has_halves: bool = False, **request: Any) -> Json:
-        """With `has_halves`, raise a 408 instead of sending the same bytes again."""
+    def request(
+        self, method: str, path: str, field: str, *, has_halves: bool = False, once: bool = False, **request: Any
+    ) -> Json:
+        """Return the answer, which has `field`.
+
+        With `has_halves`, raise a 408 instead of sending the same bytes again. With `once`, ask each URL once, and
+        wait only for a rate limit.
+        """
         pid = os.getpid()
-        http = self._pools.get(pid) or self._pools.setdefault(pid, httpx.Client(**self._settings))
-        attempts = self._attempts()
+        pools = self._pools.get(pid) or self._pools.setdefault(pid, [httpx.Client(**it) for it in self._settings()])
+        errors: dict[int, RequestError] = {}
+        attempts = self._attempts(errors, once)
         while True:
             node, wait, backoff = next(attempts)
             if wait:
                 time.sleep(wait)
             outcome: httpx.Response | Exception
             try:
-                outcome = http.request(method, self.urls[node] + path, **request)
+                outcome = pools[node].request(method, self.urls[node] + path, **request)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if answer := self._judge(node, backoff, path, outcome, has_halves):
+            if not isinstance(answer := _judge(path, field, outcome), RequestError):
                 return answer
+            if has_halves and answer.status == 408:
+                raise answer
+            self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
 
-    async def arequest(self, method: str, path: str, **request: Any) -> Json:
+    async def arequest(self, method: str, path: str, field: str, **request: Any) -> Json:
         loop = asyncio.get_running_loop()
-        if (http := self._async_pools.get(loop)) is None:
-            http = httpx.AsyncClient(**self._settings)
-            self._async_pools = {loop: http}
-        attempts = self._attempts()
+        if (pools := self._async_pools.get(loop)) is None:
+            pools = [httpx.AsyncClient(**it) for it in self._settings()]
+            self._async_pools = {loop: pools}
+        errors: dict[int, RequestError] = {}
+        attempts = self._attempts(errors, once=False)
         while True:
             node, wait, backoff = next(attempts)
             await asyncio.sleep(wait)
             outcome: httpx.Response | Exception
             try:
-                outcome = await http.request(method, self.urls[node] + path, **request)
+                outcome = await pools[node].request(method, self.urls[node] + path, **request)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if answer := self._judge(node, backoff, path, outcome):
+            if not isinstance(answer := _judge(path, field, outcome), RequestError):
                 return answer
+            self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
 
     def prefer_next(self) -> None:
         self._current = (self._current + 1) % len(self.urls)
 
-    def close(self) -> None:
-        if http := self._pools.pop(os.getpid(), None):
-            http.close()
+    def ready_at(self) -> float:
+        """Return when some coordinator may be asked again."""
+        return min(until for until, _ in self._pauses)
+
+    def detach(self) -> list[httpx.Client]:
+        """Return the pools for the caller to close. A later request gets new ones."""
+        return self._pools.pop(os.getpid(), [])
 
     async def aclose(self) -> None:
-        if http := self._async_pools.pop(asyncio.get_running_loop(), None):
-            await http.aclose()
+        for pool in self._async_pools.pop(asyncio.get_running_loop(), ()):
+            await pool.aclose()
 
-    def _attempts(self) -> Iterator[tuple[int, float, float]]:
+    def _settings(self) -> list[Json]:
+        # gevent replaces the class when it patches a worker, and a context from before that cannot wrap its sockets.
+        if not self._is_tls_given and not isinstance(self._tls, ssl.SSLContext):
+            self._tls = httpx.create_ssl_context()
+        common = {"headers": self._headers, "timeout": self.timeout, "verify": self._tls, "trust_env": False}
+        return [{**common, "auth": it.auth, "proxy": it.proxy} for it in self._endpoints]
+
+    def _attempts(self, errors: dict[int, RequestError], once: bool) -> Iterator[tuple[int, float, float]]:
         """Yield a coordinator, the wait before asking it, and its backoff if it fails. Raise when time is up."""
-        deadline = time.monotonic() + self._retry_for
-        attempts, backoff, count = 0, BACKOFF_MIN_S, len(self.urls)
+        deadline = time.monotonic() + self.retry_for
+        attempts, count = 0, len(self.urls)
+        backoffs = iter_backoffs()
         while True:
             now = time.monotonic()
             waits = [max(0, until - now) for until, _ in self._pauses]
@@ -107,29 +139,22 @@ class Transport:
             error = self._pauses[node][1]
             # A coordinator that hangs must not use up the turn of the others.
             has_turn = attempts < count and not waits[node]
-            if error and now + waits[node] > deadline and not has_turn:
-                raise error.with_traceback(None)
-            yield node, waits[node], backoff * random.SystemRandom().uniform(0.5, 1)
-            attempts, backoff = attempts + 1, min(2 * backoff, BACKOFF_MAX_S)
+            if error and not has_turn and (now + waits[node] > deadline or (once and error.status != 429)):
+                # That a coordinator is down says more than that another URL leads elsewhere.
+                raise next((it for it in (error, *errors.values()) if it.retryable), error).with_traceback(None)
+            yield node, waits[node], next(backoffs)
+            attempts += 1
 
-    def _judge(
-        self, node: int, backoff: float, path: str, outcome: httpx.Response | Exception, has_halves: bool = False
-    ) -> Json | None:
-        """Return the answer, or None for a retry. Raise a refusal."""
-        if isinstance(outcome, httpx.InvalidURL):
-            raise RequestError(f"{outcome}; ask for fewer or shorter names", 414)
-        if isinstance(outcome, Exception):
-            error = RequestError(f"no response: {outcome!r}")
-            error.__cause__ = outcome
-        else:
-            body = _json(outcome)
-            if outcome.is_success and body:
-                return body
-            detail = body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount")
-            error = RequestError(explain(path, outcome.status_code, detail), outcome.status_code, body.get("type"))
-            if not error.retryable or (has_halves and error.status == 408):
+    def _note(self, errors: dict[int, RequestError], node: int, error: RequestError, backoff: float) -> None:
+        """Leave a coordinator alone after its error, or raise the error if no retry can help."""
+        errors[node] = error
+        if _is_astray(error):
+            if sum(map(_is_astray, errors.values())) == len(self.urls):
+                self._pauses = [(0, None)] * len(self.urls)
                 raise error
-            backoff = max(backoff, _retry_after(outcome.headers.get("Retry-After", "")))
+            backoff = BACKOFF_MAX_S
+        elif not error.retryable:
+            raise error
         pause = (time.monotonic() + backoff, error)
         if error.status == 429:
             # A rate limit is meant for the key, so failing over would evade it.
@@ -137,7 +162,34 @@ class Transport:
         else:
             self._pauses[node] = pause
             self._current = (node + 1) % len(self.urls)
-        return None
+
+
+def iter_backoffs() -> Iterator[float]:
+    backoff = BACKOFF_MIN_S
+    while True:
+        yield backoff * random.SystemRandom().uniform(0.5, 1)
+        backoff = min(2 * backoff, BACKOFF_MAX_S)
+
+
+def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json | RequestError:
+    if isinstance(outcome, httpx.InvalidURL):
+        return RequestError(f"{outcome}; ask for shorter names", 414)
+    if isinstance(outcome, Exception):
+        error = RequestError(f"no response: {outcome!r}")
+        error.__cause__ = outcome
+        return error
+    body = _json(outcome)
+    if outcome.is_success and field in body:
+        return body
+    detail = str(body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount"))
+    is_foreign = not str(body.get("type")).startswith(PROBLEM_PREFIX)
+    status = outcome.status_code
+    return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign)
+
+
+def _is_astray(error: RequestError) -> bool:
+    """Return whether the URL leads to something else. A proxy's 413 and 414 are about the request."""
+    return error.foreign and not error.retryable and error.status not in (413, 414)
 
 
 def _json(response: httpx.Response) -> Json:
@@ -148,8 +200,12 @@ def _json(response: httpx.Response) -> Json:
     return body if isinstance(body, dict) else {}
 
 
-def _retry_after(header: str) -> float:
+def _retry_after(outcome: httpx.Response | Exception) -> float:
+    header = "" if isinstance(outcome, Exception) else outcome.headers.get("Retry-After", "")
     if header.isdecimal():
-        return float(header)
-    date = parsedate_tz(header)
-    return mktime_tz(date) - time.time() if date else 0
+        return min(float(header), RETRY_AFTER_MAX_S)
+    try:
+        date = parsedate_tz(header)
+        return min(mktime_tz(date) - time.time(), RETRY_AFTER_MAX_S) if date else 0
+    except (ValueError, OverflowError):
+        return 0

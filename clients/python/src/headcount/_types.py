@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, SupportsIndex, Union
+from uuid import UUID
 
+# A tenant or an id. An integer, also one of NumPy, stands for its digits, and a UUID for its `str`.
+Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
 
@@ -64,6 +67,8 @@ class Usage:
     total: int
     buckets: list[Bucket]
     erased: bool = False
+    # What the service finds doubtful about the period.
+    warnings: list[str] = field(default_factory=list)
 
 
 class HeadcountError(Exception):
@@ -71,13 +76,19 @@ class HeadcountError(Exception):
 
 
 class RequestError(HeadcountError):
-    """A request was refused, or failed for as long as it was retried. `status` is None if there was no response."""
+    """A request was refused, or failed for as long as it was retried.
 
-    def __init__(self, detail: str, status: int | None = None, type: str | None = None) -> None:
+    `status` is None if there was no response. `foreign` is true if the response was not Headcount's, but a proxy's.
+    """
+
+    def __init__(
+        self, detail: str, status: int | None = None, type: str | None = None, *, foreign: bool = False
+    ) -> None:
         super().__init__(detail, status, type)
         self.detail = detail
         self.status = status
         self.type = type
+        self.foreign = foreign
 
     @property
     def retryable(self) -> bool:
@@ -100,6 +111,25 @@ class DeliveryError(HeadcountError):
     def __str__(self) -> str:
         first = "".join(f", first {f.item.id!r:.80} of {f.item.tenant!r:.80}: {f.error}" for f in self.failures[:1])
         return f"{len(self.failures)} item(s) not delivered{first}"
+
+
+class KeptError(DeliveryError):
+    """Items are not delivered yet, but the client keeps them and goes on trying. Do not add them again.
+
+    `failures` has the items that were given up meanwhile, if any, and then some of the kept ones.
+    """
+
+    def __init__(self, failures: list[Failure], detail: str) -> None:
+        super().__init__(failures)
+        self.args = (failures, detail)
+        self.detail = detail
+
+    def __str__(self) -> str:
+        return self.detail
+
+
+class SpoolError(HeadcountError):
+    """A spool is full, cannot be written, or has other URLs or another version. An `add` that raises it has failed."""
 
 
 class InexactError(HeadcountError):

@@ -1,0 +1,300 @@
+"""The thread that delivers in rounds, and the calls that wait for it. Subclasses hold the items.
+
+The thread runs only while there is work, and is no daemon. So the interpreter waits for its last round at exit, also in
+a child of `multiprocessing`, which skips `atexit`.
+
+Invariant: whoever holds the lock calls no `Thread`, logger or socket. A lock from before gevent's patching does not
+tell greenlets apart, so it is safe only because they never switch while it is held.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import os
+import threading
+import time
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ._delivery import Row
+from ._log import Throttle, log
+from ._transport import Transport, iter_backoffs
+from ._types import DeliveryError, Failure, HeadcountError, KeptError, RequestError
+
+# How soon a sender that waits notices that the program is ending.
+EXIT_POLL_S = 0.1
+# The most kept items that an error lists.
+KEPT_LISTED_MAX = 1000
+# A longer `max_age` counts as this, so that a round is always due at some time.
+AGE_MAX_S = 365 * 86400
+NEVER = math.inf
+THREAD_NAME = "headcount"
+
+Condition = Callable[[], bool]
+# Whether a read depends on the items of a tenant.
+Concern = Callable[[str], bool]
+
+
+class Outcome(NamedTuple):
+    """What a round has left."""
+
+    # What ended the round early.
+    error: HeadcountError | None = None
+    # Some of the items that are kept, and a sentence on where and why.
+    kept: Sequence[Failure] = ()
+    note: str = ""
+    # The tenants whose items were refused and are kept.
+    refused: Collection[str] = ()
+    # When the next round is due, if nothing is added.
+    due: float = NEVER
+
+
+@dataclass
+class _Flush:
+    # The first round that has all of its items.
+    round: int
+    deadline: float
+    outcome: Outcome | None = None
+
+
+class Sender(ABC):
+    # Whether items outlast `retry_for`.
+    keeps = False
+
+    def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int) -> None:
+        self._transport = transport
+        self._batch_size = min(batch_size, max_pending)
+        self._max_age = min(max_age, AGE_MAX_S)
+        self._max_pending = max_pending
+        self._closed = False
+        self.reset()
+        _senders.add(self)
+
+    def reset(self) -> None:
+        """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
+        self._transport.session.reset_lock()
+        # Reentrant, so that a signal handler can flush.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
+        self._thread: int | None = None
+        self._is_exiting = False
+        # The next round begins when it is due, but not before the pause after an error is over.
+        self._due = NEVER
+        self._paused_until = 0.0
+        self._backoffs = iter_backoffs()
+        self._rounds_begun = self._rounds_ended = 0
+        self._round_end = _promise()
+        self._flushes: list[_Flush] = []
+        self._failures: list[Failure] = []
+        self._last_report: DeliveryError | None = None
+        self._kept_log = Throttle()
+
+    @abstractmethod
+    def offer(self, row: Row) -> Condition | None:
+        """Take an item, or return what to wait for before offering it again."""
+
+    @abstractmethod
+    def discard(self, tenant: str) -> None:
+        """Forget the kept items of a tenant that is erased."""
+
+    @abstractmethod
+    def _needs_round(self) -> bool:
+        """Return whether a flush needs more than the round that is running. The lock is held."""
+
+    @abstractmethod
+    def _take(self) -> Callable[[], Outcome]:
+        """Begin a round, and return its work, which must not raise. The lock is held."""
+
+    def wait(self, is_over: Condition) -> None:
+        while True:
+            with self._lock:
+                if self._thread == threading.get_ident() and not is_over():
+                    raise RuntimeError("a log handler cannot wait for the client whose line it handles")
+                self._changed.wait_for(lambda: is_over() or self._lacks_thread())
+                if is_over():
+                    return
+            self._start()
+
+    async def async_wait(self, is_over: Condition) -> None:
+        while True:
+            with self._lock:
+                if is_over():
+                    return
+                round_end = None if self._lacks_thread() else self._round_end
+            if round_end:
+                await asyncio.wrap_future(round_end)
+            else:
+                self._start()
+
+    def drain(self) -> Outcome | None:
+        """Wait until everything added so far has been tried, and leave the failures to a flush."""
+        flush = self._hurry()
+        self.wait(lambda: flush.outcome is not None)
+        return flush.outcome
+
+    async def adrain(self) -> Outcome | None:
+        flush = self._hurry()
+        await self.async_wait(lambda: flush.outcome is not None)
+        return flush.outcome
+
+    def flush(self, concerns: Concern | None = None) -> None:
+        known = self._last_report
+        self._report(known, self.drain(), concerns)
+
+    async def aflush(self, concerns: Concern | None = None) -> None:
+        known = self._last_report
+        self._report(known, await self.adrain(), concerns)
+
+    def check_open(self) -> None:
+        if self._closed:
+            raise RuntimeError("the client is closed")
+
+    def close(self) -> None:
+        """Take no more items. The connections close after the last round."""
+        with self._lock:
+            self._closed = True
+        self._close_if_idle()
+
+    def _close_if_idle(self) -> None:
+        with self._lock:
+            pools = self._transport.detach() if self._closed and self._thread is None else []
+        for pool in pools:
+            pool.close()
+
+    def _schedule(self, waiting: int) -> None:
+        """Make a round due for this many items. The lock is held."""
+        if waiting == 1 or waiting == self._batch_size:
+            self._due = 0 if waiting == self._batch_size else min(self._due, time.monotonic() + self._max_age)
+            self._changed.notify_all()
+
+    def _hurry(self) -> _Flush:
+        with self._lock:
+            flush = _Flush(self._rounds_begun, time.monotonic() + self._transport.retry_for)
+            if self._needs_round():
+                flush.round += 1
+                self._due = 0
+                self._changed.notify_all()
+            if flush.round > self._rounds_ended:
+                self._flushes.append(flush)
+            else:
+                flush.outcome = Outcome()
+            return flush
+
+    def _give_up(self, failures: list[Failure], listed_max: float = math.inf) -> None:
+        """Hand items to the next flush. They are logged too, because there may never be one."""
+        if failures:
+            log(logging.ERROR, DeliveryError(failures), failures=failures)
+            with self._lock:
+                if len(self._failures) < listed_max:
+                    self._failures += failures
+
+    def _report(self, known: DeliveryError | None, left: Outcome | None, concerns: Concern | None = None) -> None:
+        with self._lock:
+            if self._failures:
+                self._last_report, self._failures = DeliveryError(self._failures), []
+            # Also if a concurrent call has collected the failures: they may be this caller's.
+            given_up = self._last_report.failures if self._last_report and self._last_report is not known else []
+        if left and (left.error or any(concerns is None or concerns(tenant) for tenant in left.refused)):
+            note = f"{left.note}. Given up: {DeliveryError(given_up)}" if given_up else left.note
+            raise KeptError([*given_up, *left.kept], note) from left.error
+        if given_up:
+            raise DeliveryError(given_up)
+
+    def _lacks_thread(self) -> bool:
+        return self._thread is None and self._due < NEVER
+
+    def _start(self) -> None:
+        # In a handler of `atexit` nobody would wait for a thread, and newer versions of Python refuse to start one.
+        if threading.current_thread().is_alive() and not _program_has_ended():
+            with contextlib.suppress(RuntimeError):
+                threading.Thread(target=self._send, name=THREAD_NAME, daemon=False).start()
+                return
+        self._is_exiting = True
+        self._send(is_borrowed=True)
+
+    def _send(self, is_borrowed: bool = False) -> None:
+        # Only the thread claims its role, so an interrupt in `_start` leaves neither two senders nor none.
+        with self._lock:
+            if not self._lacks_thread():
+                return
+            self._thread = threading.get_ident()
+        # With gevent this thread is a greenlet, which a child inherits. It must leave the child's state alone.
+        pid = os.getpid()
+        while work := self._begin_round(pid, is_borrowed):
+            outcome = work()
+            if os.getpid() != pid:
+                return
+            if outcome.note:
+                self._kept_log.warn(outcome.note)
+            if not self._end_round(outcome):
+                self._close_if_idle()
+                return
+
+    def _begin_round(self, pid: int, is_borrowed: bool) -> Callable[[], Outcome] | None:
+        while True:
+            # Outside the lock, because gevent switches greenlets in `is_alive`.
+            is_exiting = is_borrowed or _program_has_ended()
+            if os.getpid() != pid:
+                return None
+            with self._lock:
+                self._is_exiting = is_exiting
+                wait = max(self._due, self._paused_until) - time.monotonic()
+                if wait <= 0 or (is_exiting and not self._flushes):
+                    self._due = NEVER
+                    self._rounds_begun += 1
+                    return self._take()
+                self._changed.wait(min(wait, EXIT_POLL_S))
+
+    def _end_round(self, outcome: Outcome) -> bool:
+        """Wake those who wait, and return whether this thread goes on."""
+        with self._lock:
+            self._rounds_ended += 1
+            if outcome.error:
+                self._paused_until = max(time.monotonic() + next(self._backoffs), self._transport.ready_at())
+            else:
+                self._paused_until, self._backoffs = 0, iter_backoffs()
+            may_pass = isinstance(outcome.error, RequestError) and outcome.error.retryable
+            for flush in self._flushes:
+                if flush.round <= self._rounds_ended and not (may_pass and self._paused_until <= flush.deadline):
+                    flush.outcome = outcome
+            self._flushes = [flush for flush in self._flushes if flush.outcome is None]
+            self._due = 0 if self._flushes else min(self._due, outcome.due)
+            # Daemon threads that keep calling must not keep this one, and so the process, alive. They send themselves.
+            if self._due == NEVER or self._is_exiting:
+                self._thread = None
+            self._changed.notify_all()
+            self._round_end.set_result(None)
+            self._round_end = _promise()
+            return self._thread is not None
+
+
+def _program_has_ended() -> bool:
+    """Return whether only senders keep the interpreter from exiting."""
+    main = threading.main_thread()
+    if main.is_alive():
+        return False
+    return all(it is main or it.daemon or it.name == THREAD_NAME for it in threading.enumerate())
+
+
+def _promise() -> Future[None]:
+    """Return a future that one cancelled waiter cannot cancel for the others."""
+    future: Future[None] = Future()
+    future.set_running_or_notify_cancel()
+    return future
+
+
+def _after_fork() -> None:
+    for sender in _senders:
+        sender.reset()
+
+
+_senders: weakref.WeakSet[Sender] = weakref.WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

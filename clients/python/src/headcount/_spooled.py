@@ -1,0 +1,172 @@
+"""The rounds of a client with a spool.
+
+Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid. Each attempt
+reads the files again, so what an erasure has discarded is not retried from memory.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+from collections.abc import Callable
+
+from ._delivery import Result, Row, deliver, failure
+from ._sender import KEPT_LISTED_MAX, NEVER, Outcome, Sender
+from ._spool import CLAIM_S, Kind, Spool
+from ._transport import Transport
+from ._types import Failure, HeadcountError, RequestError, SpoolError
+
+# How often refused items are tried again, unless somebody flushes.
+REFUSED_RETRY_S = 60
+
+
+class SpoolSender(Sender):
+    keeps = True
+
+    def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int, spool: Spool) -> None:
+        self._spool = spool
+        super().__init__(transport, batch_size, max_age, max_pending)
+
+    def reset(self) -> None:
+        super().reset()
+        self._spool.reset()
+        self._added = 0
+        self._refused_due = 0.0
+
+    def offer(self, row: Row) -> None:
+        self.check_open()
+        self._spool.add(row)
+        with self._lock:
+            self._added += 1
+            self._schedule(self._added)
+        # At exit the caller would do the sending, and must not wait for an outage with each item.
+        if self._thread is None and not (self._is_exiting and self._paused_until):
+            self._start()
+
+    def discard(self, tenant: str) -> None:
+        with self._spool.explained():
+            self._spool.discard(tenant)
+
+    def _needs_round(self) -> bool:
+        return True
+
+    def _take(self) -> Callable[[], Outcome]:
+        self._added = 0
+        claim_s = 0 if self._flushes or self._is_exiting else CLAIM_S
+        with_refused = bool(self._flushes) or time.monotonic() >= self._refused_due
+        return lambda: self._deliver(claim_s, with_refused)
+
+    def _deliver(self, claim_s: float, with_refused: bool) -> Outcome:
+        spool = self._spool
+        this = _Round(spool, self._post, lambda failures: self._give_up(failures, self._max_pending))
+        error: HeadcountError | None = None
+        due = 0.0
+        try:
+            with spool.explained():
+                spool.bind()
+                spool.sweep()
+                this.send_items(claim_s)
+                if with_refused:
+                    this.send_refused()
+                    self._refused_due = time.monotonic() + REFUSED_RETRY_S
+                due = self._refused_due if spool.has_refused() else NEVER
+                # Their client may die before it has delivered them.
+                if spool.sealed("items"):
+                    due = min(due, time.monotonic() + CLAIM_S)
+        except HeadcountError as stop:
+            error = stop.with_traceback(None)
+        except Exception as unforeseen:  # Callers wait for this round, whatever went wrong.
+            error = SpoolError(repr(unforeseen))
+        note = ""
+        if error:
+            note = f"items are not delivered yet, but kept in the spool {spool.folder} and retried: {error}"
+            try:
+                spool.sync()
+            except OSError as cause:
+                note += f". They may not survive a power failure: {cause}"
+        elif this.refused:
+            note = (
+                f"items of {len(this.refused)} tenant(s) are refused, but kept in the spool {spool.folder} and retried "
+                f"(deleting its files refused.* gives them up): {next(iter(this.refused.values()))}"
+            )
+        return Outcome(error, list(this.kept.values()), note, this.refused, NEVER if self._closed else due)
+
+    def _post(self, rows: list[Row]) -> Result:
+        return deliver(self._transport, rows, self._batch_size, once=True)
+
+
+class _Round:
+    """One pass over the files. It raises the first error that is no verdict on items."""
+
+    def __init__(
+        self, spool: Spool, post: Callable[[list[Row]], Result], give_up: Callable[[list[Failure]], None]
+    ) -> None:
+        self._spool = spool
+        self._post = post
+        self._give_up = give_up
+        self._pid = os.getpid()
+        self._tried: set[str] = set()
+        self.kept: dict[Row, Failure] = {}
+        self.refused: dict[str, RequestError] = {}
+
+    def send_items(self, claim_s: float) -> None:
+        # The open file comes last, so that it fills up during an outage.
+        self._send_sealed("items", claim_s)
+        self._spool.seal("items")
+        self._send_sealed("items", claim_s)
+
+    def send_refused(self) -> None:
+        # Sealing the open file at every retry would leave ever more small ones.
+        rows = self._spool.read("refused.open").rows
+        again, _, result = self._try(rows)
+        if result.error:
+            raise result.error
+        if len(again) < len(rows):
+            self._spool.seal("refused")
+        self._send_sealed("refused", 0)
+
+    def _send_sealed(self, kind: Kind, claim_s: float) -> None:
+        names = [name for name in self._spool.sealed(kind, claim_s) if name not in self._tried]
+        self._tried.update(names)
+        # Clients that work off one backlog should seldom meet at a file.
+        random.SystemRandom().shuffle(names)
+        for name in names:
+            self._send_file(kind, name)
+
+    def _send_file(self, kind: Kind, name: str) -> None:
+        content = self._spool.read(name)
+        refused, invalid, result = self._try(content.rows)
+        rest = result.unsent
+        if refused and kind == "items" and self._spool.is_current(content):
+            self._spool.set_aside(refused)
+        else:
+            rest = rest + refused
+        if not rest or len(rest) < len(content.rows):
+            self._spool.reduce(content, rest)
+        self._give_up(invalid)
+        if result.error:
+            raise result.error
+
+    def _try(self, rows: list[Row]) -> tuple[list[Row], list[Failure], Result]:
+        """Post items. Return those that are refused but may pass later, the invalid ones, and the result."""
+        forbidden = {tenant: error for tenant, error in self.refused.items() if error.status == 403}
+        result = self._post([row for row in rows if row[0] not in forbidden])
+        if os.getpid() != self._pid:
+            raise SpoolError("this round is the parent's")
+        refused, invalid = [], []
+        for row, error in result.refused + [(row, forbidden[row[0]]) for row in rows if row[0] in forbidden]:
+            if error.status == 403 or error.foreign:
+                refused.append(row)
+                self.refused[row[0]] = error
+                self._list(row, error)
+            else:
+                invalid.append(failure(row, error))
+        if result.error:
+            for row in result.unsent[:KEPT_LISTED_MAX]:
+                self._list(row, result.error)
+        return refused, invalid, result
+
+    def _list(self, row: Row, error: RequestError) -> None:
+        if len(self.kept) < KEPT_LISTED_MAX:
+            self.kept[row] = failure(row, error)

@@ -1,0 +1,129 @@
+"""The recipes of docs/spool.md, each in its real host."""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+import redis
+from harness import ROOT, WAIT_MAX_S, run, until
+
+USERS = [f"user-{n}" for n in range(6)]
+GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
+RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", (ROOT / "docs/spool.md").read_text(), re.S)
+
+
+@pytest.fixture
+def recipe(app, proxy, tmp_path, monkeypatch):
+    """Writes a recipe into the current directory, and returns the command in its first line."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", f"{app}:{tmp_path}")
+    (tmp_path / "node_modules").symlink_to(app / "node_modules")
+
+    def write(name, edit=str):
+        [(code, command)] = [(code, command) for code, its_name, command in RECIPES if its_name == name]
+        (tmp_path / name).write_text(edit(code.replace("http://localhost:3000", proxy.url)))
+        return [f"{sys.prefix}/bin/{word}" if at == 0 else word for at, word in enumerate(command.split())]
+
+    return write
+
+
+@contextlib.contextmanager
+def running(*command, **options):
+    with subprocess.Popen(command, start_new_session=True, **options) as process:
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.fixture
+def broker():
+    with tempfile.TemporaryDirectory() as directory:
+        path = f"{directory}/socket"
+        with running("redis-server", "--port", "0", "--unixsocket", path, "--save", "", "--dir", directory):
+
+            def is_ready():
+                with contextlib.suppress(redis.ConnectionError), redis.Redis(unix_socket_path=path) as connection:
+                    return connection.ping()
+
+            until(lambda: os.path.exists(path) and is_ready())
+            yield path
+
+
+def serve_and_stop(command, flags, paths):
+    """Requests the paths at once, then ends the server with SIGTERM. Returns the responses' texts and its log."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, open("log", "w+") as log:
+        fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
+        with (
+            running(*command, *(flag.format(fd) for flag in flags), pass_fds=[fd], stderr=log) as server,
+            httpx.Client(timeout=WAIT_MAX_S, trust_env=False, verify=False) as http,
+        ):
+            listener.close()
+            with ThreadPoolExecutor(len(paths)) as pool:
+                texts = list(pool.map(lambda path: http.get(url + path).raise_for_status().text, paths))
+            http.close()
+            server.terminate()
+            server.wait(WAIT_MAX_S)
+        log.seek(0)
+        return texts, log.read()
+
+
+def test_uvicorn(recipe, service):
+    serve_and_stop(recipe("web.py"), ["--fd={}"], [f"/?user={user}" for user in USERS])
+    assert service.count("acme") == len(USERS)
+
+
+def test_rq(recipe, service, broker):
+    from rq import Queue
+
+    with redis.Redis(unix_socket_path=broker) as connection:
+        for user in USERS[:3]:
+            Queue(connection=connection).enqueue("jobs.visit", user)
+    run(*recipe("jobs.py"), "--burst", "--url", f"unix://{broker}")
+    assert service.count("acme") == 3
+
+
+def test_celery(recipe, service, broker, monkeypatch):
+    from celery import Celery
+
+    monkeypatch.setenv("CELERY_BROKER_URL", f"redis+socket://{broker}")
+    with Celery() as producer:
+        for user in USERS[:5]:
+            producer.send_task("tasks.visit", [user])
+    flags = ["--concurrency=1", "--without-mingle", "--without-gossip", "--loglevel=info"]
+    with running(*recipe("tasks.py"), *flags, stderr=subprocess.PIPE, text=True) as worker:
+        until_done = (line for line in worker.stderr if "succeeded in" in line)
+        assert len(list(zip(range(5), until_done))) == 5
+        worker.terminate()
+        worker.communicate(timeout=WAIT_MAX_S)
+    assert service.count("acme") == 5
+
+
+def test_gunicorn_with_gevent(recipe, service):
+    _, log = serve_and_stop(recipe("wsgi.py"), GUNICORN, [f"/?{user}" for user in USERS])
+    assert service.count("acme") == len(USERS) and "Traceback" not in log
+
+
+def test_gunicorn_with_gevent_reads_without_a_spool(recipe, service):
+    def edit(code):
+        read = 'return [b"%d" % client.lookup("acme", environ["QUERY_STRING"]).counted]'
+        return code.replace(', spool="headcount-spool"', "").replace("return []", read)
+
+    texts, log = serve_and_stop(recipe("wsgi.py", edit), GUNICORN, [f"/?{user}" for user in USERS])
+    assert texts == ["1"] * len(USERS) and "Traceback" not in log
+
+
+def test_node(recipe, service):
+    recipe("counting.mjs")
+    crash = 'import { client } from "./counting.mjs"; await client.add("acme", 1); setImmediate(() => null.crash);'
+    done = subprocess.run(["node", "--input-type=module", "-e", crash], capture_output=True, timeout=WAIT_MAX_S)
+    assert (done.returncode, service.count("acme")) == (1, 1) and b"TypeError" in done.stderr

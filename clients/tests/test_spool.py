@@ -1,0 +1,265 @@
+"""The spool of the clients for Python and TypeScript, and that each reads what the other writes."""
+
+import json
+import random
+import resource
+import threading
+import zlib
+from types import SimpleNamespace
+
+import pytest
+from harness import WAIT_MAX_S, answer, problem, until
+
+# 2025-05-01T23:00:00Z.
+TIME = 1746140400
+OTHER = {"python": "typescript", "asyncio": "typescript", "typescript": "python"}
+
+
+@pytest.fixture
+def spool(tmp_path):
+    return tmp_path / "spool"
+
+
+@pytest.fixture(params=["python", "typescript"])
+def language(request):
+    return request.param
+
+
+@pytest.fixture
+def start(launch, language, proxy, spool):
+    def start(name=language, **options):
+        client = launch(name)
+        assert client.open(proxy, spool=str(spool), **options) is None
+        return client
+
+    return start
+
+
+def names(spool):
+    return sorted(path.name for path in spool.iterdir())
+
+
+def content(spool):
+    return b"".join(path.read_bytes() for path in spool.iterdir())
+
+
+def test_the_other_language_delivers_after_kill_9(start, language, spool, service):
+    odd = 'a\n"\\é😀\x7f'
+    client = start()
+    for item in (["a", "1"], ["é😀", '"\\', TIME], ["a", odd], ["a", "\ud800"]):
+        assert client("add", *item) is None
+    client.kill()
+    assert [oct(path.stat().st_mode)[-3:] for path in (spool, *spool.iterdir())] == ["700", "600", "600"]
+    heir = start(OTHER[language])
+    assert heir("flush") == {"undelivered": [[odd, False], ["\ud800", False]]}
+    assert names(spool) == ["spool.json"] and service.count("a") == 1
+    days = heir("usage", "é😀", "2025-05-01", "2025-05-03", "day", "UTC")["buckets"]
+    assert [day["count"] for day in days] == [1, 0]
+
+
+def test_torn_and_damaged_records_spoil_no_others(start, spool, proxy):
+    seeded = random.Random(67)
+    client, whole = start(), set()
+    for n in range(150):
+        id = f"{n}-" + "".join(seeded.choices('ab"\\ é😀', k=seeded.randrange(40))) + "!"
+        item = json.dumps({"tenant": "a", "id": id}).encode()
+        record = bytearray(b"\n%08x %b\n" % (zlib.crc32(item), item))
+        if n % 3 == 0:
+            del record[seeded.randrange(len(record) - 1) :]
+        elif n % 3 == 1:
+            record[seeded.randrange(1, len(record) - 1)] ^= 1 << seeded.randrange(8)
+        else:
+            whole.add(id)
+        with open(spool / "items.open", "ab") as file:
+            file.write(record)
+        client("add", "a", f"after {id}")
+        whole.add(f"after {id}")
+    assert client("flush") is None
+    assert {json.loads(line)["id"] for seen in proxy.seen for line in seen.body.splitlines()} == whole
+
+
+@pytest.mark.parametrize("language", OTHER)
+def test_an_outage_keeps_items_and_blocks_no_add(start, spool, proxy, service):
+    service.kill()
+    client = start(retry_for=0, max_pending=2, max_age=0)
+    assert client("fill", "a", 9) is None
+    assert "kept" in client("count", "b")
+    service.start()
+    until(lambda: names(spool) == ["spool.json"])
+    assert service.count("a") == 9
+    service.kill()
+    client("add", "a", "late")
+    assert client("close") == {"kept": ["late"]}
+    client.stdin.close()
+    assert client.wait(WAIT_MAX_S) == 0 and b"late" in content(spool)
+
+
+def test_the_exit_delivers_or_keeps(start, spool, proxy, service):
+    for faults, count in (([answer(503)], 0), ([], 2)):
+        proxy.faults = faults
+        client = start()
+        client("add", "a", str(count))
+        client.stdin.close()
+        assert client.wait(WAIT_MAX_S) == 0 and service.count("a") == count
+
+
+def test_flush_waits_through_a_short_outage_and_repeats_no_delivered_batch(start, proxy):
+    proxy.faults = [lambda forward: forward(), answer(503), answer(429)]
+    client = start(batch_size=2)
+    client("fill", "a", 6)
+    assert client("count", "a") == 6
+    assert sum(len(seen.body.splitlines()) for seen in proxy.seen if seen.response.status_code == 200) == 6
+
+
+def test_an_item_that_is_added_during_a_delivery_stays(start, language, proxy, service):
+    release = threading.Event()
+    proxy.faults = [lambda forward: release.wait(WAIT_MAX_S) and forward()]
+    writer, other = start(), start(OTHER[language])
+    writer("add", "a", "1")
+    other.begin("flush")
+    until(lambda: proxy.seen)
+    writer("add", "a", "2")
+    writer.kill()
+    release.set()
+    assert (other.result(), other("count", "a")) == (None, 2)
+
+
+def test_processes_share_a_spool(launch, proxy, spool, service):
+    clients = {f"t{n}": launch(name) for n, name in enumerate(["python", "typescript"] * 2)}
+    for client in clients.values():
+        client.begin("open", [proxy.url], {"spool": str(spool), "max_age": 0, "timeout": 3600, "retry_for": 3600})
+    for tenant, client in clients.items():
+        assert client.result() is None
+        client.begin("fill", tenant, 4000)
+    for client in clients.values():
+        assert client.result() is None
+        client.kill()
+    heir = launch("python")
+    heir.open(proxy, spool=str(spool))
+    assert [row["count"] for row in heir("counts", list(clients))] == [4000] * 4
+    assert not [name for name in names(spool) if name.startswith("items")]
+
+
+def test_python_spools_from_threads_and_forks(python, spool, service):
+    python(f"""
+        import os, threading
+        client = Client(url, spool={str(spool)!r}, max_age=0, batch_size=50)
+        def work(tenant):
+            for id in range(300):
+                client.add(tenant, id)
+        threads = [threading.Thread(target=work, args=[tenant]) for tenant in "ab"]
+        client.add("a", 0)
+        if os.fork() == 0:
+            work("c")
+            os._exit(0)
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        assert os.wait()[1] == 0
+        client.flush()
+        os._exit(0)
+    """)
+    assert [service.count(tenant) for tenant in "abc"] == [300] * 3
+
+
+def test_a_spool_belongs_to_its_urls_and_version(launch, language, proxy, second, spool):
+    client, other = launch(language), launch(OTHER[language])
+    spelt = SimpleNamespace(url=proxy.url.replace("//", "//ann:hunter2@") + "/")
+    assert client.open(spelt, second, spool=str(spool), key="hunter2") is None
+    client("add", "a", "1")
+    assert other.open(second, proxy, spool=str(spool)) is None
+    assert "use another folder" in other.open(proxy, spool=str(spool))["spool"]
+    assert b"hunter2" not in content(spool) and not proxy.seen
+    (spool / "spool.json").write_text('{"version": 2}')
+    before = content(spool)
+    assert "version 2" in other.open(second, proxy, spool=str(spool))["spool"]
+    assert client("flush") == {"kept": []} and content(spool) == before
+    client.kill()
+    client.wait()
+    (spool / "spool.json").unlink()
+    assert other.open(proxy, spool=str(spool)) is None
+    assert other("count", "a") == 1
+
+
+def test_refusals_of_all_items_keep_them(start, proxy):
+    client = start()
+    client("add", "a", "1")
+    client("add", "b", "2")
+    for fault in (problem(401, "key-required"), problem(404, "not-found"), answer(403), answer(422)):
+        proxy.faults = [fault] * 1000
+        assert client("flush") == {"kept": ["1", "2"]}
+    assert all(len(seen.body.splitlines()) == 2 for seen in proxy.seen)
+    proxy.faults = []
+    assert client("count", "a") == 1
+
+
+def test_a_forbidden_tenant_stays_and_blocks_no_other(start, language, spool, proxy, service):
+    client = start(key=service.require_key("--prefix", "a"))
+    for n in range(3):
+        client("add", "b", f"b{n}")
+        client("add", "a", f"a{n}")
+        assert client("count", "a") == n + 1
+    assert client("flush") == client("count", "b") == {"kept": ["b0", "b1", "b2"]}
+    assert names(spool) == ["refused.open", "spool.json"] and b"a0" not in content(spool)
+    client.kill()
+    service.data += "-without-keys"
+    service.start()
+    assert start(OTHER[language])("count", "b") == 3
+    assert names(spool) == ["spool.json"]
+
+
+@pytest.mark.parametrize("language", OTHER)
+def test_erase_and_reopen_discard_only_what_the_service_calls_erased(start, spool, proxy, service):
+    at_reopening = []
+
+    def refuse_posts(forward):
+        if proxy.seen[-1].path.endswith("/reopen"):
+            at_reopening.append(content(spool))
+        return problem(404, "not-found")(forward) if proxy.seen[-1].path == "/items" else forward()
+
+    client = start()
+    for tenant in ("a", "b", "c"):
+        client("add", tenant, f"id-{tenant}")
+    proxy.faults = [problem(401, "key-required")] * 10_000
+    assert client("erase", "a") == {"status": 401}
+    proxy.faults = [refuse_posts] * 10_000
+    assert client("reopen", "a") is False
+    assert client("flush") == {"kept": ["id-a", "id-b", "id-c"]}
+    assert client("erase", "a") is None
+    assert b"id-a" not in content(spool)
+    service.http.delete("/tenants/b")
+    assert client("reopen", "b") is True
+    assert b"id-b" not in at_reopening[-1]
+    proxy.faults = []
+    assert [row["count"] for row in client("counts", ["a", "b", "c"])] == [0, 0, 1]
+
+
+def test_the_size_limit_is_shared_and_space_comes_back(start, language, spool):
+    clients = [start(spool_max_bytes=1000), start(OTHER[language], spool_max_bytes=1000)]
+    results = [clients[n % 2]("add", "a", f"{n:02}") for n in range(40)]
+    added = results.count(None)
+    assert 20 < added < 30 and all("is full" in result["spool"] for result in results[added:])
+    assert clients[0]("count", "a") == added
+    assert clients[1]("add", "a", "more") is None
+
+
+def test_a_write_that_fails_is_an_error_and_spoils_nothing(start):
+    client = start()
+    resource.prlimit(client.pid, resource.RLIMIT_FSIZE, (50, resource.RLIM_INFINITY))
+    assert client("add", "a", "1") is None
+    assert "free space" in client("add", "a", "torn")["spool"]
+    resource.prlimit(client.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+    assert client("add", "a", "2") is None
+    assert client("count", "a") == 2
+
+
+def test_files_stay_small(start, spool, proxy):
+    proxy.faults = [answer(503)] * 10_000
+    client = start()
+    client("fill", "a" * 256, 4500)
+    client.kill()
+    client.wait()
+    assert max(path.stat().st_size for path in spool.iterdir()) < 2**20 + 1000 < len(content(spool))
+    proxy.faults = []
+    assert start()("count", "a" * 256) == 4500

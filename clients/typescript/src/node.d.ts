@@ -1,0 +1,35 @@
+// The parts of Node.js that the client uses, so that `npm pack` in a checkout needs only the compiler.
+//
+// Invariant: no exported type names them, so users need no types of Node.js either.
+
+declare module "fs" {
+  interface Stats<T> {
+    ino: T;
+    size: T;
+    mode: T;
+  }
+  function chmodSync(path: string, mode: number): void;
+  function closeSync(fd: number): void;
+  function existsSync(path: string): boolean;
+  function fstatSync(fd: number, options: { bigint: true }): Stats<bigint>;
+  function fsync(fd: number, done: (error: Error | null) => void): void;
+  function fsyncSync(fd: number): void;
+  function linkSync(from: string, to: string): void;
+  function mkdirSync(path: string, options: { recursive: true; mode: number }): void;
+  function openSync(path: string, flags: string, mode?: number): number;
+  function readFileSync(file: string | number, encoding: "latin1" | "utf8"): string;
+  function readdirSync(path: string): string[];
+  function renameSync(from: string, to: string): void;
+  function statSync(path: string): Stats<number>;
+  function statSync(path: string, options: { bigint: true; throwIfNoEntry: false }): Stats<bigint> | undefined;
+  function unlinkSync(path: string): void;
+  function writeFileSync(fd: number, data: string): void;
+  function writeSync(fd: number, data: string): number;
+}
+
+declare module "path" {
+  function resolve(path: string): string;
+}
+
+/** Other runtimes lack it, or a part of it. */
+declare const process: { platform?: string; on?(event: "beforeExit" | "exit", listener: () => void): void } | undefined;

@@ -1,0 +1,47 @@
+// The records of a spool's files, as docs/spool.md describes them. They are ASCII, so a character is a byte.
+//
+// Invariant: a record begins and ends with a line feed, so a torn one spoils no other.
+
+import { line } from "./delivery.js";
+import type { Item } from "./types.js";
+
+/** `zlib.crc32` needs Node.js 20.15. */
+const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
+  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1;
+  return crc;
+});
+
+export function encode(item: Item): string {
+  const json = line(item).replace(/[^ -~]/g, (char) => `\\u${hex(char.charCodeAt(0), 4)}`);
+  return `\n${checksum(json)} ${json}\n`;
+}
+
+/** Returns the items, and the number of records that are torn or damaged. */
+export function decode(data: string): { items: Item[]; damaged: number } {
+  const records = data.split("\n").filter(Boolean);
+  const items = records.map(toItem).filter((item) => item !== undefined);
+  return { items, damaged: records.length - items.length };
+}
+
+function toItem(record: string): Item | undefined {
+  const json = record.slice(9);
+  if (!record.startsWith(`${checksum(json)} `)) return undefined;
+  try {
+    const { tenant, id, time } = JSON.parse(json) as Record<string, unknown>;
+    const isItem = typeof tenant === "string" && typeof id === "string";
+    return isItem && (time === undefined || typeof time === "string") ? { tenant, id, time } : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function checksum(text: string): string {
+  let crc = -1;
+  for (let at = 0; at < text.length; at++) crc = (CRC_TABLE[(crc ^ text.charCodeAt(at)) & 0xff] ?? 0) ^ (crc >>> 8);
+  // Numbers beyond 31 bits take several times as long to print.
+  return hex(~crc >>> 16, 4) + hex(~crc & 0xffff, 4);
+}
+
+function hex(value: number, digits: number): string {
+  return value.toString(16).padStart(digits, "0");
+}

@@ -1,0 +1,196 @@
+// Delivers in rounds, and settles the calls that wait for them. Subclasses hold the items.
+//
+// Invariant: one round runs at a time, and waiting for a retry keeps the process alive only if a call waits too.
+
+import { DeliveryError, KeptError, RequestError, type Failure, type HeadcountError } from "./errors.js";
+import { log, Throttle } from "./log.js";
+import { backoffMs, TIMER_MAX_MS, type Transport } from "./transport.js";
+import type { ClientOptions, Item } from "./types.js";
+
+/** The most kept items that an error lists. */
+export const KEPT_LISTED_MAX = 1000;
+/** A loop of `await add()` would otherwise keep the event loop from sending. */
+const ADDS_PER_TURN_MAX = 2500;
+
+/** Whether a read depends on the items of a tenant. */
+export type Concern = (tenant: string) => boolean;
+
+/** What a round has left. */
+export interface Outcome {
+  /** What ended the round early. */
+  readonly error?: HeadcountError;
+  /** Some of the items that are kept, and a sentence on where and why. */
+  readonly kept?: readonly Failure[];
+  readonly note?: string;
+  /** The tenants whose items were refused and are kept. */
+  readonly refused?: readonly string[];
+  /** When the next round is due, if nothing is added. */
+  readonly due?: number;
+}
+
+interface Drain {
+  /** The first round that has all of its items. */
+  readonly round: number;
+  readonly deadline: number;
+  readonly resolve: (outcome: Outcome) => void;
+}
+
+export abstract class Sender {
+  /** The senders that have work. All share one pair of listeners. */
+  static #busy: Set<Sender> | undefined;
+
+  /** Whether items outlast `retryForMs`. */
+  abstract readonly keeps: boolean;
+  readonly batchSize: number;
+  protected readonly transport: Transport;
+  protected readonly maxPending: number;
+  protected readonly failures: Failure[] = [];
+  protected isClosed = false;
+  /** Whether the event loop has run empty since the last `add`. */
+  protected isExiting = false;
+  readonly #maxAgeMs: number;
+  readonly #keptLog = new Throttle();
+  /** The next round begins when it is due, but not before the pause after an error is over. */
+  #due = Infinity;
+  #pausedUntil = 0;
+  #errorsInARow = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #isRunning = false;
+  #roundsBegun = 0;
+  #drains: Drain[] = [];
+  #flushes = 0;
+  #lastReport: DeliveryError | undefined;
+
+  constructor(transport: Transport, { batchSize = 5000, maxAgeMs = 100, maxPending = 100_000 }: ClientOptions) {
+    if (!([batchSize, maxPending].every((size) => Number.isInteger(size) && size > 0) && maxAgeMs >= 0)) {
+      throw new RangeError("batchSize and maxPending must be positive integers, maxAgeMs at least 0");
+    }
+    this.transport = transport;
+    this.batchSize = batchSize;
+    this.#maxAgeMs = Math.min(maxAgeMs, TIMER_MAX_MS);
+    this.maxPending = maxPending;
+  }
+
+  /** Takes an item at once, so that a flush includes calls that were not awaited. Returns what the caller must await. */
+  abstract add(item: Item): Promise<unknown> | undefined;
+  /** Forgets the kept items of a tenant that is erased. */
+  abstract discard(tenant: string): Promise<void> | undefined;
+  /** Whether a flush needs more than the round that is running. */
+  protected abstract needsRound(): boolean;
+  /** Takes the items before its first `await`. It never rejects. */
+  protected abstract round(isAwaited: boolean): Promise<Outcome>;
+  /** The number of items that an exit now would lose. */
+  protected abstract atRisk(): number;
+
+  /** Waits until everything added so far has been tried, and leaves the failures to a flush. */
+  drain(): Promise<Outcome> {
+    const needsRound = this.needsRound();
+    if (!needsRound && !this.#isRunning) return Promise.resolve({});
+    return new Promise((resolve) => {
+      const deadline = performance.now() + this.transport.retryForMs;
+      this.#drains.push({ round: this.#roundsBegun + Number(needsRound), deadline, resolve });
+      if (needsRound) this.#plan(0);
+    });
+  }
+
+  async flush(concerns: Concern = () => true): Promise<void> {
+    const known = this.#lastReport;
+    this.#flushes++;
+    const { error, kept = [], note = "", refused = [] } = await this.drain();
+    this.#flushes--;
+    if (this.failures.length > 0) this.report();
+    // Also if a concurrent call has collected the failures: they may be this caller's.
+    const givenUp = this.#lastReport === known ? undefined : this.#lastReport;
+    if (error || refused.some(concerns)) {
+      const message = givenUp ? `${note}. Given up: ${givenUp.message}` : note;
+      throw new KeptError([...(givenUp?.failures ?? []), ...kept], message);
+    }
+    if (givenUp) throw givenUp;
+  }
+
+  close(): Promise<void> {
+    this.isClosed = true;
+    return this.flush();
+  }
+
+  /** Makes a round due for this many items. Returns what their caller must await. */
+  protected schedule(waiting: number): Promise<unknown> | undefined {
+    this.isExiting = false;
+    if (waiting === Math.min(this.batchSize, this.maxPending)) this.#plan(0);
+    else if (waiting === 1) this.#plan(performance.now() + this.#maxAgeMs);
+    return waiting % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
+  }
+
+  /** Hands items to the next flush. */
+  protected giveUp(failures: readonly Failure[], listedMax = Infinity): void {
+    const isListed = this.failures.length < listedMax;
+    if (isListed) for (const failure of failures) this.failures.push(failure);
+    // There may never be another flush to throw them.
+    if (failures.length > 0 && (this.#flushes === 0 || !isListed)) log("error", new DeliveryError(failures).message);
+  }
+
+  protected report(): DeliveryError {
+    return (this.#lastReport = new DeliveryError(this.failures.splice(0)));
+  }
+
+  #plan(due: number): void {
+    this.#due = Math.min(this.#due, due);
+    if (this.#isRunning) return;
+    clearTimeout(this.#timer);
+    if (this.#due === Infinity) {
+      Sender.#busy?.delete(this);
+      return;
+    }
+    Sender.#watchExit().add(this);
+    const wait = Math.max(this.#due, this.#pausedUntil) - performance.now();
+    if (wait <= 0) {
+      void this.#run();
+      return;
+    }
+    // Timers can fire early, so this one only looks again.
+    this.#timer = setTimeout(this.#plan.bind(this, Infinity), Math.min(wait, TIMER_MAX_MS));
+    if (this.keeps && this.#drains.length === 0) (this.#timer as { unref?: () => void }).unref?.();
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    // Calls that are not awaited share a round, and `add` returns first.
+    await Promise.resolve();
+    this.#due = Infinity;
+    const round = ++this.#roundsBegun;
+    const outcome = await this.round(this.#drains.length > 0);
+    const { error, note, due = Infinity } = outcome;
+    if (note) this.#keptLog.warn(note);
+    this.#pausedUntil = error ? Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt()) : 0;
+    this.#errorsInARow = error ? this.#errorsInARow + 1 : 0;
+    const mayPass = error instanceof RequestError && error.retryable;
+    this.#drains = this.#drains.filter((drain) => {
+      const goesOn = drain.round > round || (mayPass && this.#pausedUntil <= drain.deadline);
+      if (!goesOn) drain.resolve(outcome);
+      return goesOn;
+    });
+    this.#isRunning = false;
+    this.#plan(this.#drains.length > 0 ? 0 : due);
+  }
+
+  static #watchExit(): Set<Sender> {
+    if (Sender.#busy) return Sender.#busy;
+    const busy = (Sender.#busy = new Set<Sender>());
+    if (typeof process === "undefined") return busy;
+    process.on?.("beforeExit", () => {
+      for (const sender of busy) {
+        // One last round. The event comes again after it.
+        if (sender.isExiting) continue;
+        sender.isExiting = true;
+        sender.#pausedUntil = 0;
+        sender.#plan(0);
+      }
+    });
+    process.on?.("exit", () => {
+      const lost = [...busy].reduce((sum, sender) => sum + sender.atRisk(), 0);
+      const remedy = "await close() first, or use a spool";
+      if (lost > 0) log("error", `${String(lost)} item(s) not delivered, because the process exits; ${remedy}`);
+    });
+    return busy;
+  }
+}

@@ -1,0 +1,372 @@
+// A spool's folder, which processes share without locks. docs/spool.md describes it.
+//
+// All append to one open file. Whoever delivers renames it first, which seals it, and reads it afterwards. An append
+// counts only if the file still has its name after the write, and is repeated otherwise.
+//
+// Invariant: so the reader of a sealed file sees every record that counts, and may delete the file once those are
+// settled. Nothing depends on whether another process is alive.
+
+// Without `node:`, so that `browser` in package.json can take them out of bundles for other runtimes.
+import * as fs from "fs";
+import * as paths from "path";
+
+import { HeadcountError, SpoolError } from "./errors.js";
+import { log } from "./log.js";
+import { decode, encode } from "./records.js";
+import type { Item } from "./types.js";
+
+const VERSION = 1;
+const MANIFEST = "spool.json";
+/** The size at which a file is sealed. A delivery holds one file in memory. */
+const FILE_BYTES_MAX = 1024 * 1024;
+/** How often a step is repeated because another process came between. */
+const RACES_MAX = 100;
+/** How long a file is left to the client that named it, unless somebody flushes. */
+export const CLAIM_MS = 5000;
+/** The age at which a temporary file is taken for that of a dead process. */
+const TEMPORARY_AGE_MAX_MS = 60_000;
+/** The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom. */
+const FILE_NAME = /^(items|refused|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
+const STICKY = 0o1000;
+
+export type Kind = "items" | "refused" | "temporary";
+
+export interface Content {
+  readonly name: string;
+  readonly items: Item[];
+  readonly damaged: number;
+  readonly inode: bigint;
+  readonly size: number;
+}
+
+class OpenFile {
+  readonly fd: number;
+  readonly inode: bigint;
+  size: number;
+  /** What the other files of the spool hold. That grows only when this one is sealed. */
+  otherBytes = 0;
+
+  constructor(readonly path: string) {
+    this.fd = fs.openSync(path, "a", 0o600);
+    const { ino, size } = fs.fstatSync(this.fd, { bigint: true });
+    this.inode = ino;
+    this.size = Number(size);
+  }
+
+  /** Returns whether they count. After a short write, the next attempt throws its cause. */
+  append(records: string): boolean {
+    const isWhole = fs.writeSync(this.fd, records) === records.length;
+    const status = stat(this.path);
+    this.size = Number(status?.size ?? 0);
+    return isWhole && status?.ino === this.inode;
+  }
+}
+
+export class Spool {
+  readonly folder: string;
+  readonly #urls: string[];
+  readonly #bytesMax: number;
+  readonly #owner = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER).toString(16);
+  #serial = 0;
+  #file: OpenFile | undefined;
+  #synced = new Set<string>();
+
+  constructor(folder: string, urls: readonly string[], bytesMax: number) {
+    if (!folder) throw new TypeError("spool must name a folder");
+    if (!(bytesMax >= 1)) throw new RangeError("spoolMaxBytes must be positive");
+    if (typeof process === "undefined" || process.platform === "win32") {
+      throw new SpoolError("a spool needs Node.js on a POSIX system; use keepTrying instead");
+    }
+    this.folder = paths.resolve(folder);
+    this.#urls = [...new Set(urls)].sort();
+    this.#bytesMax = bytesMax;
+    try {
+      this.bind();
+    } catch (error) {
+      throw this.explain(error);
+    }
+  }
+
+  /** Creates the spool if it is missing. Throws unless it has this version and these URLs. */
+  bind(): void {
+    const path = this.#path(MANIFEST);
+    if (!fs.existsSync(path)) this.#create();
+    const { version, urls } = parseManifest(fs.readFileSync(path, "utf8"));
+    if (version !== undefined && version !== VERSION) {
+      throw new SpoolError(
+        `the spool ${this.folder} has version ${JSON.stringify(version)}, and this client knows only ` +
+          `${String(VERSION)}; upgrade the client, or use another folder`,
+      );
+    }
+    if (version === undefined || !Array.isArray(urls)) {
+      throw new SpoolError(`${path} is damaged; if the spool is for these URLs, delete that file`);
+    }
+    const [theirs, ours] = [urls.map(String).sort().join(", "), this.#urls.join(", ")];
+    if (theirs !== ours) {
+      throw new SpoolError(
+        `the spool ${this.folder} belongs to ${theirs}, not to ${ours}; ` +
+          `use another folder or, if the same service has moved, stop the old clients and delete ${path}`,
+      );
+    }
+  }
+
+  add(item: Item): void {
+    const record = encode(item);
+    try {
+      for (let attempts = 0; attempts < RACES_MAX; attempts++) {
+        let file = this.#file;
+        if (!file || file.size >= FILE_BYTES_MAX || this.#exceeds(file, record)) file = this.#open(record);
+        if (file.append(record)) return;
+        this.release();
+      }
+    } catch (error) {
+      this.release();
+      throw this.explain(error);
+    }
+    throw this.#contended();
+  }
+
+  /** Appends refused items to a file of their own, durably. */
+  async setAside(items: readonly Item[]): Promise<void> {
+    const records = items.map(encode).join("");
+    for (let attempts = 0; attempts < RACES_MAX; attempts++) {
+      const file = new OpenFile(this.#path("refused.open"));
+      try {
+        if (!file.append(records)) continue;
+        await fsync(file.fd);
+      } finally {
+        fs.closeSync(file.fd);
+      }
+      await sync(this.folder);
+      if (file.size >= FILE_BYTES_MAX) this.seal("refused");
+      return;
+    }
+    throw this.#contended();
+  }
+
+  seal(kind: Kind): void {
+    attempt(["ENOENT"], fs.renameSync, this.#path(`${kind}.open`), this.#path(this.#newName(kind)));
+    this.release();
+  }
+
+  /** Closes the open file, whose descriptor would keep its disk space after it is deleted. */
+  release(): void {
+    const file = this.#file;
+    this.#file = undefined;
+    if (file) fs.closeSync(file.fd);
+  }
+
+  /** Lists the sealed files, without those that other clients have named in the last `claimMs`. */
+  sealed(kind: Kind, claimMs = 0): string[] {
+    return this.#names()
+      .filter(([, its, at, owner]) => its === kind && at && (owner === this.#owner || age(at) >= claimMs))
+      .map(([name]) => name);
+  }
+
+  hasRefused(): boolean {
+    return this.#names().some(([, kind]) => kind === "refused");
+  }
+
+  /** A file that another client has deleted reads as empty. */
+  read(name: string): Content {
+    const fd = attempt(["ENOENT"], fs.openSync, this.#path(name), "r");
+    if (fd === undefined) return { name, items: [], damaged: 0, inode: 0n, size: 0 };
+    try {
+      const data = fs.readFileSync(fd, "latin1");
+      return { name, ...decode(data), inode: fs.fstatSync(fd, { bigint: true }).ino, size: data.length };
+    } finally {
+      fs.closeSync(fd);
+    }
+  }
+
+  /** Whether nobody has taken items out of the file since it was read. They must not come back. */
+  isCurrent({ name, inode, size }: Content): boolean {
+    const status = stat(this.#path(name));
+    return status?.ino === inode && status.size >= size;
+  }
+
+  /** Leaves only these items in a sealed file. Returns false if another client came between. */
+  async reduce(content: Content, items: readonly Item[]): Promise<boolean> {
+    const path = this.#path(content.name);
+    if (items.length > 0) {
+      const temporary = this.#path(this.#newName("temporary"));
+      const fd = fs.openSync(temporary, "wx", 0o600);
+      try {
+        fs.writeFileSync(fd, items.map(encode).join(""));
+        await fsync(fd);
+        if (!this.isCurrent(content) || !attempt(["ENOENT"], rename, temporary, path)) return false;
+      } finally {
+        fs.closeSync(fd);
+        remove(temporary);
+      }
+    } else {
+      remove(path);
+    }
+    if (content.damaged > 0) log("warn", `skipped ${String(content.damaged)} torn or damaged record(s) in ${path}`);
+    return true;
+  }
+
+  /** Removes a tenant's items from all files, durably. */
+  async discard(tenant: string): Promise<void> {
+    this.bind();
+    for (const kind of ["items", "refused"] as const) {
+      this.seal(kind);
+      for (const name of this.sealed(kind)) await this.#discardFrom(name, tenant);
+    }
+    this.sweep(0);
+    await sync(this.folder);
+  }
+
+  /** Deletes temporary files. Their items are still in the files that they were to replace. */
+  sweep(ageMs = TEMPORARY_AGE_MAX_MS): void {
+    for (const [name, kind, at = "0"] of this.#names()) {
+      if (kind === "temporary" && age(at) >= ageMs) remove(this.#path(name));
+    }
+  }
+
+  /** Makes what is in the spool now survive a power failure. */
+  async sync(): Promise<void> {
+    const files = new Map(this.#statuses().map(({ name, ino, size }) => [[name, ino, size].join(), name]));
+    const changed = [...files].filter(([state]) => !this.#synced.has(state));
+    for (const [, name] of changed) await sync(this.#path(name));
+    if (changed.length > 0) await sync(this.folder);
+    this.#synced = new Set(files.keys());
+  }
+
+  explain(cause: unknown): HeadcountError {
+    if (cause instanceof HeadcountError) return cause;
+    const message = `cannot use the spool ${this.folder}: ${String(cause)}; check its owner and the free space`;
+    return new SpoolError(message, { cause });
+  }
+
+  #contended(): SpoolError {
+    return new SpoolError(`the files in ${this.folder} keep changing; a spool needs a local file system`);
+  }
+
+  #create(): void {
+    fs.mkdirSync(this.folder, { recursive: true, mode: 0o700 });
+    // A folder that serves others too keeps its mode, as does a volume of another owner. The files are private.
+    if (fs.readdirSync(this.folder).length === 0 && !(fs.statSync(this.folder).mode & STICKY)) {
+      attempt(["EPERM"], fs.chmodSync, this.folder, 0o700);
+    }
+    const temporary = this.#path(this.#newName("temporary"));
+    const fd = fs.openSync(temporary, "wx", 0o600);
+    try {
+      fs.writeFileSync(fd, `${JSON.stringify({ version: VERSION, urls: this.#urls })}\n`);
+      fs.fsyncSync(fd);
+      // Unlike a rename, a link lets the first of several creators win.
+      attempt(["EEXIST", "ENOENT"], fs.linkSync, temporary, this.#path(MANIFEST));
+    } finally {
+      fs.closeSync(fd);
+      remove(temporary);
+    }
+  }
+
+  #open(record: string): OpenFile {
+    this.release();
+    this.bind();
+    const path = this.#path("items.open");
+    if ((stat(path)?.size ?? 0) >= FILE_BYTES_MAX) this.seal("items");
+    const file = (this.#file = new OpenFile(path));
+    for (const { ino, size } of this.#statuses()) if (ino !== file.inode) file.otherBytes += Number(size);
+    if (this.#exceeds(file, record)) {
+      throw new SpoolError(
+        `the spool ${this.folder} is full at ${String(this.#bytesMax)} bytes, so the item was not added; ` +
+          "flush() tells why its items are not delivered, and spoolMaxBytes sets the limit",
+      );
+    }
+    return file;
+  }
+
+  #exceeds(file: OpenFile, record: string): boolean {
+    return file.otherBytes + file.size + record.length > this.#bytesMax;
+  }
+
+  async #discardFrom(name: string, tenant: string): Promise<void> {
+    for (let attempts = 0; attempts < RACES_MAX; attempts++) {
+      const content = this.read(name);
+      const items = content.items.filter((item) => item.tenant !== tenant);
+      // A damaged record may be the tenant's.
+      if (items.length === content.items.length && content.damaged === 0) return;
+      if (await this.reduce(content, items)) return;
+    }
+    throw this.#contended();
+  }
+
+  #names(): RegExpExecArray[] {
+    return fs
+      .readdirSync(this.folder)
+      .map((name) => FILE_NAME.exec(name))
+      .filter((match) => match !== null);
+  }
+
+  #statuses(): { name: string; ino: bigint; size: bigint }[] {
+    return this.#names().flatMap(([name]) => {
+      const status = stat(this.#path(name));
+      return status ? [{ name, ino: status.ino, size: status.size }] : [];
+    });
+  }
+
+  #newName(kind: Kind): string {
+    return `${kind}.${String(Date.now())}-${this.#owner}-${String(this.#serial++)}`;
+  }
+
+  #path(name: string): string {
+    return `${this.folder}/${name}`;
+  }
+}
+
+function parseManifest(text: string): { version?: unknown; urls?: unknown } {
+  try {
+    return { ...(JSON.parse(text) as object) };
+  } catch {
+    return {};
+  }
+}
+
+function age(unixMs: string): number {
+  return Math.abs(Date.now() - Number(unixMs));
+}
+
+/** Returns undefined if the call fails with one of the expected codes. */
+function attempt<A extends unknown[], T>(expected: string[], call: (...args: A) => T, ...args: A): T | undefined {
+  try {
+    return call(...args);
+  } catch (error) {
+    if (expected.includes((error as { code: string }).code)) return undefined;
+    throw error;
+  }
+}
+
+/** The numbers of inodes can exceed 53 bits. */
+function stat(path: string): { ino: bigint; size: bigint } | undefined {
+  return fs.statSync(path, { bigint: true, throwIfNoEntry: false });
+}
+
+function rename(from: string, to: string): true {
+  fs.renameSync(from, to);
+  return true;
+}
+
+function remove(path: string): void {
+  attempt(["ENOENT"], fs.unlinkSync, path);
+}
+
+function fsync(fd: number): Promise<void> {
+  return new Promise((resolve, reject) => {
+    fs.fsync(fd, (error) => {
+      if (error) reject(error);
+      else resolve();
+    });
+  });
+}
+
+async function sync(path: string): Promise<void> {
+  const fd = attempt(["ENOENT"], fs.openSync, path, "r");
+  if (fd === undefined) return;
+  try {
+    await fsync(fd);
+  } finally {
+    fs.closeSync(fd);
+  }
+}

@@ -1,0 +1,173 @@
+// The rounds of a client with a spool.
+//
+// Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid. Each attempt
+// reads the files again, so what an erasure has discarded is not retried from memory.
+
+import { deliver, type Result } from "./delivery.js";
+import type { Failure, RequestError } from "./errors.js";
+import { KEPT_LISTED_MAX, Sender, type Outcome } from "./sender.js";
+import { CLAIM_MS, Spool, type Kind } from "./spool.js";
+import type { Transport } from "./transport.js";
+import type { ClientOptions, Item } from "./types.js";
+
+/** How often refused items are tried again, unless somebody flushes. */
+const REFUSED_RETRY_MS = 60_000;
+
+export class SpoolSender extends Sender {
+  readonly keeps = true;
+  readonly #spool: Spool;
+  #added = 0;
+  #refusedDue = 0;
+
+  constructor(transport: Transport, folder: string, options: ClientOptions) {
+    super(transport, options);
+    const urls = transport.coordinators.map(({ url }) => url);
+    this.#spool = new Spool(folder, urls, options.spoolMaxBytes ?? 2 ** 30);
+  }
+
+  add(item: Item): Promise<unknown> | undefined {
+    this.#spool.add(item);
+    return this.schedule(++this.#added);
+  }
+
+  async discard(tenant: string): Promise<void> {
+    try {
+      await this.#spool.discard(tenant);
+    } catch (error) {
+      throw this.#spool.explain(error);
+    }
+  }
+
+  protected needsRound(): boolean {
+    return true;
+  }
+
+  protected atRisk(): number {
+    return 0;
+  }
+
+  protected async round(isAwaited: boolean): Promise<Outcome> {
+    this.#added = 0;
+    const spool = this.#spool;
+    const round = new Round(
+      spool,
+      (items) => deliver(this.transport, items, this.batchSize, { once: true }),
+      (failures) => {
+        this.giveUp(failures, this.maxPending);
+      },
+    );
+    let left: Outcome;
+    try {
+      const due = await this.#send(round, isAwaited);
+      const [first] = round.refused.values();
+      const note =
+        first &&
+        `items of ${String(round.refused.size)} tenant(s) are refused, but kept in the spool ${spool.folder} and ` +
+          `retried (deleting its files refused.* gives them up): ${first.message}`;
+      left = { note, due };
+    } catch (cause) {
+      const error = spool.explain(cause);
+      let note = `items are not delivered yet, but kept in the spool ${spool.folder} and retried: ${error.message}`;
+      await spool.sync().catch((why: unknown) => (note += `. They may not survive a power failure: ${String(why)}`));
+      left = { error, note, due: 0 };
+    }
+    const due = this.isClosed || this.isExiting ? Infinity : left.due;
+    return { ...left, due, kept: [...round.kept.values()], refused: [...round.refused.keys()] };
+  }
+
+  /** Returns when the next round is due. */
+  async #send(round: Round, isAwaited: boolean): Promise<number> {
+    const spool = this.#spool;
+    spool.release();
+    spool.bind();
+    spool.sweep();
+    await round.sendItems(isAwaited || this.isExiting ? 0 : CLAIM_MS);
+    if (isAwaited || performance.now() >= this.#refusedDue) {
+      await round.sendRefused();
+      this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
+    }
+    // The client that has sealed a file may die before it has delivered it.
+    const due = spool.sealed("items").length > 0 ? performance.now() + CLAIM_MS : Infinity;
+    return spool.hasRefused() ? Math.min(due, this.#refusedDue) : due;
+  }
+}
+
+/** One pass over the files. It throws the first error that is no verdict on items. */
+class Round {
+  /** By the item's JSON, because a refused item is met twice: before and after it is set aside. */
+  readonly kept = new Map<string, Failure>();
+  readonly refused = new Map<string, RequestError>();
+  readonly #tried = new Set<string>();
+
+  constructor(
+    private readonly spool: Spool,
+    private readonly post: (items: Item[]) => Promise<Result>,
+    private readonly giveUp: (failures: Failure[]) => void,
+  ) {}
+
+  async sendItems(claimMs: number): Promise<void> {
+    // The open file comes last, so that it fills up during an outage.
+    await this.#sendSealed("items", claimMs);
+    this.spool.seal("items");
+    await this.#sendSealed("items", claimMs);
+  }
+
+  async sendRefused(): Promise<void> {
+    // Sealing the open file at every retry would leave ever more small ones.
+    const { items } = this.spool.read("refused.open");
+    const { refused, error } = await this.#try(items);
+    if (error) throw error;
+    if (refused.length < items.length) this.spool.seal("refused");
+    await this.#sendSealed("refused", 0);
+  }
+
+  async #sendSealed(kind: Kind, claimMs: number): Promise<void> {
+    const names = this.spool.sealed(kind, claimMs).filter((name) => !this.#tried.has(name));
+    // At random, because clients that work off one backlog should seldom meet at a file.
+    const shuffled = names.map((name) => ({ name, rank: Math.random() })).sort((a, b) => a.rank - b.rank);
+    for (const { name } of shuffled) {
+      this.#tried.add(name);
+      await this.#sendFile(kind, name);
+    }
+  }
+
+  async #sendFile(kind: Kind, name: string): Promise<void> {
+    const content = this.spool.read(name);
+    const { refused, invalid, unsent, error } = await this.#try(content.items);
+    const setsAside = refused.length > 0 && kind === "items" && this.spool.isCurrent(content);
+    if (setsAside) await this.spool.setAside(refused);
+    const rest = setsAside ? unsent : unsent.concat(refused);
+    if (rest.length === 0 || rest.length < content.items.length) await this.spool.reduce(content, rest);
+    this.giveUp(invalid);
+    if (error) throw error;
+  }
+
+  /** Posts items. Those that are `refused` may pass later, unlike the `invalid` ones. */
+  async #try(items: Item[]): Promise<{ refused: Item[]; invalid: Failure[] } & Omit<Result, "refused">> {
+    const known: Failure[] = [];
+    const others: Item[] = [];
+    for (const item of items) {
+      const error = this.refused.get(item.tenant);
+      if (error?.status === 403) known.push({ item, error });
+      else others.push(item);
+    }
+    const { refused: failures, unsent, error } = await this.post(others);
+    const refused: Item[] = [];
+    const invalid: Failure[] = [];
+    for (const failure of failures.concat(known)) {
+      if (failure.error.status === 403 || failure.error.foreign) {
+        refused.push(failure.item);
+        this.refused.set(failure.item.tenant, failure.error);
+        this.#list(failure);
+      } else {
+        invalid.push(failure);
+      }
+    }
+    if (error) for (const item of unsent.slice(0, KEPT_LISTED_MAX)) this.#list({ item, error });
+    return { refused, invalid, unsent, error };
+  }
+
+  #list(failure: Failure): void {
+    if (this.kept.size < KEPT_LISTED_MAX) this.kept.set(JSON.stringify(failure.item), failure);
+  }
+}
