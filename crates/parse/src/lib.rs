@@ -36,6 +36,7 @@ use crate::plain::Taken;
 use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
 pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
+pub use crate::cloud_event::one::{CloudEvent, parse_cloud_event};
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;

@@ -5,6 +5,7 @@
 //! mode they arrive. That is why a `source` must not have a space, as no URI has.
 
 pub(crate) mod binary;
+pub(crate) mod one;
 #[cfg(test)]
 mod tests;
 

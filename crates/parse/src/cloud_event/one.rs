@@ -1,0 +1,57 @@
+//! One CloudEvent for a caller that needs its id as text, such as the reader of files.
+//!
+//! Invariant: it is valid exactly if the route takes it, and has the route's id, tenant and time.
+
+use std::marker::PhantomData;
+
+use serde::de::DeserializeSeed;
+
+use super::{CloudEventShape, Name};
+use crate::collector::Shape;
+use crate::faults::{Faults, Place};
+use crate::json::{ItemSeed, RawItem};
+use crate::{Invalid, ParseError, unpaired_line};
+use headcount_calendar::{Numbers, parse_instant};
+
+/// What counts of a CloudEvent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CloudEvent {
+    /// Its `subject`.
+    pub tenant: String,
+    /// Its `source`, a space, and its `id`.
+    pub id: String,
+    /// Its `time` in Unix seconds, if it has one.
+    pub time: Option<i64>,
+}
+
+/// Parses one CloudEvent in its JSON format, when the clock shows `now` Unix seconds.
+///
+/// # Errors
+/// What is wrong with it, in the words of the route.
+pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
+    let mut parser = serde_json::Deserializer::from_str(json);
+    let read = ItemSeed::<CloudEventShape, false>(PhantomData).deserialize(&mut parser);
+    let read = read.and_then(|item| parser.end().map(|()| item));
+    let event = match read.or_else(|error| unpaired_line::<CloudEventShape>(json).ok_or(error)) {
+        Ok(RawItem::Object(event)) => event,
+        Ok(RawItem::Other(found)) => {
+            return Err(format!(
+                "must be {}, not {found}",
+                CloudEventShape::EXPECTED
+            ));
+        }
+        Err(error) => return Err(format!("is not JSON: {error}")),
+    };
+    let mut shape = CloudEventShape::new(now);
+    let mut faults = Faults::new(Invalid::RefusesAll.into());
+    shape.take(&event, Place::alone(0), &mut faults);
+    if let Err(ParseError::Invalid(errors)) = faults.finish() {
+        return Err(Vec::from_iter(errors.into_iter().map(|it| it.detail)).join("; "));
+    }
+    let time = event.text(Name::Time).ok();
+    Ok(CloudEvent {
+        tenant: event.text(Name::Subject).unwrap_or_default().to_owned(),
+        id: shape.id,
+        time: time.and_then(|text| parse_instant(text, Numbers::Plain).ok()),
+    })
+}
