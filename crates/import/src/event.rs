@@ -9,7 +9,7 @@ use headcount_model::NameError;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::{ROW_BYTES_MAX, TimeFault, Warning};
+use crate::{ROW_BYTES_MAX, Survey, TimeFault, Warning};
 
 /// Maximum number of characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -17,6 +17,10 @@ const SHOWN_CHARS_MAX: usize = 60;
 /// One thing that was read. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
 pub enum Event<'a> {
+    /// The following events are of this member of an archive. Its name begins with the archive's.
+    Member(&'a str),
+    /// The input is being checked, which yields no rows: a chance to stop.
+    Checking,
     /// What kind of file it is; before its first row.
     Detected(&'a Detected),
     /// A valid item.
@@ -27,7 +31,7 @@ pub enum Event<'a> {
         id: &'a str,
         /// Its tenant.
         tenant: &'a str,
-        /// Its time in Unix seconds, if [`crate::Options::time`] is set.
+        /// Its time in Unix seconds, if [`crate::Options::time`] is set or it is a CloudEvent.
         time: Option<i64>,
     },
     /// A row without a value, which [`crate::Options::nulls`] leaves out.
@@ -64,7 +68,7 @@ pub enum Event<'a> {
 pub struct Detected {
     /// The name of a [`crate::Format`].
     pub format: &'static str,
-    /// `gzip` or `zstd`.
+    /// `gzip`, `zstd` or `zip`.
     pub compression: Option<&'static str>,
     /// The encoding of text.
     pub encoding: Option<&'static str>,
@@ -136,6 +140,9 @@ pub enum Problem {
     /// The row is not a JSON object.
     #[error("{0}")]
     Json(String),
+    /// The row is a CloudEvent that the service would refuse, for this reason.
+    #[error("as a CloudEvent: {0}")]
+    CloudEvent(String),
     /// The bytes are not text in this encoding.
     #[error("it is not {0}; name the file's encoding, such as --encoding windows-1252")]
     Encoding(&'static str),
@@ -163,6 +170,7 @@ impl Problem {
         match self {
             Self::Width(..) => "wrong number of fields".to_owned(),
             Self::Json(_) => "not a JSON object".to_owned(),
+            Self::CloudEvent(_) => "not a valid CloudEvent".to_owned(),
             Self::NoField(_) => "a field is missing".to_owned(),
             Self::Name(what, error, _) => format!("{what} {error}"),
             Self::Time(_, fault) => format!("time {}", fault.kind()),
@@ -186,6 +194,9 @@ pub enum ReadError {
     /// It can't be used from this line on.
     #[error("line {0}: {1}")]
     Line(u64, String),
+    /// Its times need `--time-format`, or another one. The survey says which, and takes more files.
+    #[error("{0}")]
+    NeedsFormat(Box<Survey>),
 }
 
 impl From<io::Error> for ReadError {

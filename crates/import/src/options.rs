@@ -93,7 +93,7 @@ pub struct Options {
     pub skip_lines: u64,
     /// Whether a table begins with data, so that columns are numbers.
     pub no_header: bool,
-    /// The column of the id; `id` by default.
+    /// The column of the id, or several with commas between them; `id` by default.
     pub id_column: Option<String>,
     /// The column of the tenant; `tenant` by default.
     pub tenant_column: Option<String>,

@@ -1,38 +1,30 @@
 //! Turns the values of a row into an event, in the same way for every format.
 //!
-//! Invariant: an item has the bytes of its values unchanged, and the service would accept it.
+//! Invariant: an item has the bytes of its values, joined at most, and the service would accept it.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Borrow;
 
 use headcount_model::{CheckedTenant, NameError, check_item_id};
 
+use crate::columns::parts;
 use crate::event::shown;
-use crate::time::{Moment, Times};
-use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
-
-/// Why a cell is no id and no tenant.
-pub(crate) const NOT_TEXT: &str = "is a date, a time or a boolean; format the column as text";
-
-/// The id, the tenant or the time of a row, as its format has it.
-#[derive(Debug, Clone)]
-pub(crate) enum Value<'a> {
-    Text(Cow<'a, [u8]>),
-    /// What the format itself stores as a date or a time.
-    #[cfg_attr(
-        not(any(feature = "parquet", feature = "xlsx")),
-        expect(dead_code, reason = "text has no such values")
-    )]
-    Time(Moment),
-    Null,
-    Missing,
-    /// Why, as the end of a sentence that begins with `id`, `tenant` or `time`.
-    Unusable(&'static str),
-}
+use crate::names::is_named;
+use crate::path_columns::PathColumns;
+use crate::source::{Earlier, Source};
+use crate::time::Times;
+use crate::value::{NOT_TEXT, Value};
+use crate::{
+    Detected, Event, Format, Options, Problem, ReadError, Sink, Survey, TimeFault, Warning, unused,
+};
 
 /// The rows of one file on their way to the sink.
 pub(crate) struct Rows<'a> {
     pub name: &'a str,
     pub options: &'a Options,
+    /// [`Options::wanted`].
+    pub wanted: Vec<&'a str>,
+    pub path: &'a PathColumns,
+    pub earlier: Earlier<'a>,
     pub detected: Detected,
     /// Lines that were read to their end.
     pub lines: u64,
@@ -41,27 +33,48 @@ pub(crate) struct Rows<'a> {
     pub element: Option<u64>,
     /// Whether there was a row, valid or not.
     pub has_any: bool,
-    times: Option<Times<'a>>,
+    /// Whether there was a valid one.
+    pub has_items: bool,
+    pub times: Option<Times<'a>>,
+    /// Rows that are still searched for an unused column of times.
+    pub searches_left: u8,
+    /// While there is one, it gets the times, and the sink gets no rows.
+    survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
     sink: Sink<'a>,
 }
 
 impl<'a> Rows<'a> {
-    pub(crate) fn new(name: &'a str, options: &'a Options, sink: Sink<'a>) -> Self {
+    pub(crate) fn new(source: Source<'a>, survey: &'a mut Option<Survey>, sink: Sink<'a>) -> Self {
+        let options = source.options;
         let mut rows = Self {
-            name,
+            name: source.name,
             options,
+            wanted: options.wanted(),
+            path: source.path,
+            earlier: source.earlier,
             detected: Detected::default(),
             lines: 0,
             trimmed: 0,
             element: None,
             has_any: false,
+            has_items: false,
             times: options.time.as_ref().map(Times::new),
+            searches_left: u8::from(options.time.is_none()) * unused::SEARCHED_ROWS_MAX,
+            survey,
             warned: Vec::new(),
             sink,
         };
         rows.name_columns(options.wanted().into_iter().map(str::to_owned).collect());
         rows
+    }
+
+    #[inline]
+    pub(crate) fn tell(&mut self, event: Event<'_>) -> Result<(), ReadError> {
+        (self.sink)(match self.survey {
+            None => event,
+            Some(_) => Event::Checking,
+        })
     }
 
     /// Notes what the file calls the wanted columns.
@@ -70,10 +83,25 @@ impl<'a> Rows<'a> {
         self.detected.columns = names;
     }
 
+    /// Whether a flag names this column.
+    pub(crate) fn is_wanted(&self, name: &str) -> bool {
+        let mut all = self.wanted.iter().flat_map(|it| parts(it).chain([*it]));
+        all.any(|wanted| is_named(name.as_bytes(), wanted))
+    }
+
+    /// Warns if a table with these names is one of CloudEvents.
+    pub(crate) fn check_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
+        match names.iter().any(|name| name == "specversion") {
+            true => self.warn(line, Warning::CloudEvent, b"specversion"),
+            false => Ok(()),
+        }
+    }
+
     /// Tells what was detected.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
-        (self.sink)(Event::Detected(&self.detected))
+        let detected = self.detected.clone();
+        self.tell(Event::Detected(&detected))
     }
 
     /// Takes a row, which has a `value` for each index of the wanted columns.
@@ -102,9 +130,13 @@ impl<'a> Rows<'a> {
         time: Option<&Value<'_>>,
     ) -> Result<(), ReadError> {
         self.has_any = true;
-        if self.is_null(id) || tenant.is_some_and(|tenant| self.is_null(tenant)) {
-            return (self.sink)(Event::Null);
+        if self.survey.is_some() {
+            return self.survey_time(line, time);
         }
+        if self.is_null(id) || tenant.is_some_and(|tenant| self.is_null(tenant)) {
+            return self.null();
+        }
+        let is_joined = matches!(id, Value::Joined(_));
         let name = match tenant {
             Some(value) => self.text("tenant", value, |text| CheckedTenant::new(text).map(drop)),
             None => Ok(self.options.tenant.as_deref().unwrap_or_default()),
@@ -117,20 +149,66 @@ impl<'a> Rows<'a> {
             None => None,
             Some(value) => match self.time(line, value)? {
                 Ok(seconds) => Some(seconds),
+                Err(_) if self.survey.is_some() => return self.tell(Event::Checking),
                 Err(problem) => return self.invalid(line, &problem),
             },
         };
-        for value in [Some(id), tenant.map(|_| name)].into_iter().flatten() {
-            if let Some(kind) = Warning::of(value).or_else(|| self.garbled(value)) {
-                self.warn(line, kind, value.as_bytes())?;
+        if !is_joined {
+            self.check_spelling(line, id)?;
+        }
+        if tenant.is_some() {
+            self.check_spelling(line, name)?;
+        }
+        self.valid(line, id, name, time)
+    }
+
+    /// Takes an item that is checked.
+    #[inline]
+    pub(crate) fn valid(
+        &mut self,
+        line: u64,
+        id: &str,
+        tenant: &str,
+        time: Option<i64>,
+    ) -> Result<(), ReadError> {
+        (self.has_any, self.has_items) = (true, true);
+        if !self.path.is_empty() && self.options.tenant.is_none() {
+            let in_path = self.path.value(self.wanted[1]);
+            if in_path.filled().is_some_and(|it| it != tenant.as_bytes()) {
+                self.warn(line, Warning::OtherInPath, tenant.as_bytes())?;
             }
         }
-        (self.sink)(Event::Item {
+        self.tell(Event::Item {
             line,
             id,
-            tenant: name,
+            tenant,
             time,
         })
+    }
+
+    pub(crate) fn null(&mut self) -> Result<(), ReadError> {
+        self.has_any = true;
+        self.tell(Event::Null)
+    }
+
+    #[inline]
+    pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
+        match Warning::of(value).or_else(|| self.garbled(value)) {
+            Some(kind) => self.warn(line, kind, value.as_bytes()),
+            None => Ok(()),
+        }
+    }
+
+    fn survey_time(&mut self, line: u64, time: Option<&Value<'_>>) -> Result<(), ReadError> {
+        if let Some(survey) = self.survey
+            && let Some(Ok(text)) = time.and_then(Value::filled).map(str::from_utf8)
+        {
+            survey.take(self.name, line, text.trim());
+            if survey.is_settled() {
+                return Err(ReadError::Stopped);
+            }
+        }
+        self.tell(Event::Checking)
     }
 
     /// The Unix seconds of a row. A flag that the file's first time lacks ends the reading, even
@@ -139,7 +217,7 @@ impl<'a> Rows<'a> {
         let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
             (_, Value::Null) => return unusable("is null"),
-            (None, _) | (_, Value::Missing) => return unusable("is missing"),
+            (None, _) | (_, Value::Missing | Value::Joined(_)) => return unusable("is missing"),
             (_, Value::Unusable(NOT_TEXT)) => return unusable("is a duration or a boolean"),
             (_, Value::Unusable(why)) => return unusable(why),
             (Some(times), Value::Time(_)) => (times, ""),
@@ -167,7 +245,16 @@ impl<'a> Rows<'a> {
             }
             Err(fault) => {
                 let ends = fault.lacks_flag() && !times.has_any();
+                if times.fits_swapped(text) {
+                    self.warn(line, Warning::SwappedTime, text.as_bytes())?;
+                }
                 match Problem::Time(shown(example()), fault) {
+                    // Which format to suggest depends on the other rows.
+                    problem @ Problem::Time(_, TimeFault::NeedsFormat(_)) if ends => {
+                        self.tell_end()?;
+                        *self.survey = Some(Survey::of_formats(self.name, line, text));
+                        Ok(Err(problem))
+                    }
                     problem if ends => Err(ReadError::Line(line, problem.to_string())),
                     problem => Ok(Err(problem)),
                 }
@@ -188,6 +275,7 @@ impl<'a> Rows<'a> {
     pub(crate) fn is_null(&self, value: &Value<'_>) -> bool {
         self.options.nulls.iter().any(|null| match value {
             Value::Text(text) => null.as_bytes() == &**text,
+            Value::Joined(text) => null.as_bytes() == text,
             Value::Null | Value::Missing => true,
             Value::Time(_) | Value::Unusable(_) => false,
         })
@@ -201,6 +289,7 @@ impl<'a> Rows<'a> {
     ) -> Result<&'v str, Problem> {
         let text = match value {
             Value::Text(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
+            Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
             Value::Null => return Err(Problem::NoValue(what, "is null")),
             Value::Missing => return Err(Problem::NoValue(what, "is missing")),
             Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),
@@ -222,7 +311,7 @@ impl<'a> Rows<'a> {
     pub(crate) fn invalid(&mut self, line: u64, problem: &Problem) -> Result<(), ReadError> {
         self.has_any = true;
         let element = self.element;
-        (self.sink)(Event::Invalid {
+        self.tell(Event::Invalid {
             line,
             element,
             problem,
@@ -240,7 +329,7 @@ impl<'a> Rows<'a> {
         }
         self.warned.push(kind);
         let example = &shown(example);
-        (self.sink)(Event::Warning {
+        self.tell(Event::Warning {
             line,
             kind,
             example,
@@ -249,10 +338,24 @@ impl<'a> Rows<'a> {
 
     /// Tells the totals, however the reading ended.
     pub(crate) fn finish(mut self, mut read: Result<(), ReadError>) -> Result<(), ReadError> {
-        if read.is_ok() && !self.has_any {
-            read = self.warn(self.lines.max(1), Warning::Empty, self.name.as_bytes());
+        if let Some(survey) = self.survey {
+            let is_settled = survey.is_settled();
+            survey.end_file();
+            return if is_settled { Ok(()) } else { read };
         }
+        let last = self.lines.max(1);
+        if read.is_ok() && !self.has_any {
+            read = self.warn(last, Warning::Empty, self.name.as_bytes());
+        }
+        let zone = self.times.as_ref().and_then(Times::unused_zone);
+        if let Some(zone) = zone.filter(|_| read.is_ok() && self.has_items) {
+            read = self.warn(last, Warning::UnusedZone, zone.as_bytes());
+        }
+        read.and(self.tell_end())
+    }
+
+    fn tell_end(&mut self) -> Result<(), ReadError> {
         let (lines, trimmed) = (self.lines, self.trimmed);
-        read.and((self.sink)(Event::End { lines, trimmed }))
+        self.tell(Event::End { lines, trimmed })
     }
 }

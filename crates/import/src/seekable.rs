@@ -3,43 +3,39 @@
 //! Invariant: a temporary copy has no name, so it is gone however the process ends.
 
 use std::fs::File;
-use std::io::{BufRead, Seek, Write};
+use std::io::{self, BufRead, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 
 use memchr::memmem::{find, find_iter};
 
 use crate::ReadError;
 use crate::buffer::Buffer;
 
-/// Calls `read` with `file`, or else with a copy of `bytes`.
-pub(super) fn with_file(
+/// Returns `file`, or else a copy of `bytes`, of which there may be `bytes_max`.
+pub(crate) fn open(
     bytes: Buffer<'_>,
     file: Option<&File>,
-    read: impl FnOnce(File) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
+    bytes_max: u64,
+) -> Result<File, ReadError> {
     let mut file = match file {
         Some(file) => file.try_clone()?,
-        None => copy(bytes)?,
+        None => copy(bytes, bytes_max)?,
     };
     file.rewind()?;
-    // The libraries panic on some damaged files.
-    let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| read(file)));
-    read.unwrap_or_else(|_| {
-        Err(ReadError::File(
-            "the file is damaged; export it again".to_owned(),
-        ))
-    })
+    Ok(file)
+}
+
+pub(crate) fn no_copy(error: io::Error) -> ReadError {
+    ReadError::File(format!(
+        "no temporary copy can be made ({error}); set TMPDIR"
+    ))
 }
 
 /// Copies one file. Of several that were joined, the libraries would read only one.
-fn copy(mut bytes: Buffer<'_>) -> Result<File, ReadError> {
+fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
     /// Size of the record that ends a zip archive.
     const ZIP_END_BYTES: usize = 22;
-    let failed = |error| {
-        ReadError::File(format!(
-            "no temporary copy can be made ({error}); set TMPDIR"
-        ))
-    };
-    let mut copy = tempfile::tempfile().map_err(failed)?;
+    let mut copy = tempfile::tempfile().map_err(no_copy)?;
     loop {
         let has_more = bytes.extend()?;
         let part = bytes.buffered();
@@ -49,17 +45,53 @@ fn copy(mut bytes: Buffer<'_>) -> Result<File, ReadError> {
         if find(part, b"\0PAR1PAR1\x15").is_some()
             || after_zips.any(|it| it.starts_with(b"PK\x03\x04"))
         {
-            let why = "Parquet and xlsx files can't be joined; give them as separate arguments";
+            let why = "Parquet, xlsx and zip can't be joined; give the files as separate arguments";
             return Err(ReadError::File(why.to_owned()));
         }
         // A seam may lie between two reads.
         let done = part
             .len()
             .saturating_sub(usize::from(has_more) * 2 * ZIP_END_BYTES);
-        copy.write_all(&part[..done]).map_err(failed)?;
+        bytes_left = bytes_left.checked_sub(done as u64).ok_or_else(|| {
+            ReadError::File("it is too large for a temporary copy; unpack it first".to_owned())
+        })?;
+        copy.write_all(&part[..done]).map_err(no_copy)?;
         bytes.consume(done);
         if !has_more {
             return Ok(copy);
         }
+    }
+}
+
+/// Reads a file from a position of its own, so that several readers can share it.
+#[derive(Clone)]
+pub(crate) struct ReadAt<'f> {
+    file: &'f File,
+    position: u64,
+}
+
+impl<'f> ReadAt<'f> {
+    pub(crate) fn new(file: &'f File, position: u64) -> Self {
+        Self { file, position }
+    }
+}
+
+impl Read for ReadAt<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(into, self.position)?;
+        self.position += read as u64;
+        Ok(read)
+    }
+}
+
+impl Seek for ReadAt<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::Current(by) => self.position.checked_add_signed(by),
+            SeekFrom::End(by) => self.file.metadata()?.len().checked_add_signed(by),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
     }
 }

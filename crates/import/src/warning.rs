@@ -3,7 +3,7 @@
 //! Invariant: a warning never changes a value: a changed id would count a second time.
 
 /// What exporters write for a missing value, in any case.
-const NULLS: [&str; 17] = [
+const NULLS: [&str; 19] = [
     "NULL",
     "\\N",
     "NA",
@@ -21,6 +21,8 @@ const NULLS: [&str; 17] = [
     "#VALUE!",
     "#DIV/0!",
     "#NAME?",
+    "#NUM!",
+    "#NULL!",
 ];
 
 const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \
@@ -31,6 +33,27 @@ const MIXED_TIMES: &str = "is in a column that has both dates and text; if a spr
     converted only some, check that it did not swap their days and months";
 const INT96: &str = "is a column of INT96, which does not tell its zone and is read in that of \
     --tz; if Spark or Hive wrote it, use --tz UTC";
+const ERROR_CELL: &str = "looks like a spreadsheet's error, and counts like any other value; \
+    correct the formula, or leave such rows out with --null";
+const UNCALCULATED: &str = "has formulas whose stored result is 0, as pandas and XlsxWriter leave \
+    those that were never calculated, so all such rows count as one; recalculate the workbook in a \
+    spreadsheet and save it";
+const RESPELT: &str = "counts without the quotes of JSON or the trailing zeros of a decimal. \
+    Earlier releases kept them, so their load of this file counted other ids or tenants; if there \
+    was one, void those, or start the tenant over";
+const CLOUD_EVENT: &str = "marks a CloudEvent, but the file is read by its columns. POST /events \
+    counts source, a space and id, so an event that is also posted counts twice, and void misses \
+    it. Unless an earlier load has counted the file, give it as JSON without a field tenant and \
+    without flags for columns";
+const UNDATED: &str = "is a CloudEvent without a time, so it is dated now, as by POST /events; \
+    another load dates it again";
+const SWAPPED_TIME: &str = "fits --time-format only with day and month swapped; if the other rows \
+    have that order too, those up to the 12th count in wrong months";
+const TICKS: &str = "looks like .NET's ticks, but counts as a Unix time in nanoseconds, around \
+    1990; for ticks, use --time-format ticks and --tz";
+const UNUSED_ZONE: &str = "of --tz applies to no row: each time has an offset or is a Unix time, \
+    which is in UTC. If they are local times all the same, export them without an offset";
+const OTHER_IN_PATH: &str = "is the row's own tenant, and counts, but its folder names another one";
 
 /// A kind of warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +92,26 @@ pub enum Warning {
     MixedTimes,
     /// Parquet's old type of times, which is read in another zone than UTC.
     Int96,
+    /// `#SPILL!`, or an error in another language.
+    ErrorCell,
+    /// A formula with a placeholder for its result.
+    Uncalculated,
+    /// A value of Parquet that earlier releases spelt otherwise.
+    Respelt,
+    /// A CloudEvent that is read by its columns.
+    CloudEvent,
+    /// A CloudEvent without a time.
+    Undated,
+    /// An invalid time that the format would read with day and month swapped.
+    SwappedTime,
+    /// A Unix time that is likely .NET's ticks.
+    Ticks,
+    /// A column of times, although none is named.
+    UnusedTimes,
+    /// A zone that no time of the file needs. It is told at the file's end.
+    UnusedZone,
+    /// A tenant that differs from the one in the file's path.
+    OtherInPath,
     /// A file without rows.
     Empty,
 }
@@ -84,11 +127,13 @@ impl Warning {
         }
         // Most ids end here.
         if value.as_bytes().last()?.is_ascii_digit() {
-            return None;
+            // LibreOffice's errors.
+            return value.starts_with("Err:5").then_some(Self::ErrorCell);
         }
         let is = |word: &&str| word.eq_ignore_ascii_case(value);
         let null = NULLS.into_iter().find(is).map(Self::Null);
-        null.or(value.starts_with("=\"").then_some(Self::Formula))
+        null.or(is_error_cell(value).then_some(Self::ErrorCell))
+            .or(value.starts_with("=\"").then_some(Self::Formula))
             .or(["Total", "Totals", "Grand total"]
                 .iter()
                 .any(is)
@@ -118,14 +163,21 @@ impl Warning {
     /// The message, which begins with the example.
     #[must_use]
     pub fn message(self, example: &str) -> String {
-        let text = match self {
-            Self::Null(_) => {
-                return format!(
-                    "{example} looks like a missing value, and counts like any other; --null '{}' \
-                     leaves such rows out",
-                    example.trim_matches('"')
-                );
-            }
+        match self {
+            Self::Null(_) => format!(
+                "{example} {} --null '{}' leaves such rows out",
+                self.text(),
+                example.trim_matches('"')
+            ),
+            Self::UnusedTimes => format!("{example} {} --time-column {example}", self.text()),
+            _ => format!("{example} {}", self.text()),
+        }
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::Null(_) => "looks like a missing value, and counts like any other;",
+            Self::UnusedTimes => "has times, which are not read; to count the rows by them, add",
             Self::Decimal => {
                 "looks like an integer that was exported as a decimal; it counts as written, apart \
                  from the same number without the decimal part"
@@ -168,10 +220,28 @@ impl Warning {
             Self::RepeatedTime => REPEATED_TIME,
             Self::MixedTimes => MIXED_TIMES,
             Self::Int96 => INT96,
+            Self::ErrorCell => ERROR_CELL,
+            Self::Uncalculated => UNCALCULATED,
+            Self::Respelt => RESPELT,
+            Self::CloudEvent => CLOUD_EVENT,
+            Self::Undated => UNDATED,
+            Self::SwappedTime => SWAPPED_TIME,
+            Self::Ticks => TICKS,
+            Self::UnusedZone => UNUSED_ZONE,
+            Self::OtherInPath => OTHER_IN_PATH,
             Self::Empty => "has no rows",
-        };
-        format!("{example} {text}")
+        }
     }
+}
+
+/// Whether a value is like `#SPILL!`, `#WERT!`, `#¿NOMBRE?`, `#NV` or `####`, and no hashtag.
+fn is_error_cell(value: &str) -> bool {
+    const NOT_AVAILABLE: [&str; 5] = ["NV", "N/D", "N/B", "Н/Д", "GETTING_DATA"];
+    value.strip_prefix('#').is_some_and(|rest| {
+        rest.ends_with(['!', '?']) && !rest.contains(char::is_lowercase)
+            || NOT_AVAILABLE.contains(&rest)
+            || rest.len() > 2 && rest.bytes().all(|byte| byte == b'#')
+    })
 }
 
 /// What follows the digits with which `text` begins; `None` if there are none.

@@ -32,7 +32,7 @@ pub struct LoadArgs {
     /// The API key.
     #[command(flatten)]
     pub key: KeyArgs,
-    /// File to load; - is standard input.
+    /// File, zip archive or folder to load; - is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<String>,
     /// Post nothing: show what is detected, the first items and every problem.
@@ -58,8 +58,8 @@ pub struct LoadArgs {
     /// Print the summary as a JSON object, and each event before it as one per line.
     #[arg(long)]
     pub json: bool,
-    /// Column of the id: a name, a dotted path in JSON, or a number from 1 with --no-header. By
-    /// default id.
+    /// Column of the id: a name, a dotted path in JSON, or a number from 1 with --no-header; or
+    /// several, as in invoice,line. By default id.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub id_column: Option<String>,
     /// Column of the tenant. By default tenant.
@@ -78,14 +78,15 @@ pub struct LoadArgs {
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
     /// Column of the time, which makes the rows events for `headcount usage`. It has dates, times
-    /// like 2025-05-01T12:00:00Z, or Unix times.
+    /// like 2025-05-01T12:00:00Z, or Unix times. Date,Time joins two columns.
     #[arg(long, value_name = "COLUMN", help_heading = TIMES)]
     pub time_column: Option<String>,
     /// Zone of the times that have no offset, such as UTC or Europe/Berlin.
     #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = "time_column",
           value_parser = zone)]
     pub tz: Option<TimeZone>,
-    /// Form of the times, as for strptime, such as '%d/%m/%Y %H:%M'.
+    /// Form of the times, as for strptime, such as '%d/%m/%Y %H:%M'; or excel for a spreadsheet's
+    /// numbers of days, excel1904, or ticks for .NET's.
     #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = "time_column",
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,

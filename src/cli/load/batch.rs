@@ -8,11 +8,15 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::cli::target::Target;
+
 /// A batch of items from a file, ready to be posted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SourceBatch {
     /// The file's name.
     pub file: Arc<str>,
+    /// What its items are posted as.
+    pub target: Target,
     /// Line of each item in the file, from 1; the first line of a CSV record.
     pub lines: Vec<u64>,
     /// NDJSON: one line per item, each with a line end.
@@ -40,6 +44,7 @@ impl SourceBatch {
         let first_bytes = self.items().take(first_items).map(|item| item.len()).sum();
         let second = Self {
             file: Arc::clone(&self.file),
+            target: self.target,
             lines: self.lines.split_off(first_items),
             body: self.body.split_off(first_bytes),
         };
@@ -57,6 +62,7 @@ impl SourceBatch {
         }
         Self {
             file: Arc::clone(&self.file),
+            target: self.target,
             lines,
             body: body.freeze(),
         }
@@ -80,6 +86,7 @@ mod tests {
         let body: String = lines.iter().map(|line| format!("item {line}\n")).collect();
         SourceBatch {
             file: "a".into(),
+            target: Target::Items,
             lines: lines.to_vec(),
             body: body.into(),
         }

@@ -5,12 +5,15 @@
 
 mod args;
 mod batch;
+mod cutter;
+mod files;
 mod input;
 mod poster;
 mod report;
 mod source;
 mod step;
 mod summary;
+mod survey;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

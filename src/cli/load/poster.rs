@@ -112,7 +112,7 @@ impl<'a> Poster<'a> {
             totals.in_doubt.add(items as u64);
         }
         let (body, partial) = (part.body.clone(), args.skip_invalid);
-        let posted = self.load.target.post(&self.client, body, partial).await;
+        let posted = part.target.post(&self.client, body, partial).await;
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
         *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
         let posted = posted.map_err(|failed| failed.error);

@@ -30,7 +30,7 @@ const EXTENSIONS: [&str; 13] = [
     override_usage = "headcount void [OPTIONS] <TENANT> <ID>...\n       \
                       headcount void [OPTIONS] [FILE]...",
     mut_arg("files", |arg| arg.allow_negative_numbers(true)
-        .help("File with the items to void; - is standard input. Or a tenant and its ids")),
+        .help("File or folder of items to void; - is standard input. Or a tenant and its ids")),
     mut_arg("tenant", |arg| arg.help("Tenant of all rows, or of --id")),
     mut_arg("time_column", |arg| arg
         .help("Column of the time. It is only checked, as by load: an id leaves every period")),
@@ -76,6 +76,12 @@ pub enum VoidError {
          one tenant, write --tenant TENANT FILE"
     )]
     NoFile(String),
+    /// All arguments exist, but the first is a folder, and they could be a tenant and its ids.
+    #[error(
+        "{0:?} may be a folder or a tenant; nothing was voided. Write {0}/ for the folder, or \
+         --tenant TENANT --id ID"
+    )]
+    FolderOrTenant(String),
     /// `--id` came with an option for files.
     #[error("--id takes no options for files; did you mean --id-column? Nothing was voided")]
     IdWithFileOption,
@@ -149,7 +155,15 @@ fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
     }
     let is_missing = |word: &&String| *word != "-" && !Path::new(word).exists();
     let Some(missing) = words.iter().find(is_missing) else {
-        return Ok(None);
+        let is_named_bare = |word: &String| !word.contains('/') && !is_named_like_file(word);
+        let may_mean_ids =
+            load.tenant.is_none() && !load.describes_files() && words.iter().all(is_named_bare);
+        return match words {
+            [first, _, ..] if may_mean_ids && Path::new(first).is_dir() => {
+                Err(VoidError::FolderOrTenant(first.clone()))
+            }
+            _ => Ok(None),
+        };
     };
     let may_mean_files =
         load.tenant.is_some() || load.describes_files() || words.iter().any(|it| is_like_file(it));
@@ -161,14 +175,17 @@ fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
     }
 }
 
+/// A folder is not: one that happens to have a tenant's name must not change what is voided.
 fn is_like_file(word: &str) -> bool {
-    let path = Path::new(word);
-    let extension = path.extension().unwrap_or_default();
+    is_named_like_file(word) || Path::new(word).metadata().is_ok_and(|it| !it.is_dir())
+}
+
+fn is_named_like_file(word: &str) -> bool {
+    let extension = Path::new(word).extension().unwrap_or_default();
     word == "-"
         // A shell passes on a pattern that matches nothing.
         || word.contains('*')
         || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it))
-        || path.metadata().is_ok_and(|it| !it.is_dir())
 }
 
 async fn void_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), VoidError> {

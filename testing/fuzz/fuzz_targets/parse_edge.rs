@@ -6,7 +6,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use headcount_http::fuzzing::{query, unpacked};
-use headcount_import::{Event, Input, Options, ReadError};
+use headcount_import::{Event, Input, Options, ReadError, TimeFormat, TimeOptions};
 use headcount_keys::keys_again;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -52,6 +52,7 @@ fn query_string(raw: &str) {
 
 /// What was read gives the same items when it is written as CSV.
 fn file(bytes: &[u8]) {
+    times(bytes);
     for no_header in [false, true] {
         let options = Options {
             no_header,
@@ -71,6 +72,26 @@ fn file(bytes: &[u8]) {
             ..Options::default()
         };
         assert_eq!(items(text.as_bytes(), &options, usize::MAX), found);
+    }
+}
+
+/// Each line is a time. Whatever it is, its row keeps its id and its tenant, or is invalid.
+fn times(bytes: &[u8]) {
+    let rows = String::from_utf8_lossy(bytes).replace(['"', '\r'], "");
+    let rows = rows.lines().map(|time| format!("1,a,\"{time}\"\n"));
+    let text = format!("id,tenant,at\n{}", rows.collect::<String>());
+    for format in [None, TimeFormat::new("%d/%m/%Y %H:%M %Z").ok()] {
+        let time = TimeOptions {
+            column: "at".to_owned(),
+            zone: None,
+            format,
+        };
+        let options = Options {
+            time: Some(time),
+            ..Options::default()
+        };
+        let found = items(text.as_bytes(), &options, EVENTS_MAX);
+        assert!(found.iter().all(|item| item == &["1", "a"]));
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod demo;
 pub(crate) mod export;
 pub(crate) mod guides;
 pub(crate) mod load;
+pub(crate) mod load_exports;
 pub(crate) mod load_files;
 pub(crate) mod load_times;
 pub(crate) mod manuals;

@@ -13,14 +13,14 @@ use crate::security::keys;
 use headcount_testkit::process;
 
 /// Runs commands against one service, in a directory of its own.
-struct User {
+pub(super) struct User {
     url: String,
     key: String,
     dir: TempDir,
 }
 
 impl User {
-    fn of(url: &str) -> Self {
+    pub(super) fn of(url: &str) -> Self {
         Self {
             url: url.to_owned(),
             key: String::new(),
@@ -28,11 +28,13 @@ impl User {
         }
     }
 
-    fn write(&self, name: &str, content: &str) {
-        std::fs::write(self.dir.path().join(name), content).expect("written");
+    pub(super) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.dir.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("a folder")).expect("made");
+        std::fs::write(path, content).expect("written");
     }
 
-    fn run<'a>(&self, args: impl IntoIterator<Item = &'a str>, input: &str) -> Ran {
+    pub(super) fn run<'a>(&self, args: impl IntoIterator<Item = &'a str>, input: &str) -> Ran {
         let mut command = headcount();
         command.args(args).current_dir(&self.dir);
         command.envs([("HEADCOUNT_URL", &self.url), ("HEADCOUNT_KEY", &self.key)]);
@@ -40,19 +42,19 @@ impl User {
     }
 
     #[track_caller]
-    fn types(&self, line: &str, input: &str) -> Ran {
+    pub(super) fn types(&self, line: &str, input: &str) -> Ran {
         let ran = self.run(line.split(' '), input);
         assert!(ran.status.success(), "{line}: {ran:?}");
         ran
     }
 
     #[track_caller]
-    fn ok(&self, line: &str) -> String {
+    pub(super) fn ok(&self, line: &str) -> String {
         self.types(line, "").stdout
     }
 
     #[track_caller]
-    fn fails(&self, line: &str, why: &str) -> Ran {
+    pub(super) fn fails(&self, line: &str, why: &str) -> Ran {
         let ran = self.run(line.split(' '), "");
         assert!(!ran.status.success(), "{line}: {ran:?}");
         assert!(ran.stderr.contains(why), "{line}: {ran:?}");

@@ -4,19 +4,15 @@
 
 #[cfg(feature = "parquet")]
 mod parquet;
-#[cfg(any(feature = "parquet", feature = "xlsx"))]
-mod seekable;
+#[cfg(feature = "parquet")]
+mod parquet_types;
 #[cfg(feature = "xlsx")]
 mod xlsx;
 
 use std::fs::File;
 
-use crate::buffer::Buffer;
 use crate::rows::Rows;
 use crate::{Format, ReadError};
-
-/// What to do with a zip archive that is no workbook.
-const OTHER_ZIP: &str = "if it is a zip archive of text, pipe it through unzip -p";
 
 /// The first bytes of formats that are not read, and what to do.
 const OTHERS: [(&[u8], &str); 10] = [
@@ -44,14 +40,13 @@ const OTHERS: [(&[u8], &str); 10] = [
     (b"%PDF-", "a PDF; export the data as CSV"),
 ];
 
-/// The format of a file that begins with `head`; `None` for text.
+/// The format of a file that begins with `head`; `None` for text and for zip.
 pub(crate) fn detect(head: &[u8], named: Option<Format>) -> Result<Option<Format>, ReadError> {
     let what = match (named, head) {
         (Some(Format::Parquet | Format::Xlsx), _) => return Ok(named),
         (Some(_), _) => None,
         // A page header or the footer follows; text could begin with the four letters too.
         (_, [b'P', b'A', b'R', b'1', 0x15..=0x19 | 0x26, ..]) => return Ok(Some(Format::Parquet)),
-        (_, [b'P', b'K', 3, 4, ..]) => return Ok(Some(Format::Xlsx)),
         _ if head.get(256..262) == Some(b"\0ustar") => Some("a tar archive; unpack it first"),
         _ => OTHERS
             .iter()
@@ -67,27 +62,34 @@ pub(crate) fn detect(head: &[u8], named: Option<Format>) -> Result<Option<Format
     not(any(feature = "parquet", feature = "xlsx")),
     expect(unused_variables, reason = "nothing reads the file")
 )]
-pub(crate) fn read(
-    format: Format,
-    bytes: Buffer<'_>,
-    file: Option<&File>,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
-    let (what, otherwise) = match format {
+pub(crate) fn read(format: Format, file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    let read = || match format {
         #[cfg(feature = "parquet")]
-        Format::Parquet => {
-            return seekable::with_file(bytes, file, |file| parquet::read(file, rows));
-        }
+        Format::Parquet => parquet::read(file, rows),
         #[cfg(feature = "xlsx")]
-        Format::Xlsx => return seekable::with_file(bytes, file, |file| xlsx::read(file, rows)),
-        _ if format == Format::Xlsx => ("xlsx", OTHER_ZIP),
-        _ => ("Parquet", "or export it as CSV"),
+        Format::Xlsx => xlsx::read(file, rows),
+        _ => Err(lacks_feature(format)),
     };
+    // The libraries panic on some damaged files.
+    let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
+    read.unwrap_or_else(|_| {
+        Err(ReadError::File(
+            "the file is damaged; export it again".to_owned(),
+        ))
+    })
+}
+
+fn lacks_feature(format: Format) -> ReadError {
     let feature = format.name();
-    Err(ReadError::File(format!(
+    let what = if format == Format::Parquet {
+        "Parquet"
+    } else {
+        feature
+    };
+    ReadError::File(format!(
         "the file is {what}, which needs the cargo feature {feature}: build with cargo build \
-         --release --features {feature}; {otherwise}"
-    )))
+         --release --features {feature}; or export it as CSV"
+    ))
 }
 
 /// A floating-point number of a type that has all integers below `exact_below`, as text.
@@ -95,8 +97,8 @@ pub(crate) fn read(
 fn number(
     value: impl Into<f64> + ToString + Copy,
     exact_below: f64,
-) -> crate::rows::Value<'static> {
-    use crate::rows::Value;
+) -> crate::value::Value<'static> {
+    use crate::value::Value;
     match value.into().abs() {
         size if size.is_nan() => Value::Null,
         size if size < exact_below => Value::Text(value.to_string().into_bytes().into()),

@@ -1,83 +1,71 @@
 //! Reads the wanted columns of a Parquet file, a page at a time.
 //!
-//! Invariant: an integer, a decimal and a UUID have the text that a database would export for them.
+//! Invariant: a value has the same text whichever type holds it: 7 is `7` as an integer, a float, a
+//! decimal and JSON. No row of a page that fails its checksum is read.
 
 use std::fs::File;
 
-use jiff::SignedDuration;
-use jiff::civil::DateTime;
-use num_bigint::{BigInt, Sign};
-use parquet::basic::{ConvertedType, LogicalType, SortOrder, TimeUnit, Type};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::DataType;
-use parquet::errors::ParquetError;
+use parquet::basic::Type;
 use parquet::file::reader::{FileReader, SerializedFileReader};
-use parquet::schema::types::ColumnDescriptor;
+use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
+use serde_json::value::RawValue;
 
-use super::number;
+use super::parquet_types::{CHUNK_ROWS, Meaning, chunk, clock, meaning, stored_times};
+use crate::columns::{Place, Places};
 use crate::event::shown;
-use crate::rows::{Rows, Value};
-use crate::time::Moment;
-use crate::{Format, ReadError, Warning, columns};
+use crate::json::object;
+use crate::rows::Rows;
+use crate::value::Value;
+use crate::{Format, ReadError, Warning, unused};
 
-/// Rows that are decoded at once.
-const CHUNK_ROWS: usize = 4096;
-const DAY_SECONDS: i64 = 86_400;
-
-type Values = Result<Vec<Value<'static>>, ParquetError>;
-
-/// What the stored numbers or bytes of a column mean.
-#[derive(Clone, Copy, PartialEq)]
-enum Meaning {
-    Plain,
-    Float,
-    Unsigned,
-    Uuid,
-    /// With this number of decimal places.
-    Decimal(u8),
-    /// Days since 1970.
-    Date,
-    /// Parts of a second since 1970, in UTC or on a clock in an unknown zone.
-    Time {
-        per_second: i64,
-        is_utc: bool,
-    },
+/// A column that is read.
+struct Wanted {
+    column: usize,
+    meaning: Meaning,
+    is_time: bool,
+    /// Values below this definition level are null.
+    level: i16,
 }
 
 pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let reader = SerializedFileReader::new(file).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
-    let places = columns::places(&names, rows).map_err(ReadError::File)?;
-    rows.name_columns(places.iter().map(|&at| names[at].clone()).collect());
+    let places = Places::among(&names, rows).map_err(ReadError::File)?;
+    rows.name_columns(places.labels(|at| names[at].clone()));
     rows.begin(Format::Parquet)?;
-    let mut wanted = Vec::new();
-    for (index, at) in places.into_iter().enumerate() {
-        let meaning = match rows.options.time_index() == Some(index) {
-            true => of_times(&schema[at], &names[at], rows)?,
-            false => of_names(&schema[at], &names[at], rows)?,
-        };
-        wanted.push((at, meaning, schema[at].max_def_level()));
+    rows.check_names(1, &names)?;
+    let wanted = wanted(schema, &names, &places, rows)?;
+    if rows.searches_left > 0 {
+        let others = (0..names.len()).filter(|at| !places.cells.contains(at));
+        match others
+            .into_iter()
+            .find(|&at| has_times(&schema[at], &names[at]))
+        {
+            Some(at) => rows.warn(1, Warning::UnusedTimes, names[at].as_bytes())?,
+            None => rows.search_times(1, std::iter::empty())?,
+        }
     }
     for group in 0..reader.num_row_groups() {
         let group = reader.get_row_group(group).map_err(damaged)?;
-        let readers = wanted.iter().map(|(at, ..)| group.get_column_reader(*at));
+        let readers = wanted.iter().map(|it| group.get_column_reader(it.column));
         let mut readers: Vec<_> = readers.collect::<Result<_, _>>().map_err(damaged)?;
         let mut left = usize::try_from(group.metadata().num_rows()).map_err(damaged)?;
         while left > 0 {
             let chunks = readers.iter_mut().zip(&wanted);
-            let chunks = chunks.map(|(reader, &(_, meaning, level))| chunk(reader, meaning, level));
-            let chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(damaged)?;
-            if chunks
-                .iter()
-                .any(|chunk| chunk.len() != left.min(CHUNK_ROWS))
-            {
+            let chunks = chunks.map(|(reader, it)| chunk(reader, it.meaning, it.level));
+            let mut chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(damaged)?;
+            let length = left.min(CHUNK_ROWS);
+            if chunks.iter().any(|chunk| chunk.len() != length) {
                 return Err(damaged("a column has the wrong number of rows"));
             }
-            left -= chunks[0].len();
-            for (at, _) in chunks[0].iter().enumerate() {
+            left -= length;
+            for at in 0..length {
                 rows.lines += 1;
-                rows.row(rows.lines, |index| &chunks[index][at])?;
+                for (chunk, wanted) in chunks.iter_mut().zip(&wanted) {
+                    respell(&mut chunk[at], wanted, rows)?;
+                }
+                rows.table_row(rows.lines, &places, |index| &chunks[index][at])?;
             }
         }
     }
@@ -86,8 +74,80 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
 
 fn damaged(error: impl std::fmt::Display) -> ReadError {
     ReadError::File(format!(
-        "it can't be read as Parquet ({error}); is it complete?"
+        "it can't be read as Parquet ({error}); it is cut off or damaged: copy or export it again"
     ))
+}
+
+fn wanted(
+    schema: &[ColumnDescPtr],
+    names: &[String],
+    places: &Places,
+    rows: &mut Rows<'_>,
+) -> Result<Vec<Wanted>, ReadError> {
+    let mut wanted = Vec::new();
+    for (index, parts) in places.values.iter().enumerate() {
+        let is_time = rows.options.time_index() == Some(index);
+        for (number, part) in parts.iter().enumerate() {
+            let Place::Cell(cell) = part else { continue };
+            let column = places.cells[*cell];
+            let (kind, name) = (&schema[column], &names[column]);
+            let meaning = match clock(kind) {
+                Some(clock) if is_time && number > 0 => clock,
+                _ if is_time => of_times(kind, name, rows)?,
+                _ => of_names(kind, name, rows)?,
+            };
+            let level = kind.max_def_level();
+            wanted.push(Wanted {
+                column,
+                meaning,
+                is_time,
+                level,
+            });
+        }
+    }
+    Ok(wanted)
+}
+
+/// Gives JSON and decimals the text that the same value has in other types. Earlier releases did
+/// not, so an id or a tenant that changes gets a warning.
+fn respell(
+    value: &mut Value<'static>,
+    wanted: &Wanted,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let (Meaning::Json | Meaning::Decimal(1..), Value::Text(stored)) = (wanted.meaning, &*value)
+    else {
+        return Ok(());
+    };
+    let Ok(text) = str::from_utf8(stored) else {
+        return Ok(());
+    };
+    let read = match wanted.meaning {
+        Meaning::Json => match serde_json::from_str::<&RawValue>(text) {
+            Ok(json) if wanted.is_time => object::time(json.get()),
+            Ok(json) => object::value(json.get()),
+            // Writers don't check the type, and text that is no JSON has no quotes to lose.
+            Err(_) => return Ok(()),
+        },
+        _ => Value::Text(
+            text.trim_end_matches('0')
+                .trim_end_matches('.')
+                .as_bytes()
+                .into(),
+        ),
+    };
+    if !wanted.is_time && read.filled() != Some(stored) {
+        rows.warn(rows.lines, Warning::Respelt, stored)?;
+    }
+    *value = read.into_owned();
+    Ok(())
+}
+
+/// Whether a column has times by its type or, as its values are not read, by its name.
+fn has_times(column: &ColumnDescriptor, name: &str) -> bool {
+    let may_be_time = matches!(column.physical_type(), Type::BYTE_ARRAY | Type::INT64);
+    let is_named = may_be_time && meaning(column).is_some() && unused::is_named_like_times(name);
+    (is_named || stored_times(column).is_some()) && unused::may_be_of_events(name)
 }
 
 /// The meaning of a column of ids or tenants.
@@ -109,28 +169,14 @@ fn of_times(
     name: &str,
     rows: &mut Rows<'_>,
 ) -> Result<Meaning, ReadError> {
-    let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
-    let found = match (column.converted_type(), column.logical_type_ref()) {
-        _ if column.max_rep_level() > 0 => None,
-        (_, Some(LogicalType::Timestamp(it))) => match it.unit {
-            TimeUnit::MILLIS => time(1_000, it.is_adjusted_to_u_t_c),
-            TimeUnit::MICROS => time(1_000_000, it.is_adjusted_to_u_t_c),
-            TimeUnit::NANOS => time(1_000_000_000, it.is_adjusted_to_u_t_c),
-        },
-        (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
-        (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
-        (ConvertedType::DATE, _) => Some(Meaning::Date),
-        // Spark writes UTC into it, Impala and pandas what the clock showed.
-        _ if column.physical_type() == Type::INT96 => {
-            let zone = rows.options.time.as_ref().and_then(|it| it.zone.as_ref());
-            if zone.is_some_and(|zone| !matches!(zone.iana_name(), Some("UTC" | "Etc/UTC"))) {
-                rows.warn(1, Warning::Int96, name.as_bytes())?;
-            }
-            time(1, false)
-        }
-        _ => meaning(column),
-    };
-    found.ok_or_else(|| unusable(name, "timestamp, date, text or number"))
+    let zone = rows.options.time.as_ref().and_then(|it| it.zone.as_ref());
+    let is_elsewhere = zone.is_some_and(|it| !matches!(it.iana_name(), Some("UTC" | "Etc/UTC")));
+    let found = stored_times(column).or_else(|| meaning(column));
+    let found = found.ok_or_else(|| unusable(name, "timestamp, date, text or number"))?;
+    if column.physical_type() == Type::INT96 && is_elsewhere {
+        rows.warn(1, Warning::Int96, name.as_bytes())?;
+    }
+    Ok(found)
 }
 
 fn unusable(column: &str, kinds: &str) -> ReadError {
@@ -138,115 +184,4 @@ fn unusable(column: &str, kinds: &str) -> ReadError {
     ReadError::File(format!(
         "the column {name} is not one {kinds} a row; export it as text"
     ))
-}
-
-/// The time that is `seconds` after the beginning of 1970.
-fn time(seconds: i64, is_utc: bool) -> Value<'static> {
-    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-    let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::from_secs(seconds)));
-    // Beyond the calendar, it is too early or too late in any zone.
-    let local = civil.and_then(Result::ok).map(Moment::Local);
-    Value::Time(local.unwrap_or(Moment::Instant(seconds)))
-}
-
-/// `None` for lists, times and other values without one agreed text.
-fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
-    use ConvertedType::{
-        DATE, DECIMAL, INTERVAL, TIME_MICROS, TIME_MILLIS, TIMESTAMP_MICROS, TIMESTAMP_MILLIS,
-    };
-    Some(
-        match (
-            column.physical_type(),
-            column.converted_type(),
-            column.logical_type_ref(),
-        ) {
-            _ if column.max_rep_level() > 0 => return None,
-            (Type::BOOLEAN | Type::INT96, ..)
-            | (_, DATE | INTERVAL | TIME_MICROS | TIME_MILLIS, _)
-            | (_, TIMESTAMP_MICROS | TIMESTAMP_MILLIS, _)
-            | (.., Some(LogicalType::Time(_) | LogicalType::Timestamp(_) | LogicalType::Float16)) =>
-            {
-                return None;
-            }
-            (_, DECIMAL, _) => Meaning::Decimal(column.type_scale().try_into().ok()?),
-            (.., Some(LogicalType::Uuid)) => Meaning::Uuid,
-            (Type::FLOAT | Type::DOUBLE, ..) => Meaning::Float,
-            (Type::INT32 | Type::INT64, ..) if column.sort_order() == SortOrder::UNSIGNED => {
-                Meaning::Unsigned
-            }
-            _ => Meaning::Plain,
-        },
-    )
-}
-
-/// The next values of a column. Those below the definition level `level` are null.
-fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> Values {
-    let text = |text: String| Value::Text(text.into_bytes().into());
-    let integer = |signed: i64, unsigned: u64| match meaning {
-        Meaning::Unsigned => text(unsigned.to_string()),
-        Meaning::Decimal(places) => text(decimal(&signed.into(), places.into())),
-        Meaning::Date => time(signed.saturating_mul(DAY_SECONDS), false),
-        Meaning::Time { per_second, is_utc } => time(signed.div_euclid(per_second), is_utc),
-        _ => text(signed.to_string()),
-    };
-    let bytes = |bytes: &[u8]| match meaning {
-        Meaning::Decimal(places) => {
-            text(decimal(&BigInt::from_signed_bytes_be(bytes), places.into()))
-        }
-        Meaning::Uuid => text(uuid(bytes)),
-        _ => Value::Text(bytes.to_vec().into()),
-    };
-    match reader {
-        ColumnReader::Int32ColumnReader(it) => {
-            values(it, level, |n| integer(n.into(), n.cast_unsigned().into()))
-        }
-        ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
-        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| time(n.to_seconds(), false)),
-        ColumnReader::FloatColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(24))),
-        ColumnReader::DoubleColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(53))),
-        ColumnReader::ByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
-        ColumnReader::FixedLenByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
-        _ => Err(ParquetError::General(
-            "a column contradicts the schema".to_owned(),
-        )),
-    }
-}
-
-fn values<T: DataType>(
-    reader: &mut ColumnReaderImpl<T>,
-    level: i16,
-    convert: impl Fn(T::T) -> Value<'static>,
-) -> Values {
-    let (mut levels, mut stored) = (Vec::new(), Vec::new());
-    let (count, ..) = reader.read_records(CHUNK_ROWS, Some(&mut levels), None, &mut stored)?;
-    let mut stored = stored.into_iter().map(convert);
-    let values = (0..count).map_while(|row| match levels.get(row) {
-        Some(&found) if found < level => Some(Value::Null),
-        _ => stored.next(),
-    });
-    Ok(values.collect())
-}
-
-fn decimal(unscaled: &BigInt, places: usize) -> String {
-    let sign = if unscaled.sign() == Sign::Minus {
-        "-"
-    } else {
-        ""
-    };
-    let mut text = format!("{sign}{:01$}", unscaled.magnitude(), places + 1);
-    if places > 0 {
-        text.insert(text.len() - places, '.');
-    }
-    text
-}
-
-fn uuid(bytes: &[u8]) -> String {
-    let number = bytes
-        .iter()
-        .fold(0, |all, &byte| all << 8 | u128::from(byte));
-    let mut text = format!("{number:032x}");
-    for at in [20, 16, 12, 8] {
-        text.insert(at, '-');
-    }
-    text
 }

@@ -1,68 +1,101 @@
-//! Takes the id, the tenant and the time from a JSON object, by name or dotted path.
+//! Takes the id, the tenant and the time from a row of JSON.
 //!
-//! Invariant: a value means what it means in `POST /items`: a string is its text, an integer its
-//! digits, and nothing else is a value. Only a time may be any number.
+//! Invariant: an object that is a valid row by its own fields is read so. Only in a file without
+//! one is an object read as a CloudEvent, or for the rows in its array.
 
-use std::borrow::Cow;
-use std::fmt;
-
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
-
-use crate::columns::{self, Found};
+use super::cloud_event;
+use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
+use crate::columns::names_of;
 use crate::event::shown;
-use crate::rows::{Rows, Value};
-use crate::{Options, Problem, ReadError};
-
-/// Maximum depth of the paths that a message lists.
-const LISTED_DEPTH_MAX: usize = 3;
+use crate::rows::Rows;
+use crate::source::Earlier;
+use crate::value::Value;
+use crate::{Problem, ReadError, Warning, hint};
 
 /// Maximum number of wanted fields: id, tenant and time.
 const WANTED_MAX: usize = 3;
 
-/// The names of an object's members, with the JSON of their values.
-type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
+/// Whether a file has a row that is valid by its own fields.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Plain {
+    #[default]
+    NotAsked,
+    Some,
+    None,
+    /// A pipe had none when another kind of row came.
+    NoneYet,
+}
 
 /// The wanted fields of a file's rows.
-pub(super) struct Fields<'a> {
-    paths: Vec<&'a str>,
+#[derive(Default)]
+pub(super) struct Fields {
     /// For each, whether a row had it.
     seen: [bool; WANTED_MAX],
     /// The error if no row has it: with `--null`, a mistyped name would leave out every row.
     unseen: [Option<ReadError>; WANTED_MAX],
+    plain: Plain,
+    /// Whether the rows are those in the array of an object.
+    pub is_inside: bool,
 }
 
-impl<'a> Fields<'a> {
-    pub(super) fn new(options: &'a Options) -> Self {
-        Self {
-            paths: options.wanted(),
-            seen: [false; WANTED_MAX],
-            unseen: Default::default(),
-        }
-    }
-
-    pub(super) fn take(
+impl Fields {
+    /// Takes a row, or returns the array that has the rows in its place.
+    pub(super) fn take<'j>(
         &mut self,
         line: u64,
-        json: &[u8],
+        json: &'j [u8],
         rows: &mut Rows<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<Option<&'j str>, ReadError> {
         let Ok(json) = str::from_utf8(json) else {
-            return rows.invalid(line, &rows.not_text());
+            return rows.invalid(line, &rows.not_text()).map(|()| None);
         };
         let object = match members(json) {
             Ok(object) => object,
-            Err(error) => return rows.invalid(line, &not_an_object(json, &error)),
+            Err(error) => {
+                return rows
+                    .invalid(line, &not_an_object(json, &error))
+                    .map(|()| None);
+            }
         };
-        let time = rows.options.time_index();
-        let mut values = [const { Value::Missing }; WANTED_MAX];
-        for (at, path) in self.paths.iter().enumerate() {
-            values[at] = find(&object, path, time == Some(at));
-            self.seen[at] |= !matches!(values[at], Value::Missing);
+        if cloud_event::is_one(&object) {
+            if self.takes_cloud_event(&object, rows)? {
+                return cloud_event::take(line, json, rows).map(|()| None);
+            }
+            rows.warn(line, Warning::CloudEvent, b"specversion")?;
+        } else if self.may_have_array(rows)
+            && let Some(array) = self.array_of_rows(&object, rows)
+            && self.lacks_plain_rows(rows)?
+        {
+            return Ok(Some(array));
         }
-        for at in 0..self.paths.len() {
-            if !self.seen[at] && self.unseen[at].is_none() {
-                let why = missing(self.paths[at], &object, rows);
+        self.take_plain(line, &object, rows).map(|()| None)
+    }
+
+    fn take_plain(
+        &mut self,
+        line: u64,
+        object: &Members<'_>,
+        rows: &mut Rows<'_>,
+    ) -> Result<(), ReadError> {
+        let (time, path) = (rows.options.time_index(), rows.path);
+        let mut values = [const { Value::Missing }; WANTED_MAX];
+        for (at, value) in values.iter_mut().enumerate().take(rows.wanted.len()) {
+            *value = find(object, rows.wanted[at], time == Some(at));
+            if matches!(value, Value::Missing) {
+                let parts = names_of(at, |_| false, rows).into_iter();
+                let parts = parts.map(|name| match find(object, name, time == Some(at)) {
+                    Value::Missing => path.value(name),
+                    found => found,
+                });
+                *value = rows.joined(line, at, parts.collect())?;
+            }
+            self.seen[at] |= !matches!(value, Value::Missing);
+        }
+        // The messages are slow to make, and nobody reads those of a file that is only asked.
+        let is_told = !matches!(rows.earlier, Earlier::Asked);
+        for at in 0..rows.wanted.len() {
+            if !self.seen[at] && self.unseen[at].is_none() && is_told {
+                let why = missing(rows.wanted[at], object, rows);
                 // The lack of a time leaves no row out.
                 let needs_time =
                     time == Some(at) && !values[..at].iter().any(|it| rows.is_null(it));
@@ -72,7 +105,73 @@ impl<'a> Fields<'a> {
                 self.unseen[at] = Some(ReadError::Line(line, why));
             }
         }
+        if rows.searches_left > 0 {
+            let mut others = paths(object);
+            others.retain(|(name, _)| !rows.is_wanted(name));
+            let others = others
+                .into_iter()
+                .map(|(name, json)| (name, object::time(json)));
+            rows.search_times(line, others)?;
+        }
         rows.row(line, |at| &values[at])
+    }
+
+    /// Whether the file is read for other rows than plain ones.
+    fn lacks_plain_rows(&mut self, rows: &mut Rows<'_>) -> Result<bool, ReadError> {
+        if self.plain == Plain::NotAsked {
+            self.plain = match rows.has_plain_rows()? {
+                Some(true) => Plain::Some,
+                Some(false) => Plain::None,
+                None => Plain::NoneYet,
+            };
+        }
+        Ok(self.plain != Plain::Some)
+    }
+
+    fn takes_cloud_event(
+        &mut self,
+        object: &Members<'_>,
+        rows: &mut Rows<'_>,
+    ) -> Result<bool, ReadError> {
+        let may_be_plain = !self.is_inside
+            && self.plain != Plain::None
+            && find(object, "tenant", false).filled().is_some();
+        Ok(
+            cloud_event::is_allowed(rows.options)
+                && !may_be_plain
+                && self.lacks_plain_rows(rows)?,
+        )
+    }
+
+    /// Whether the next object could be one around the rows.
+    #[inline]
+    pub(super) fn may_have_array(&self, rows: &Rows<'_>) -> bool {
+        let is_open = match self.plain {
+            Plain::NotAsked => !rows.has_items && !matches!(rows.earlier, Earlier::Asked),
+            Plain::Some => false,
+            Plain::None | Plain::NoneYet => true,
+        };
+        is_open && !self.is_inside && rows.element.is_none()
+    }
+
+    fn array_of_rows<'j>(&self, object: &Members<'j>, rows: &Rows<'_>) -> Option<&'j str> {
+        let array = only_array(object).filter(|_| !is_row(object, rows))?;
+        // An empty list of tags must not hide a row that lacks its id; an empty page may follow.
+        let is_empty_page =
+            array[1..].trim_start() == "]" && (object.len() == 1 || self.plain != Plain::NotAsked);
+        let has_row = || objects(array).any(|it| is_row(&it, rows) || cloud_event::is_one(&it));
+        (is_empty_page || has_row()).then_some(array)
+    }
+
+    /// Whether to read the array of an object that is too long for a row, and is `around` it.
+    pub(super) fn takes_array(
+        &mut self,
+        around: &[u8],
+        rows: &mut Rows<'_>,
+    ) -> Result<bool, ReadError> {
+        let object = str::from_utf8(around).ok().and_then(|it| members(it).ok());
+        let is_other = object.is_some_and(|it| !is_row(&it, rows) && !cloud_event::is_one(&it));
+        Ok(is_other && self.lacks_plain_rows(rows)?)
     }
 
     pub(super) fn finish(self) -> Result<(), ReadError> {
@@ -83,138 +182,42 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn members(json: &str) -> serde_json::Result<Members<'_>> {
-    let mut parser = serde_json::Deserializer::from_str(json);
-    let members = parser.deserialize_map(MembersVisitor)?;
-    parser.end().map(|()| members)
+/// Whether an object, with the path of its file, has the wanted value with this index.
+fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
+    let is_time = rows.options.time_index() == Some(index);
+    let is_filled = |name: &str| find(object, name, is_time).filled().is_some();
+    let mut names = names_of(index, is_filled, rows).into_iter();
+    names.all(|name| is_filled(name) || rows.path.has(name))
 }
 
-struct MembersVisitor;
-
-impl<'de> Visitor<'de> for MembersVisitor {
-    type Value = Members<'de>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Members<'de>, A::Error> {
-        let mut members = Vec::new();
-        while let Some((name, value)) = object.next_entry::<&RawValue, &RawValue>()? {
-            members.extend(string(name.get()).map(|name| (name, value.get())));
-        }
-        Ok(members)
-    }
-}
-
-/// The text of a JSON string; `None` if it has one half of a surrogate pair.
-fn string(json: &str) -> Option<Cow<'_, [u8]>> {
-    let inner = json.as_bytes().get(1..json.len() - 1)?;
-    match inner.contains(&b'\\') {
-        false => Some(inner.into()),
-        true => Some(
-            serde_json::from_str::<String>(json)
-                .ok()?
-                .into_bytes()
-                .into(),
-        ),
-    }
-}
-
-/// The value at a path. A name with dots in it wins over nested objects.
-fn find<'a>(object: &Members<'a>, path: &str, is_time: bool) -> Value<'a> {
-    let nested = path
-        .rmatch_indices('.')
-        .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
-    for (name, rest) in std::iter::once((path, None)).chain(nested) {
-        let json = match columns::find(object.iter().map(|(name, _)| &**name), name) {
-            Found::Nowhere => continue,
-            Found::Twice => return Value::Unusable("occurs more than once"),
-            Found::At(at) => object[at].1,
-        };
-        return match rest {
-            None if is_time => time(json),
-            None => value(json),
-            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, is_time)),
-        };
-    }
-    Value::Missing
-}
-
-fn value(json: &str) -> Value<'_> {
-    Value::Unusable(match json.as_bytes().first() {
-        Some(b'"') => match string(json) {
-            Some(text) => return Value::Text(text),
-            None => "must not contain one half of a surrogate pair (\\ud800 to \\udfff)",
-        },
-        Some(b'n') => return Value::Null,
-        Some(b'{') => {
-            "must be a string or an integer, not an object; name its field by a dotted path"
-        }
-        Some(b'[') => "must be a string or an integer, not an array",
-        Some(b't' | b'f') => "must be a string or an integer, not a boolean",
-        _ if json.contains(['.', 'e', 'E']) => {
-            "must be a string or an integer, not a number with a fraction or an exponent, such as \
-             5.0; export it as text"
-        }
-        _ => return Value::Text(json.as_bytes().into()),
-    })
-}
-
-fn time(json: &str) -> Value<'_> {
-    match json.as_bytes().first() {
-        Some(b'-' | b'0'..=b'9') => Value::Text(json.as_bytes().into()),
-        Some(b'{') => Value::Unusable("is an object; name its field by a dotted path"),
-        Some(b'[' | b't' | b'f') => Value::Unusable("must be a string or a number"),
-        _ => value(json),
-    }
-}
-
-fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {
-    let example = shown(json.trim());
-    if error.is_data() {
-        return Problem::Json(format!("a row must be a JSON object, not {example}"));
-    }
-    // The parser's place is one within the row, which would be confused with that in the file.
-    let text = error.to_string();
-    let what = text
-        .rsplit_once(" at line ")
-        .map_or(&*text, |(what, _)| what);
-    let hint = if error.is_eof() {
-        "; if objects span lines, use --format json"
-    } else {
-        ""
-    };
-    Problem::Json(format!("is not JSON: {what} in {example}{hint}"))
+fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
+    (0..rows.wanted.len()).all(|index| has(object, index, rows))
 }
 
 fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
+    let names = |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|it| it.0));
     let has_rows = |json: &str| {
         json.strip_prefix('[')
             .is_some_and(|it| it.trim().starts_with('{'))
     };
-    let opening = match object.iter().find(|(_, json)| has_rows(json)) {
-        Some((name, _)) => format!(
+    let Some((name, _)) = object.iter().find(|(_, json)| has_rows(json)) else {
+        return hint::missing("the row has no field", path, &names(object), rows);
+    };
+    let is_wanted = |name: &String| rows.is_wanted(name);
+    let mut all = names(object);
+    let opening = match only_array(object).and_then(|array| objects(array).next()) {
+        Some(first) if !all.iter().any(is_wanted) && !is_row(&first, rows) => {
+            all.extend(names(&first));
+            let lacking = (0..rows.wanted.len()).find(|&index| !has(&first, index, rows));
+            let path = lacking.map_or(path, |index| rows.wanted[index]);
+            let opening = format!("the row, with its array {}, has no field", shown(name));
+            return hint::missing(&opening, path, &all, rows);
+        }
+        _ => format!(
             "if the rows are in the array {}, take that out first, as with jq; the object around \
              it has no field",
             shown(name)
         ),
-        None => "the row has no field".to_owned(),
     };
-    columns::missing(&opening, path, &paths(object, 1), rows)
-}
-
-fn paths(object: &Members<'_>, depth: usize) -> Vec<String> {
-    let mut all = Vec::new();
-    for (name, json) in object {
-        let name = String::from_utf8_lossy(name);
-        match members(json) {
-            Ok(inner) if depth < LISTED_DEPTH_MAX => {
-                let inner = paths(&inner, depth + 1);
-                all.extend(inner.iter().map(|path| format!("{name:.200}.{path}")));
-            }
-            _ => all.push(name.into_owned()),
-        }
-    }
-    all
+    hint::missing(&opening, path, &all, rows)
 }

@@ -1,19 +1,22 @@
-//! Cuts JSON into rows: the lines of NDJSON, or the elements of arrays of any size.
+//! Cuts JSON into rows: the lines of NDJSON, or the elements of arrays, also in an object.
 //!
 //! Invariant: only one row is in memory. An array without its end is an error, because the file may
 //! have been cut off.
 
+mod cloud_event;
 mod fields;
+mod long;
+pub(crate) mod object;
 mod scan;
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read};
 
 use headcount_model::BYTE_ORDER_MARK;
 use memchr::memchr;
 
 use self::fields::Fields;
 use self::scan::Scanner;
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, line_ends};
 use crate::rows::Rows;
 use crate::{Format, Problem, ROW_BYTES_MAX, ReadError};
 
@@ -37,7 +40,7 @@ pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), Rea
         named => detect(text, named == Some(Format::Json))?,
     };
     rows.begin(format)?;
-    let mut fields = Fields::new(rows.options);
+    let mut fields = Fields::default();
     match format {
         Format::Ndjson => read_lines(text, &mut fields, rows)?,
         _ => read_values(text, &mut fields, rows)?,
@@ -81,12 +84,20 @@ fn line_length(text: &mut Buffer<'_>) -> io::Result<usize> {
 
 fn read_lines(
     text: &mut Buffer<'_>,
-    fields: &mut Fields<'_>,
+    fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
     while text.has_more()? {
         let length = line_length(text)?;
         rows.lines += 1;
+        if length > ROW_BYTES_MAX && may_be_around(text, fields, rows) {
+            match read_long(text, true, fields, rows)? {
+                // Joined files may have no line end between their objects.
+                true => rows.lines -= u64::from(text.has_more()?),
+                false => drop(text.skip_until(b'\n')?),
+            }
+            continue;
+        }
         let line = &text.buffered()[..length];
         let line = line
             .strip_prefix(BYTE_ORDER_MARK.as_bytes())
@@ -94,7 +105,7 @@ fn read_lines(
         if length > ROW_BYTES_MAX {
             rows.invalid(rows.lines, &Problem::JsonTooLong)?;
         } else if !line.trim_ascii().is_empty() {
-            fields.take(rows.lines, line, rows)?;
+            take(rows.lines, line, fields, rows)?;
         }
         text.consume(length);
         text.skip_until(b'\n')?;
@@ -106,7 +117,7 @@ fn read_lines(
 /// meaning, so one too many or too few is no error.
 fn read_values(
     text: &mut Buffer<'_>,
-    fields: &mut Fields<'_>,
+    fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
     let (mut line, mut before) = (rows.lines + 1, 0);
@@ -140,14 +151,19 @@ fn read_values(
 /// Reads the value that begins on line `rows.lines`.
 fn read_value(
     text: &mut Buffer<'_>,
-    fields: &mut Fields<'_>,
+    fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
     let (line, mut scanner) = (rows.lines, Scanner::default());
     let (mut seen, mut is_too_long) = (0, false);
     let end = loop {
-        if let Some(end) = scanner.end(&text.buffered()[seen..]) {
-            break seen + end;
+        let end = scanner.end(&text.buffered()[seen..]).map(|end| seen + end);
+        let is_long = end.unwrap_or(text.buffered().len()) > ROW_BYTES_MAX;
+        if is_long && !is_too_long && may_be_around(text, fields, rows) {
+            return read_long(text, false, fields, rows).map(drop);
+        }
+        if let Some(end) = end {
+            break end;
         }
         seen = text.buffered().len();
         if seen > ROW_BYTES_MAX {
@@ -161,9 +177,57 @@ fn read_value(
     rows.lines += scanner.line_ends;
     match is_too_long || end > ROW_BYTES_MAX {
         true => rows.invalid(line, &Problem::JsonTooLong)?,
-        false => fields.take(line, &text.buffered()[..end], rows)?,
+        false => take(line, &text.buffered()[..end], fields, rows)?,
     }
     text.consume(end);
+    Ok(())
+}
+
+/// Takes a row, or the rows in its array.
+#[inline]
+fn take(line: u64, json: &[u8], fields: &mut Fields, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    let Some(array) = fields.take(line, json, rows)? else {
+        return Ok(());
+    };
+    let before = &json[..array.as_ptr().addr() - json.as_ptr().addr()];
+    read_inside(line + line_ends(before), array.as_bytes(), fields, rows)
+}
+
+fn may_be_around(text: &Buffer<'_>, fields: &Fields, rows: &Rows<'_>) -> bool {
+    fields.may_have_array(rows) && text.buffered().trim_ascii_start().starts_with(b"{")
+}
+
+/// Reads an object that is too long for a row. Returns whether it had the rows in its array.
+fn read_long(
+    text: &mut Buffer<'_>,
+    is_line: bool,
+    fields: &mut Fields,
+    rows: &mut Rows<'_>,
+) -> Result<bool, ReadError> {
+    let (line, long) = (rows.lines, long::read(text, is_line)?);
+    if !is_line && !long.is_complete {
+        return Err(unfinished(line, "the JSON value that begins here"));
+    }
+    rows.lines += if is_line { 0 } else { long.line_ends };
+    match long.array {
+        Some(array) if fields.takes_array(&array.around, rows)? => {
+            read_inside(line + array.line_ends, array.json, fields, rows).map(|()| true)
+        }
+        _ => rows.invalid(line, &Problem::JsonTooLong).map(|()| false),
+    }
+}
+
+/// Reads the rows of an object's array, which begins on `line`.
+fn read_inside(
+    line: u64,
+    array: impl Read,
+    fields: &mut Fields,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let lines = std::mem::replace(&mut rows.lines, line - 1);
+    fields.is_inside = true;
+    read_values(&mut Buffer::new(Box::new(array)), fields, rows)?;
+    (rows.lines, fields.is_inside) = (lines, false);
     Ok(())
 }
 

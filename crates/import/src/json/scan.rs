@@ -5,7 +5,8 @@
 
 #[derive(Default)]
 pub(super) struct Scanner {
-    depth: usize,
+    /// Brackets that are open.
+    pub depth: usize,
     in_string: bool,
     is_escaped: bool,
     before: Option<u8>,

@@ -9,10 +9,12 @@ use headcount_model::BYTE_ORDER_MARK;
 
 use super::Record;
 use super::csv::{self, Dialect, Extent, Fault};
-use super::detect::{Layout, allowed, announced};
-use super::header::names_all;
+use super::detect::{Layout, allowed, announced, line_end};
+use super::directives;
+use super::header::{Header, has_columns};
 use crate::buffer::{Buffer, line_ends};
-use crate::rows::{Rows, Value};
+use crate::rows::Rows;
+use crate::value::Value;
 use crate::{Format, Problem, ReadError, Warning};
 
 pub(crate) fn read(
@@ -27,6 +29,10 @@ pub(crate) fn read(
         let mark = BYTE_ORDER_MARK.as_bytes();
         if rows.options.no_header && text.head()?.starts_with(mark) {
             text.consume(mark.len());
+        }
+        if layout.has_directives && text.buffered().starts_with(b"#") {
+            layout.take_directive(text, rows)?;
+            continue;
         }
         record.line = rows.lines + 1;
         layout.dialect.width = layout.header.width;
@@ -79,15 +85,42 @@ impl Layout {
         if is_sep || self.titles.iter().any(is_title) {
             return Ok(());
         }
-        if record.len() != self.header.width {
+        if self.is_one_name && (record.len() == 1 || !raw.trim_ascii().starts_with(b"\"")) {
+            let id = if record.len() == 1 {
+                record.cell(0)
+            } else {
+                raw.trim_ascii()
+            };
+            return rows.row(record.line, |_| Value::Joined(id.to_vec()));
+        }
+        // Some servers end each field with a space.
+        let is_padded = self.has_directives
+            && self.dialect.delimiter == b' '
+            && record.len() == self.header.width + 1
+            && record.cell(self.header.width).is_empty();
+        if record.len() != self.header.width && !is_padded {
             return rows.invalid(
                 record.line,
                 &Problem::Width(record.len(), self.header.width),
             );
         }
         rows.trimmed += u64::from(record.trimmed);
-        let value = |index: usize| Value::Text(record.cell(self.header.places[index]).into());
-        rows.row(record.line, value)
+        let cell = |at: usize| Value::Text(record.cell(at).into());
+        self.header.row(record.line, cell, rows)
+    }
+
+    /// Consumes a directive. A server names its fields again when it restarts, maybe other ones.
+    fn take_directive(
+        &mut self,
+        text: &mut Buffer<'_>,
+        rows: &mut Rows<'_>,
+    ) -> Result<(), ReadError> {
+        let end = line_end(text, 0)?;
+        rows.lines += 1;
+        if let Some((names, _)) = directives::fields(&text.buffered()[..end], rows.lines) {
+            self.header = Header::named(&names, rows)?;
+        }
+        Ok(text.skip_line()?)
     }
 
     /// Consumes the next record if it is the header of a joined file with another delimiter.
@@ -109,7 +142,7 @@ impl Layout {
             if delimiter != self.dialect.delimiter
                 && let Ok(extent) = csv::peek(text, 0, dialect, &mut record)?
                 && record.len() > 1
-                && names_all(&record, &rows.options.wanted())
+                && has_columns(&record, rows)
                 && self.header.absorbs(&record, rows)?
             {
                 self.dialect = dialect;
@@ -144,6 +177,7 @@ impl Layout {
             || self
                 .header
                 .places
+                .cells
                 .iter()
                 .any(|&at| is_broken(&record.cell(at)));
         // Two lines are as likely one value, whose second half must not become an item.

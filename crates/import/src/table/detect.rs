@@ -10,8 +10,11 @@ use memchr::memchr2;
 
 use super::Record;
 use super::csv::{self, Dialect};
+use super::directives;
 use super::header::{self, Header, SEARCHED_MAX};
 use crate::buffer::Buffer;
+use crate::columns::parts;
+use crate::names::is_named;
 use crate::rows::Rows;
 use crate::{Format, Options, ROW_BYTES_MAX, ReadError, json, parse_delimiter};
 
@@ -24,6 +27,23 @@ pub(crate) struct Layout {
     pub(super) header: Header,
     /// What was above the header; a joined file may have it again.
     pub(super) titles: Vec<Record>,
+    /// Whether lines that begin with `#` are no rows.
+    pub(super) has_directives: bool,
+    /// Whether the whole header is the name of the id, such as `a,b`. A column of that name wins,
+    /// so a line is an id as it stands. Plain cells are spelt the same way when they are joined.
+    pub(super) is_one_name: bool,
+}
+
+impl Layout {
+    fn new(dialect: Dialect, header: Header) -> Self {
+        Self {
+            dialect,
+            header,
+            titles: Vec::new(),
+            has_directives: false,
+            is_one_name: false,
+        }
+    }
 }
 
 /// The delimiters that the options allow.
@@ -57,6 +77,7 @@ pub(crate) fn layout(
         .map(|it| (it, Vec::new()))
         .collect();
     let (mut offset, mut line, mut searched) = (0, rows.lines, 0);
+    let mut fields = None;
     while searched < SEARCHED_MAX && offset < ROW_BYTES_MAX && text.peek(offset)?.is_some() {
         if may_be_json && json::begins_at(text, offset)? {
             return Ok(None);
@@ -75,6 +96,12 @@ pub(crate) fn layout(
                 let delimiters: Vec<u8> = candidates.iter().map(|(it, _)| *it).collect();
                 return without_header(text, &delimiters, rows).map(Some);
             }
+            if let Some((names, separator)) = directives::fields(content, line) {
+                if let Some(layout) = try_fields(text, end, (&names, separator), rows)? {
+                    return Ok(Some(layout));
+                }
+                fields = Some(names);
+            }
             if let Some(layout) = try_header(text, (offset, line), &mut candidates, rows)? {
                 return Ok(Some(layout));
             }
@@ -87,9 +114,19 @@ pub(crate) fn layout(
     }
     let is_csv = !may_be_json || rows.name.to_ascii_lowercase().ends_with(".csv");
     let could_be_json = matches!(text.buffered().trim_ascii_start(), [] | [b'{' | b'[', ..]);
-    if options.no_header || (could_be_json && !is_csv) {
+    // Spark writes a part without rows as a file without a header.
+    let is_empty_part = searched == 0 && rows.path.argument.is_some();
+    if options.no_header || is_empty_part || (could_be_json && !is_csv) {
         return Ok(None);
     }
+    Err(match fields {
+        Some(names) => header::not_found([&names].into_iter(), rows),
+        None => not_found(&candidates, rows),
+    })
+}
+
+/// The error for text without a header, whose records these are by each delimiter.
+fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError {
     // The true delimiter splits most lines; another one may split a single line more often.
     let split = |records: &[Record]| records.iter().filter(|record| record.len() > 1).count();
     let likeliest = candidates
@@ -97,14 +134,52 @@ pub(crate) fn layout(
         .rev()
         .max_by_key(|(_, records)| split(records));
     rows.detected.delimiter = likeliest.map(|(delimiter, _)| char::from(*delimiter));
-    Err(header::not_found(
-        likeliest.iter().flat_map(|(_, records)| records),
-        rows,
-    ))
+    header::not_found(likeliest.iter().flat_map(|(_, records)| records), rows)
+}
+
+/// The layout of a log, if the directive that ends at `end` has the wanted `names`.
+fn try_fields(
+    text: &mut Buffer<'_>,
+    end: usize,
+    (names, separator): (&Record, u8),
+    rows: &mut Rows<'_>,
+) -> Result<Option<Layout>, ReadError> {
+    if !header::has_columns(names, rows) {
+        return Ok(None);
+    }
+    let mut row = end..line_end(text, end)?;
+    while matches!(text.buffered()[row.clone()], [b'#' | b'\r' | b'\n', ..])
+        && row.end < ROW_BYTES_MAX
+    {
+        row = row.end..line_end(text, row.end)?;
+    }
+    let found = directives::delimiter(separator, &text.buffered()[row.clone()]);
+    let dialect = |delimiter| Dialect {
+        delimiter,
+        quotes: rows.options.quotes,
+        width: 0,
+        has_lf: true,
+    };
+    // The directive may be a comment above an ordinary header.
+    let mut record = Record::default();
+    for delimiter in allowed(rows.options) {
+        let is_read = csv::peek(text, row.start, dialect(delimiter), &mut record)?.is_ok();
+        if is_read && header::has_columns(&record, rows) {
+            return Ok(None);
+        }
+    }
+    let dialect = dialect(rows.options.delimiter.unwrap_or(found));
+    let header = Header::first(names, &[], rows)?;
+    text.consume(end);
+    rows.lines = names.line;
+    Ok(Some(Layout {
+        has_directives: true,
+        ..Layout::new(dialect, header)
+    }))
 }
 
 /// The offset after the line at `offset`, or after as much of it as a row may have.
-fn line_end(text: &mut Buffer<'_>, offset: usize) -> io::Result<usize> {
+pub(super) fn line_end(text: &mut Buffer<'_>, offset: usize) -> io::Result<usize> {
     loop {
         if let Some(length) = memchr2(b'\n', b'\r', &text.buffered()[offset..]) {
             let end = offset + length + 1;
@@ -125,6 +200,7 @@ fn try_header(
     candidates: &mut [(u8, Vec<Record>)],
     rows: &mut Rows<'_>,
 ) -> Result<Option<Layout>, ReadError> {
+    let is_detected = candidates.len() > 1;
     for (delimiter, above) in candidates {
         let mut record = Record {
             line,
@@ -139,18 +215,21 @@ fn try_header(
         let Ok(extent) = csv::peek(text, offset, dialect, &mut record)? else {
             continue;
         };
-        if !header::names_all(&record, &rows.options.wanted()) {
+        if !header::has_columns(&record, rows) {
             above.push(record);
             continue;
         }
         let header = Header::first(&record, above, rows)?;
         dialect.has_lf = text.buffered()[..offset + extent.bytes].ends_with(b"\n");
+        let raw = &text.buffered()[offset..offset + extent.bytes];
+        let is_one_name =
+            is_detected && record.len() > 1 && matches!(rows.wanted[..], [id] if is_named(raw, id));
         text.consume(offset + extent.bytes);
         rows.lines = line + extent.lines - 1;
         return Ok(Some(Layout {
-            dialect,
-            header,
             titles: std::mem::take(above),
+            is_one_name,
+            ..Layout::new(dialect, header)
         }));
     }
     Ok(None)
@@ -186,11 +265,8 @@ fn without_header(
             Err((problem, _)) => fault = problem.to_string(),
         }
     }
-    let numbers = rows
-        .options
-        .wanted()
-        .into_iter()
-        .filter_map(|it| it.parse().ok());
+    let numbers = rows.wanted.iter().flat_map(|it| parts(it));
+    let numbers = numbers.filter_map(|it| it.parse().ok());
     let needed: usize = numbers.max().unwrap_or(1);
     let fitting = readings
         .iter()
@@ -210,9 +286,5 @@ fn without_header(
     // The delimiter with which the line is invalid may be the true one.
     let widest = widest.filter(|(_, record)| record.len() > 1 || fault.is_empty());
     let (dialect, first) = widest.ok_or(ReadError::Line(line, fault))?;
-    Ok(Layout {
-        dialect: *dialect,
-        header: Header::numbered(first, rows)?,
-        titles: Vec::new(),
-    })
+    Ok(Layout::new(*dialect, Header::numbered(first, rows)?))
 }

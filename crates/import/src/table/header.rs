@@ -7,9 +7,12 @@ use std::collections::HashSet;
 use headcount_model::BYTE_ORDER_MARK;
 
 use super::Record;
-use crate::columns::{self, is_named, listed};
+use crate::columns::{Places, is_among, parts};
 use crate::event::shown;
+use crate::hint::listed;
+use crate::names::{Found, is_named};
 use crate::rows::Rows;
+use crate::value::Value;
 use crate::{ReadError, Warning};
 
 /// Maximum number of records, without blank ones, in which the header is looked for.
@@ -19,8 +22,7 @@ const ROW_LIKE_TITLES_MAX: usize = 3;
 
 /// The columns of a table, as its latest header has them.
 pub(crate) struct Header {
-    /// Those of the wanted columns.
-    pub places: Vec<usize>,
+    pub places: Places,
     pub width: usize,
     /// Empty if the table has no header.
     wanted: Vec<String>,
@@ -29,10 +31,15 @@ pub(crate) struct Header {
 
 /// Whether a record has every wanted name.
 #[inline]
-pub(crate) fn names_all(record: &Record, wanted: &[impl AsRef<str>]) -> bool {
+fn names_all(record: &Record, wanted: &[String]) -> bool {
     wanted
         .iter()
-        .all(|name| record.cells().any(|cell| is_named(cell, name.as_ref())))
+        .all(|name| record.cells().any(|cell| is_named(cell, name)))
+}
+
+/// Whether a record names every wanted column that the path of the file does not have.
+pub(crate) fn has_columns(record: &Record, rows: &Rows<'_>) -> bool {
+    (0..rows.wanted.len()).all(|index| is_among(record.cells(), index, rows))
 }
 
 /// The error for a table in which none of these records has every wanted name.
@@ -40,12 +47,10 @@ pub(crate) fn not_found<'r>(
     records: impl Iterator<Item = &'r Record>,
     rows: &Rows<'_>,
 ) -> ReadError {
-    let wanted = rows.options.wanted();
     let likeliest = records.max_by_key(|record| {
-        let names = wanted
-            .iter()
-            .filter(|name| names_all(record, &[name]))
-            .count();
+        let wanted = rows.wanted.iter().flat_map(|it| parts(it).chain([*it]));
+        let names = wanted.filter(|it| record.cells().any(|cell| is_named(cell, it)));
+        let names = names.count();
         (
             names,
             record.filled().count(),
@@ -57,21 +62,17 @@ pub(crate) fn not_found<'r>(
 }
 
 impl Header {
-    fn named(record: &Record, rows: &Rows<'_>) -> Result<Self, ReadError> {
+    pub(super) fn named(record: &Record, rows: &Rows<'_>) -> Result<Self, ReadError> {
         let mut names = record.names();
         if let Some(first) = names.first_mut() {
             *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
         }
-        let places = columns::places(&names, rows);
+        let places =
+            Places::among(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
         Ok(Self {
-            places: places.map_err(|why| ReadError::Line(record.line, why))?,
+            wanted: places.names.clone(),
+            places,
             width: record.len(),
-            wanted: rows
-                .options
-                .wanted()
-                .into_iter()
-                .map(str::to_owned)
-                .collect(),
             record: record.clone(),
         })
     }
@@ -83,8 +84,10 @@ impl Header {
         rows: &mut Rows<'_>,
     ) -> Result<Self, ReadError> {
         let header = Self::named(record, rows)?;
+        let cells = &header.places.cells;
+        let first = cells.first().copied().unwrap_or_default();
         let is_row = |it: &&Record| {
-            it.len() == header.width && header.places.iter().all(|&at| !it.cell(at).is_empty())
+            it.len() == header.width && cells.iter().all(|&at| !it.cell(at).is_empty())
         };
         let upwards = above.iter().rev().zip((1..record.line).rev());
         let attached = upwards
@@ -93,8 +96,7 @@ impl Header {
         // One name alone may be a value, such as the country code ID.
         let may_be_value = header.wanted.len() == 1
             && above.last().is_some_and(|it| it.filled().count() > 1)
-            && (has_numbers(record)
-                || record.cell(header.places[0]) != header.wanted[0].as_bytes());
+            && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
         if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
             let why = format!(
                 "this could be the header, but rows come before it. If it is, use --skip-lines {}; \
@@ -105,10 +107,11 @@ impl Header {
             return Err(ReadError::Line(record.line, why));
         }
         if let Some(title) = above.iter().find(is_row) {
-            rows.warn(title.line, Warning::Title, title.cell(header.places[0]))?;
+            rows.warn(title.line, Warning::Title, title.cell(first))?;
         }
         let names = record.names();
-        rows.name_columns(header.places.iter().map(|&at| names[at].clone()).collect());
+        rows.name_columns(header.places.labels(|at| names[at].clone()));
+        rows.check_names(record.line, &names)?;
         rows.detected.header_line = Some(record.line);
         Ok(header)
     }
@@ -117,11 +120,11 @@ impl Header {
     pub(crate) fn numbered(first: &Record, rows: &mut Rows<'_>) -> Result<Self, ReadError> {
         let width = first.len();
         let place = |wanted: &str| match wanted.parse::<usize>() {
-            Ok(number) if (1..=width).contains(&number) => Some(number - 1),
-            _ => (width == 1 && wanted == "id").then_some(0),
+            Ok(number) if (1..=width).contains(&number) => Found::At(number - 1),
+            _ if width == 1 && wanted == "id" => Found::At(0),
+            _ => Found::Nowhere,
         };
-        let places: Option<Vec<usize>> = rows.options.wanted().into_iter().map(place).collect();
-        let Some(places) = places else {
+        let Ok(places) = Places::by(place, rows) else {
             let flags = match rows.options.time {
                 Some(_) => "--id-column, --tenant-column and --time-column",
                 None => "--id-column and --tenant-column",
@@ -133,17 +136,37 @@ impl Header {
             );
             return Err(ReadError::Line(first.line, why));
         };
-        let id = first.cell(places[0]);
+        let id = places.cells.first().map_or(&[][..], |&at| first.cell(at));
         if is_named(id, "id") || id.ends_with(b"_id") {
             rows.warn(first.line, Warning::Header, id)?;
         }
-        rows.name_columns(places.iter().map(|at| (at + 1).to_string()).collect());
+        rows.name_columns(places.labels(|at| (at + 1).to_string()));
         Ok(Self {
             places,
             width,
             wanted: Vec::new(),
             record: Record::default(),
         })
+    }
+
+    /// Takes a row, which has a `cell` in each column.
+    #[inline]
+    pub(crate) fn row<'v>(
+        &self,
+        line: u64,
+        cell: impl Fn(usize) -> Value<'v>,
+        rows: &mut Rows<'_>,
+    ) -> Result<(), ReadError> {
+        if rows.searches_left > 0 {
+            let name = |at: usize| match self.record.cell(at) {
+                _ if rows.options.no_header => (at + 1).to_string(),
+                name => String::from_utf8_lossy(name).into_owned(),
+            };
+            let others = (0..self.width).filter(|at| !self.places.cells.contains(at));
+            let others = Vec::from_iter(others.map(|at| (name(at), cell(at))));
+            rows.search_times(line, others.into_iter())?;
+        }
+        rows.table_row(line, &self.places, |index| cell(self.places.cells[index]))
     }
 
     /// Whether a record below the header is no row: blank, a console's decoration, or the header of
@@ -199,7 +222,7 @@ impl Header {
     }
 
     fn has_name_as_value(&self, record: &Record) -> bool {
-        let mut values = self.places.iter().map(|&at| record.cell(at));
+        let mut values = self.places.cells.iter().map(|&at| record.cell(at));
         values.any(|value| self.wanted.iter().any(|name| name.as_bytes() == value))
     }
 
@@ -215,10 +238,11 @@ impl Header {
         let found: HashSet<String> = record.filled().map(folded).collect();
         let names = self
             .places
+            .cells
             .iter()
             .filter(|&&at| known.contains(&folded(record.cell(at))));
         let is_same = |&at: &usize| plain(record.cell(at)) == plain(self.record.cell(at));
-        let is_in_place = self.places.iter().all(is_same);
+        let is_in_place = self.places.cells.iter().all(is_same);
         match (known.intersection(&found).count(), names.count()) {
             (shared, _) if known == found && (shared > 1 || is_in_place) => Kind::SameHeader,
             (_, names) if names >= 2 || is_in_place || known == found => Kind::OtherHeader,

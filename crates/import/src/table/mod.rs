@@ -5,6 +5,7 @@
 mod csv;
 pub(crate) mod delimited;
 pub(crate) mod detect;
+mod directives;
 pub(crate) mod header;
 
 /// One row of a table. Its memory is reused for the next one.

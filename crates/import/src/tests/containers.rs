@@ -7,8 +7,10 @@ use super::*;
 const ZSTD: &[u8] = include_bytes!("../../samples/items.csv.zst");
 const PARQUET: &[u8] = include_bytes!("../../samples/types.parquet");
 const XLSX: &[u8] = include_bytes!("../../samples/book.xlsx");
+const CHECKED: &[u8] = include_bytes!("../../samples/checked.parquet");
+const CELLS: &[u8] = include_bytes!("../../samples/cells.xlsx");
 
-fn gzip(content: &[u8]) -> Vec<u8> {
+pub(super) fn gzip(content: &[u8]) -> Vec<u8> {
     let mut packed = Vec::new();
     let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::none());
     encoder.read_to_end(&mut packed).unwrap();
@@ -106,7 +108,7 @@ fn parquet_is_read_or_its_feature_is_named() {
             "decimal",
             &["-5@a", "null", "1000000000000000000000000000000@a"],
         ),
-        ("cents", &["0.05@a", "null", "-12.50@a"]),
+        ("cents", &["0.05@a", "null", "3? Respelt", "-12.5@a"]),
         (
             "uuid",
             &["00000000-0000-0000-0000-0000000000ff@a", "null", "null"],
@@ -169,4 +171,42 @@ fn xlsx_is_read_or_its_feature_is_named() {
         &["! --sheet must…\"Notes\" \"May\" \"June\""],
     );
     check(XLSX, "id=x", &["! line 1: the header has no column x…"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
+fn no_row_of_a_page_that_fails_its_checksum_is_read() {
+    check(CHECKED, "for=a", &["ann@a", "bob@a", "cyd@a"]);
+    let mut flipped = CHECKED.to_vec();
+    flipped[memchr::memmem::find(CHECKED, b"bob").unwrap() + 1] ^= 2;
+    check(flipped, "for=a", &["ann@a", "! …copy or export it again"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
+fn json_and_decimals_in_parquet_are_spelt_like_other_types_with_a_warning() {
+    let told = ["1? Respelt", "ann@a", "7@a", "3: id is null…"];
+    check(CHECKED, "for=a id=json", &told);
+    let told = [
+        "nancy@a",
+        "2? Respelt",
+        "2: id must be a string…",
+        "3: id must be a string…",
+    ];
+    check(CHECKED, "for=a id=odd", &told);
+    let told = ["1? Respelt", "ann@70", "bob@0", "cyd@-7.5"];
+    check(CHECKED, "tenant=decimal", &told);
+}
+
+#[test]
+#[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
+fn errors_and_formulas_that_were_never_calculated_are_pointed_out() {
+    check(
+        CELLS,
+        "for=a id=formula",
+        &["0@a", "2? Uncalculated", "0@a", "0@a"],
+    );
+    check(CELLS, "for=a id=counted", &["0@a", "1@a", "2@a"]);
+    let told = ["2? Null(\"#NUM!\")", "#NUM!@a", "#NUM!@a", "#NUM!@a"];
+    check(CELLS, "for=a id=error", &told);
 }

@@ -57,7 +57,7 @@ fn paths_lead_into_objects_and_a_missing_one_lists_the_others() {
         &["null", "null", "1@a"],
     );
     check(
-        "{\"data\":[{\"id\":1}]}",
+        "{\"data\":[{\"id\":1}],\"included\":[]}",
         "for=a",
         &["1: if the rows are in the array \"data\"…"],
     );

@@ -5,9 +5,13 @@
 mod containers;
 mod delimited;
 mod json;
+mod order;
+mod parts;
+mod shapes;
+mod spellings;
 mod times;
 
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, Write};
 
 use proptest::prelude::*;
 
@@ -24,7 +28,8 @@ impl Read for Trickle<'_> {
     }
 }
 
-/// Options from words such as `id=user null=`. In the time format `as`, `_` is a space.
+/// Options from words such as `id=user null=`. In the time format `as`, `_` is a space. The
+/// word `unused` asks for the warnings about unused times and zones.
 fn options(words: &str) -> Options {
     let mut options = Options::default();
     for word in words.split_whitespace() {
@@ -58,6 +63,7 @@ fn options(words: &str) -> Options {
                 let format = TimeFormat::new(&value.replace('_', " ")).unwrap();
                 options.time.as_mut().unwrap().format = Some(format);
             }
+            "unused" => {}
             _ => panic!("{word}"),
         }
     }
@@ -66,14 +72,35 @@ fn options(words: &str) -> Options {
 
 /// A line for each row and warning, and for the error at the end.
 fn events(bytes: impl Read, words: &str) -> Vec<String> {
-    let mut told = Vec::new();
     let input = Input {
         name: "my file",
         bytes: Box::new(bytes),
         file: None,
     };
-    let ended = read(input, &options(words), &mut |event| {
+    events_of(input, None, words)
+}
+
+/// The same for a regular file, which can be read twice.
+fn events_of_file(content: impl AsRef<[u8]>, words: &str) -> Vec<String> {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(content.as_ref()).unwrap();
+    file.rewind().unwrap();
+    let input = Input {
+        name: "my file",
+        bytes: Box::new(&file),
+        file: Some(&file),
+    };
+    events_of(input, None, words)
+}
+
+fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> {
+    let mut told = Vec::new();
+    let ended = read_part(input, part, &options(words), &mut |event| {
         told.extend(match event {
+            Event::Warning {
+                kind: Warning::UnusedTimes | Warning::UnusedZone,
+                ..
+            } if !words.contains("unused") => None,
             Event::Item {
                 id, tenant, time, ..
             } => Some(match time {
@@ -83,7 +110,8 @@ fn events(bytes: impl Read, words: &str) -> Vec<String> {
             Event::Null => Some("null".to_owned()),
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
-            Event::Detected(_) | Event::End { .. } => None,
+            Event::Member(name) => Some(format!("> {name}")),
+            Event::Detected(_) | Event::Checking | Event::End { .. } => None,
         });
         Ok(())
     });
@@ -153,6 +181,11 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
         ("=\"05\"", "Formula"),
         ("5\u{a0}", "Padded"),
         ("Total", "Total"),
+        ("#NUM!", "Null(\"#NUM!\")"),
+        ("#SPILL!", "ErrorCell"),
+        ("#¿NOMBRE?", "ErrorCell"),
+        ("#NV", "ErrorCell"),
+        ("Err:502", "ErrorCell"),
     ] {
         let told = [
             &*format!("2? {kind}"),
@@ -161,7 +194,9 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
         ];
         check(format!("id;tenant\n{value};a\nb;{value}\n"), "", &told);
     }
-    for value in ["007", "12e45", "10.0.0.0", "1.5", "nullable", "5.", "é"] {
+    for value in [
+        "007", "12e45", "10.0.0.0", "1.5", "nullable", "5.", "é", "#go!", "#FFF",
+    ] {
         assert_eq!(Warning::of(value), None, "{value}");
     }
 }

@@ -6,17 +6,17 @@ use super::*;
 
 const PARQUET: &[u8] = include_bytes!("../../samples/times.parquet");
 const INT96: &[u8] = include_bytes!("../../samples/int96.parquet");
-const XLSX: &[u8] = include_bytes!("../../samples/times.xlsx");
+pub(super) const XLSX: &[u8] = include_bytes!("../../samples/times.xlsx");
 
-const NOON: &str = "a@t 2025-05-01T12:00:00Z";
+pub(super) const NOON: &str = "a@t 2025-05-01T12:00:00Z";
 /// Noon and midnight in Berlin.
 const LOCAL_NOON: &str = "a@t 2025-05-01T10:00:00Z";
 const LOCAL_DAY: &str = "a@t 2025-04-30T22:00:00Z";
-const BERLIN: &str = "tz=Europe/Berlin";
+pub(super) const BERLIN: &str = "tz=Europe/Berlin";
 
 /// Checks a file with one row for each time.
 #[track_caller]
-fn check_times(times: &[&str], words: &str, expected: &[&str]) {
+pub(super) fn check_times(times: &[&str], words: &str, expected: &[&str]) {
     let rows: String = times.iter().map(|time| format!("a;{time}\n")).collect();
     let words = format!("for=t time=at {words}");
     check(format!("id;at\n{rows}"), &words, expected);
@@ -67,9 +67,10 @@ fn a_missing_zone_ends_the_file_unless_earlier_rows_needed_none() {
 
 #[test]
 fn day_and_month_are_never_guessed() {
-    let both = "! line 2: time \"03/04/2025\" is not guessed; name its form with --time-format \
-        '%d/%m/%Y' or --time-format '%m/%d/%Y'";
-    check_times(&["03/04/2025", "13/04/2025"], "tz=UTC", &[both]);
+    let both = "! line 2: time \"03/04/2025\" is not guessed, and the times that were read fit \
+        more than one order; name its form with --time-format '%d/%m/%Y' or --time-format \
+        '%m/%d/%Y'";
+    check_times(&["03/04/2025", "12/04/2025"], "tz=UTC", &[both]);
     let days = ["a@t 2025-04-03T00:00:00Z", "a@t 2025-03-04T00:00:00Z"];
     check_times(&["03/04/2025"], "tz=UTC as=%d/%m/%Y", &days[..1]);
     check_times(&["03/04/2025"], "tz=UTC as=%m/%d/%Y", &days[1..]);
@@ -83,11 +84,18 @@ fn the_format_that_an_error_suggests_reads_the_time() {
         ("5/13/25 14:00", "%m/%d/%y %H:%M"),
         ("2025/05/13 14:00:00", "%Y/%m/%d %H:%M:%S"),
         ("20250513140000", "%Y%m%d%H%M%S"),
-        ("13-May-2025 14:00", "%d-%b-%Y %H:%M"),
-        ("13/May/2025:15:00:00 +0100", "%d/%b/%Y: %H:%M:%S %z"),
+        ("13-May-25 14:00", "%d-%b-%y %H:%M"),
+        ("202505131400", "%Y%m%d%H%M"),
+        ("2025051314", "%Y%m%d%H"),
+        ("20250513140000123", "%Y%m%d%H%M%S%3f"),
+        ("2025-05-13-14.00.00.000000", "%Y-%m-%d-%H.%M.%S%.f"),
+        ("13MAY2025:14:00:00", "%d%b%Y:%H:%M:%S%.f"),
+        ("5/13/2025, 2:00:00 PM", "%m/%d/%Y, %I:%M:%S %p"),
+        ("13/05/2025 15:00:00 +0100", "%d/%m/%Y %H:%M:%S %z"),
+        ("5/13/2025 2:00 PM UTC", "%m/%d/%Y %I:%M %p %Z"),
         (
-            "Tue, 13 May 2025 09:00:00 -0500",
-            "%a, %d %b %Y %H:%M:%S %z",
+            "Tuesday, 13-May-25 14:00:00 GMT",
+            "%A, %d-%b-%y %H:%M:%S %Z",
         ),
     ] {
         let told = format!("! line 2: time …name its form with --time-format '{format}'");
@@ -105,7 +113,7 @@ fn a_format_that_would_lose_or_confuse_a_part_is_refused() {
         ("dd/MM/yyyy", "strptime"),
         ("%d/%m", "strptime"),
         ("%Y-%M-%d", "strptime"),
-        ("%F %T %Z", "strptime"),
+        ("%F %T %Z %Z", "strptime"),
         ("%F %", "strptime"),
         ("%Y-%m-%d %H:%m", "month twice"),
         ("%F %I:%M", "%p"),
@@ -122,7 +130,7 @@ fn a_bad_time_is_rejected_and_never_left_out() {
         ("NULL", "2: time \"NULL\" is neither like…"),
         ("2025-02-30", "2: time \"2025-02-30\" names a day…"),
         ("0", "2: time \"0\" is before 1980…"),
-        ("45778.5", "2: time \"45778.5\" is before 1980…"),
+        ("25778.5", "2: time \"25778.5\" is before 1980…"),
         ("9999-12-31", "2: time \"9999-12-31\" is more than a day…"),
     ] {
         check_times(&[text], "tz=UTC null= null=NULL", &[told]);

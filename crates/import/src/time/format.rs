@@ -1,62 +1,42 @@
-//! The value of `--time-format`, and the formats that an error suggests.
+//! The value of `--time-format`.
 //!
-//! Invariant: a format reads back the day and the hour that it writes. One that fits a text is only
-//! ever suggested.
+//! Invariant: a format reads back the day and the hour that it writes.
+
+use std::ops::Range;
 
 use jiff::Timestamp;
 use jiff::fmt::strtime::{self, BrokenDownTime};
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::TimeZone;
 
+use super::counted::{Epoch, ticks};
+use super::spelled::plain;
+use super::zone::Zone;
 use super::{Moment, TimeFault};
 
 /// 2025-11-23T17:45:56Z: no two of its parts are equal, and it is after noon.
 const SAMPLE: Timestamp = Timestamp::constant(1_763_919_956, 0);
 /// The directives that set the month.
 const MONTHS: [char; 6] = ['m', 'b', 'B', 'h', 'F', 'D'];
-/// The years of which a suggestion is made: `%Y` also reads `25`.
-const LIKELY_YEARS: std::ops::Range<i16> = 1980..2200;
 
-/// Usual dates. A slash also stands for a dot and a hyphen.
-const DATES: [&str; 16] = [
-    "%d/%m/%Y",
-    "%m/%d/%Y",
-    "%Y/%m/%d",
-    "%d/%m/%y",
-    "%m/%d/%y",
-    "%y/%m/%d",
-    "%d/%b/%Y",
-    "%d/%b/%y",
-    "%Y%m%d",
-    "%d %b %Y",
-    "%d %B %Y",
-    "%b %d, %Y",
-    "%B %d, %Y",
-    "%a, %d %b %Y",
-    "%A, %B %d, %Y",
-    "%d/%b/%Y:",
-];
-/// What usually follows a date. A space also matches none.
-const TIMES: [&str; 12] = [
-    "",
-    " %H:%M",
-    " %H:%M:%S",
-    " %H:%M:%S%.f",
-    " %I:%M %p",
-    " %I:%M:%S %p",
-    ", %H:%M:%S",
-    ", %I:%M:%S %p",
-    " %H:%M:%S %z",
-    " %H:%M:%S %:z",
-    "%H%M%S",
-    "T%H%M%S",
-];
-
-/// A format of `strptime` that gives a whole date.
+/// A format of `strptime` that gives a whole date, or the name of a count of days or ticks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeFormat {
     text: String,
-    /// Whether its literal text says that the times are in UTC.
-    is_utc: bool,
+    form: Form,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Form {
+    Pattern {
+        /// With plain spaces.
+        pattern: String,
+        /// Where it has `%Z`, which the library does not read.
+        zone: Option<Range<usize>>,
+        /// Whether its literal text says that the times are in UTC.
+        is_utc: bool,
+    },
+    Days(Epoch),
+    Ticks,
 }
 
 impl TimeFormat {
@@ -65,25 +45,47 @@ impl TimeFormat {
     /// # Errors
     /// It can't be used for reading, or would lose or confuse a part of the time.
     pub fn new(text: &str) -> Result<Self, String> {
-        let unusable = |why: &dyn std::fmt::Display| {
-            format!("use directives of strptime for a whole date, as in '%d/%m/%Y %H:%M' ({why})")
+        let form = match text {
+            "excel" => Form::Days(Epoch::OF_1900),
+            "excel1904" => Form::Days(Epoch::OF_1904),
+            "ticks" => Form::Ticks,
+            _ => return Self::of_pattern(text).checked(),
         };
-        let directives = text.replace("%%", "");
-        let letters = directives.split('%').skip(1);
-        let letters = letters.filter_map(|it| it.chars().find(char::is_ascii_alphabetic));
+        let text = text.to_owned();
+        Ok(Self { text, form })
+    }
+
+    pub(super) fn of_pattern(text: &str) -> Self {
+        let pattern = plain(text).into_owned();
+        let zone = directives(&pattern).find(|(_, letter)| *letter == 'Z');
+        Self {
+            text: text.to_owned(),
+            form: Form::Pattern {
+                zone: zone.map(|(place, _)| place),
+                is_utc: names_utc(&pattern),
+                pattern,
+            },
+        }
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        let unusable = |why: &dyn std::fmt::Display| {
+            format!(
+                "use directives of strptime for a whole date, as in '%d/%m/%Y %H:%M', or excel, \
+                 excel1904 or ticks ({why})"
+            )
+        };
+        let months = directives(&self.text).filter(|(_, letter)| MONTHS.contains(letter));
         // The later one would win, so that minutes become months.
-        if letters.filter(|letter| MONTHS.contains(letter)).count() > 1 {
+        if months.count() > 1 {
             return Err("it has the month twice; minutes are %M".to_owned());
         }
         let sample = SAMPLE.to_zoned_datetime(TimeZone::UTC);
-        let written = strtime::format(text, &sample).map_err(|why| unusable(&why))?;
-        let parts = strtime::parse(text, written).map_err(|why| unusable(&why))?;
-        moment(&parts).map_err(|why| unusable(&why))?;
+        let written = strtime::format(&self.text, &sample).map_err(|why| unusable(&why))?;
+        let (parts, zone) = self.parts(&plain(&written)).map_err(|why| unusable(&why))?;
+        moment(&parts, zone).map_err(|why| unusable(&why))?;
         match parts.hour().is_none_or(|hour| hour == sample.hour()) {
-            true => Ok(Self {
-                text: text.to_owned(),
-                is_utc: names_utc(text),
-            }),
+            true => Ok(self),
             false => Err("hours from 1 to 12 need %p for AM or PM; those to 23 are %H".to_owned()),
         }
     }
@@ -94,15 +96,96 @@ impl TimeFormat {
         &self.text
     }
 
-    pub(super) fn read(&self, text: &str) -> Result<Moment, TimeFault> {
-        let read = strtime::parse(&self.text, text).and_then(|parts| match moment(&parts)? {
-            Moment::Local(civil) if self.is_utc => Ok(Moment::Instant(
-                Offset::UTC.to_timestamp(civil)?.as_second(),
-            )),
-            other => Ok(other),
-        });
-        read.map_err(|error| TimeFault::Misfit(cause(&error)))
+    /// The same with day and month in each other's place, if both are numbers.
+    pub(crate) fn swapped(&self) -> Option<Self> {
+        Some(Self::of_pattern(&swapped(&self.text)?))
     }
+
+    /// The same for a workbook whose days count from `epoch`.
+    pub(super) fn in_workbook(mut self, epoch: Epoch) -> Self {
+        if self.form == Form::Days(Epoch::OF_1900) {
+            self.form = Form::Days(epoch);
+        }
+        self
+    }
+
+    pub(crate) fn read(&self, text: &str) -> Result<Moment, TimeFault> {
+        let counted = |civil: Option<_>, unit| {
+            let misfit = || TimeFault::Misfit(format!("it is no number of {unit}"));
+            civil.map(Moment::Local).ok_or_else(misfit)
+        };
+        match self.form {
+            Form::Days(epoch) => counted(epoch.read(text), "days"),
+            Form::Ticks => counted(ticks(text), "ticks"),
+            Form::Pattern { .. } => {
+                let (parts, zone) = self.parts(&plain(text)).map_err(TimeFault::Misfit)?;
+                moment(&parts, zone).map_err(|error| TimeFault::Misfit(cause(&error)))
+            }
+        }
+    }
+
+    /// What the library reads, and what the text or the format says about the zone besides.
+    fn parts(&self, text: &str) -> Result<(BrokenDownTime, Option<Zone>), String> {
+        let Form::Pattern {
+            pattern,
+            zone,
+            is_utc,
+        } = &self.form
+        else {
+            return Err("it is no pattern".to_owned());
+        };
+        let parse = |pattern: &str| strtime::parse(pattern, text).map_err(|it| cause(&it));
+        let Some(place) = zone else {
+            return Ok((parse(pattern)?, is_utc.then_some(Zone::Utc)));
+        };
+        let (before, after) = (&pattern[..place.start], &pattern[place.end..]);
+        let (_, start) = BrokenDownTime::parse_prefix(before, text).map_err(|it| cause(&it))?;
+        let word = zone_word(text.get(start..).unwrap_or_default(), after);
+        let parts = parse(&format!("{before}{}{after}", word.replace('%', "%%")))?;
+        match Zone::read(word) {
+            None if parts.offset().is_none() => Err("%Z is no zone or abbreviation".to_owned()),
+            zone => Ok((parts, zone)),
+        }
+    }
+}
+
+/// The places and the letters of the directives, such as `%-d`.
+fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
+    let mut letters = format.char_indices();
+    std::iter::from_fn(move || {
+        let (start, _) = letters.find(|(_, it)| *it == '%')?;
+        let (last, letter) = letters.find(|(_, it)| it.is_ascii_alphabetic() || *it == '%')?;
+        Some((start..last + 1, letter))
+    })
+}
+
+/// A format with its day and its month in each other's place.
+pub(super) fn swapped(format: &str) -> Option<String> {
+    let (mut text, mut done, mut found) = (String::new(), 0, (false, false));
+    for (place, letter) in directives(format) {
+        let flagged = &format[place.start..place.end - 1];
+        let (other, is_day, is_month) = match letter {
+            'd' | 'e' => (format!("{flagged}m"), true, false),
+            'm' => (format!("{flagged}d"), false, true),
+            'D' => ("%d/%m/%y".to_owned(), true, true),
+            'F' => ("%Y-%d-%m".to_owned(), true, true),
+            _ => continue,
+        };
+        text.extend([&format[done..place.start], &other]);
+        (done, found) = (place.end, (found.0 || is_day, found.1 || is_month));
+    }
+    (found == (true, true)).then(|| text + &format[done..])
+}
+
+/// What `%Z` stands for at the start of `text`, if the format goes on with `after`.
+fn zone_word<'t>(text: &'t str, after: &str) -> &'t str {
+    let is_end: fn(char) -> bool = match after.as_bytes() {
+        // JavaScript spells the name out there.
+        [b')', ..] => |it| it == ')',
+        [b'%', b'z' | b':', ..] => |it| !it.is_ascii_alphabetic(),
+        _ => |it| !it.is_ascii_alphanumeric() && !"/_+-:".contains(it),
+    };
+    text.split(is_end).next().unwrap_or_default()
 }
 
 /// Whether a format has `Z`, `UTC` or `GMT` as a literal word. `GMT+2` is another zone.
@@ -131,9 +214,9 @@ fn names_utc(format: &str) -> bool {
         })
 }
 
-fn moment(parts: &BrokenDownTime) -> Result<Moment, jiff::Error> {
+fn moment(parts: &BrokenDownTime, zone: Option<Zone>) -> Result<Moment, jiff::Error> {
     let instant = match (parts.iana_time_zone(), parts.offset(), parts.timestamp()) {
-        (None, None, None) => return parts.to_datetime().map(Moment::Local),
+        (None, None, None) => return Moment::new(parts.to_datetime()?, zone),
         (None, ..) => parts.to_timestamp()?,
         (Some(_), ..) => parts.to_zoned_datetime()?.timestamp(),
     };
@@ -149,32 +232,4 @@ fn cause(error: &jiff::Error) -> String {
     letters
         .map(|it| if matches!(it, ' '..='~') { it } else { '?' })
         .collect()
-}
-
-/// The usual formats that read a text, one for each way to read its date.
-pub(super) fn fitting(text: &str) -> Vec<String> {
-    let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
-    let mut formats = Vec::new();
-    for date in DATES.map(|date| date.replace('/', separator.encode_utf8(&mut [0; 4]))) {
-        let is_likely = |parts: BrokenDownTime| {
-            let read = parts.to_datetime();
-            read.is_ok_and(|it| LIKELY_YEARS.contains(&it.year()))
-        };
-        if !BrokenDownTime::parse_prefix(&date, text).is_ok_and(|(parts, _)| is_likely(parts)) {
-            continue;
-        }
-        // Without separators, the rest of a year would pass for an hour.
-        let times = TIMES
-            .iter()
-            .filter(|it| !it.contains("%H%M") || date == "%Y%m%d");
-        let mut whole = times.map(|time| format!("{date}{time}"));
-        formats.extend(whole.find(|format| strtime::parse(format, text).is_ok_and(is_likely)));
-    }
-    formats
-}
-
-/// Formats as alternatives on a command line.
-pub(super) fn as_flags(formats: &[String]) -> String {
-    let flags = formats.iter().map(|it| format!("--time-format '{it}'"));
-    flags.collect::<Vec<_>>().join(" or ")
 }

@@ -3,23 +3,30 @@
 //! Invariant: neither a zone nor the order of day and month is guessed, and no row is dated by the
 //! clock. The clock only tells which times the service would refuse.
 
+mod counted;
 mod format;
+mod spelled;
+mod suggest;
+mod zone;
 
 use std::fmt;
 
-use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
+use headcount_calendar::{Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use thiserror::Error;
 
+pub(crate) use self::counted::Epoch;
 pub use self::format::TimeFormat;
+pub(crate) use self::suggest::{Candidate, as_flags, fitting, simplest};
+use self::zone::{Abbreviation, Zone};
 use crate::Warning;
 
 /// How to read the times of rows.
 #[derive(Debug, Clone)]
 pub struct TimeOptions {
-    /// Their column.
+    /// Their column, or several with commas between them.
     pub column: String,
     /// The zone of those without an offset.
     pub zone: Option<TimeZone>,
@@ -34,12 +41,39 @@ pub(crate) enum Moment {
     Instant(i64),
     /// On a clock in an unknown zone. A date alone is its midnight.
     Local(DateTime),
+    /// The same, with what that zone called itself.
+    Abbreviated(DateTime, Abbreviation),
+}
+
+impl Moment {
+    fn new(civil: DateTime, zone: Option<Zone>) -> Result<Self, jiff::Error> {
+        let instant = match zone {
+            None => return Ok(Self::Local(civil)),
+            Some(Zone::Abbreviated(name)) => return Ok(Self::Abbreviated(civil, name)),
+            Some(Zone::Utc) => Offset::UTC.to_timestamp(civil),
+            Some(Zone::Offset(offset)) => offset.to_timestamp(civil),
+            Some(Zone::Named(zone)) => zone.to_timestamp(civil),
+        };
+        Ok(Self::Instant(instant?.as_second()))
+    }
+
+    /// Its Unix seconds, give or take the offset of its zone.
+    pub(crate) fn roughly(self) -> i64 {
+        match self {
+            Self::Instant(seconds) => seconds,
+            Self::Local(civil) | Self::Abbreviated(civil, _) => {
+                let instant = Offset::UTC.to_timestamp(civil);
+                instant.map_or(i64::MAX, Timestamp::as_second)
+            }
+        }
+    }
 }
 
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Local(civil) => civil.fmt(f),
+            Self::Abbreviated(civil, name) => write!(f, "{civil} {name}"),
             Self::Instant(seconds) => match Timestamp::from_second(seconds) {
                 Ok(instant) => instant.fmt(f),
                 Err(_) => seconds.fmt(f),
@@ -54,8 +88,23 @@ pub enum TimeFault {
     /// It is local, and no zone is given.
     #[error("has no offset; name its zone with --tz, such as --tz UTC or --tz Europe/Berlin")]
     NoZone,
+    /// It has the abbreviation of a zone, and no zone is given.
+    #[error(
+        "has an abbreviation, which may mean several zones; name its zone with --tz, such as --tz \
+         America/New_York"
+    )]
+    Abbreviated,
+    /// It has an abbreviation that the given zone does not have then.
+    #[error("has an abbreviation that the zone of --tz does not have at that time")]
+    OtherZone,
+    /// It is too early as a Unix time, but not as a number of days.
+    #[error(
+        "is no Unix time since 1980; if it is a spreadsheet's number of days, use --time-format \
+         'excel'"
+    )]
+    Serial,
     /// It needs a format, and these fit it.
-    #[error("is not guessed; name its form with {}", format::as_flags(.0))]
+    #[error("is not guessed; name its form with {}", as_flags(.0))]
     NeedsFormat(Vec<String>),
     /// It needs a format that is none of the usual ones.
     #[error(
@@ -76,10 +125,7 @@ pub enum TimeFault {
     #[error("names a day, a time of day or an offset that does not exist")]
     Impossible,
     /// It is before 1980.
-    #[error(
-        "is before 1980; a number is a Unix time, a spreadsheet's number of days must be formatted \
-         as a date, and a year of two digits is %y"
-    )]
+    #[error("is before 1980; a number is a Unix time, and a year of two digits is %y")]
     Early,
     /// It is more than a day ahead.
     #[error("is more than a day ahead of this machine's clock")]
@@ -89,7 +135,10 @@ pub enum TimeFault {
 impl TimeFault {
     /// Whether a flag is missing, so that the other rows of the file most likely have it too.
     pub(crate) fn lacks_flag(&self) -> bool {
-        matches!(self, Self::NoZone | Self::NeedsFormat(_))
+        matches!(
+            self,
+            Self::NoZone | Self::Abbreviated | Self::NeedsFormat(_)
+        )
     }
 
     /// The message without what varies from row to row.
@@ -119,7 +168,12 @@ pub(crate) type Dated = Result<(i64, Option<Warning>), TimeFault>;
 
 /// The times of one file.
 pub(crate) struct Times<'a> {
-    options: &'a TimeOptions,
+    zone: Option<&'a TimeZone>,
+    format: Option<TimeFormat>,
+    /// That with day and month swapped.
+    swapped: Option<TimeFormat>,
+    /// Whether a time needed the zone.
+    has_local: bool,
     /// The clock when it was last read, in Unix seconds.
     now: i64,
     /// Whether a text was a valid time.
@@ -131,8 +185,11 @@ pub(crate) struct Times<'a> {
 impl<'a> Times<'a> {
     pub(crate) fn new(options: &'a TimeOptions) -> Self {
         Self {
-            options,
-            now: 0,
+            zone: options.zone.as_ref(),
+            format: options.format.clone(),
+            swapped: options.format.as_ref().and_then(TimeFormat::swapped),
+            has_local: false,
+            now: Timestamp::now().as_second(),
             has_text: false,
             has_stored: false,
         }
@@ -146,19 +203,57 @@ impl<'a> Times<'a> {
     /// Whether a sheet has both dates and text that needs a format. A spreadsheet leaves that when
     /// it takes days for months, and keeps as text what has no such month.
     pub(crate) fn is_mixed(&self) -> bool {
-        self.has_text && self.has_stored && self.options.format.is_some()
+        self.has_text && self.has_stored && self.format.is_some()
+    }
+
+    /// Counts the days of `--time-format excel` from the day 0 of a workbook.
+    #[cfg_attr(not(feature = "xlsx"), expect(dead_code, reason = "text has no day 0"))]
+    pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
+        self.format = self.format.take().map(|it| it.in_workbook(epoch));
+    }
+
+    /// The name of the zone, if no time needed it. UTC is what such times are shown in anyway.
+    pub(crate) fn unused_zone(&self) -> Option<&'a str> {
+        let name = self.zone.filter(|_| !self.has_local)?.iana_name();
+        name.filter(|name| !["UTC", "Etc/UTC"].contains(name))
+    }
+
+    /// Whether a text would be a valid time if day and month were swapped in the format.
+    pub(crate) fn fits_swapped(&self, text: &str) -> bool {
+        let is_valid = |format: &Option<TimeFormat>| {
+            let read = format.as_ref().and_then(|it| it.read(text).ok());
+            read.is_some_and(|it| event_quarter(it.roughly(), self.now).is_ok())
+        };
+        is_valid(&self.swapped) && !is_valid(&self.format)
     }
 
     pub(crate) fn of_text(&mut self, text: &str) -> Dated {
-        let dated = match &self.options.format {
+        let dated = match &self.format {
             Some(format) => format.read(text).and_then(|it| self.resolve(it)),
             None if is_rounded(text) => Err(TimeFault::Rounded),
-            None => standard(text)
-                .and_then(|it| self.resolve(it))
-                .map_err(|fault| with_formats(fault, text)),
+            None => match without_format(text).and_then(|it| self.resolve(it)) {
+                Ok((seconds, None)) if looks_like_ticks(text, self.now) => {
+                    Ok((seconds, Some(Warning::Ticks)))
+                }
+                dated => dated.map_err(|fault| self.with_formats(fault, text)),
+            },
         };
         self.has_text |= dated.is_ok();
         dated
+    }
+
+    /// Names the formats that fit a text, if any do. `20250501` is also a Unix time, but too early.
+    fn with_formats(&self, fault: TimeFault, text: &str) -> TimeFault {
+        let is_number = text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+        // No format would fit the texts before this one too.
+        if self.has_text || fault != TimeFault::Form && !is_number {
+            return fault;
+        }
+        match simplest(&fitting(text)) {
+            _ if is_serial(text, self.now) => TimeFault::Serial,
+            formats if formats.is_empty() => fault,
+            formats => TimeFault::NeedsFormat(formats),
+        }
     }
 
     pub(crate) fn of_stored(&mut self, moment: Moment) -> Dated {
@@ -168,10 +263,15 @@ impl<'a> Times<'a> {
     }
 
     fn resolve(&mut self, moment: Moment) -> Dated {
-        let (seconds, warning) = match (moment, &self.options.zone) {
+        self.has_local |= !matches!(moment, Moment::Instant(_));
+        let (seconds, warning) = match (moment, self.zone) {
             (Moment::Instant(seconds), _) => (seconds, None),
             (Moment::Local(civil), Some(zone)) => in_zone(civil, zone)?,
             (Moment::Local(_), None) => return Err(TimeFault::NoZone),
+            (Moment::Abbreviated(civil, name), Some(zone)) => {
+                (name.instant(civil, zone).ok_or(TimeFault::OtherZone)?, None)
+            }
+            (Moment::Abbreviated(..), None) => return Err(TimeFault::Abbreviated),
         };
         // A pipe may stay open for days.
         if seconds > self.now {
@@ -180,6 +280,21 @@ impl<'a> Times<'a> {
         event_quarter(seconds, self.now)?;
         Ok((seconds, warning))
     }
+}
+
+/// Reads every spelling that needs no format.
+#[inline]
+pub(crate) fn without_format(text: &str) -> Result<Moment, TimeFault> {
+    match standard(text) {
+        Err(TimeFault::Form) => spelled::read(text),
+        read => read,
+    }
+}
+
+/// Whether a text is the time of an event as a spreadsheet's number of days.
+pub(crate) fn is_serial(text: &str, now: i64) -> bool {
+    let civil = Epoch::OF_1900.read(text);
+    civil.is_some_and(|it| event_quarter(Moment::Local(it).roughly(), now).is_ok())
 }
 
 /// Reads what `POST /events` reads, and the same without an offset or without a time of day.
@@ -204,18 +319,6 @@ fn is_rounded(text: &str) -> bool {
         let seconds = parse_instant(&text.replace(',', "."), Numbers::Json);
         seconds.is_ok_and(|seconds| digits < seconds.to_string().len())
     })
-}
-
-/// Names the formats that fit a text, if any do. `20250501` is also a Unix time, but too early.
-fn with_formats(fault: TimeFault, text: &str) -> TimeFault {
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-    if fault != TimeFault::Form && !is_number {
-        return fault;
-    }
-    match format::fitting(text) {
-        formats if formats.is_empty() => fault,
-        formats => TimeFault::NeedsFormat(formats),
-    }
 }
 
 /// A time that the zone skips or repeats has the offset from before the change, as the boundaries

@@ -1,0 +1,111 @@
+//! The members of a zip archive, which is read like a folder.
+//!
+//! Invariant: a member has passed its checksum before any of its bytes is handed on. No byte of the
+//! archive belongs to two members, so what is unpacked is bounded by deflate's 1,032 to 1.
+
+use std::fs::File;
+use std::io::Read;
+
+use zip::ZipArchive;
+
+use crate::event::shown;
+use crate::folder::check_number;
+use crate::path_columns::is_hidden;
+use crate::seekable::ReadAt;
+use crate::{Event, ReadError, Sink};
+
+/// Members, in lower case, by which an archive is a workbook or another document of an office.
+const OF_DOCUMENTS: [&str; 4] = [
+    "[content_types].xml",
+    "_rels/.rels",
+    "xl/workbook.xml",
+    "meta-inf/manifest.xml",
+];
+/// Bytes of a member that are checked between two chances to stop.
+const CHECKED_BYTES: u64 = 1024 * 1024;
+
+#[derive(Clone)]
+pub(crate) struct Archive<'f>(ZipArchive<ReadAt<'f>>);
+
+/// A file in an archive.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Member {
+    /// Its folders, then its name.
+    pub path: Vec<String>,
+    index: usize,
+}
+
+/// Whether a file that begins with `head` is a zip archive, as a workbook is too.
+pub(crate) fn begins(head: &[u8]) -> bool {
+    matches!(head, [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..])
+}
+
+impl<'f> Archive<'f> {
+    pub(crate) fn open(file: &'f File) -> Result<Self, ReadError> {
+        let archive = ZipArchive::new(ReadAt::new(file, 0));
+        archive.map(Self).map_err(unreadable)
+    }
+
+    pub(crate) fn is_document(&self) -> bool {
+        self.0.file_names().flatten().any(|name| {
+            let name = name.to_ascii_lowercase().replace('\\', "/");
+            OF_DOCUMENTS.contains(&name.trim_start_matches('/'))
+        })
+    }
+
+    /// The files by name, without hidden ones.
+    pub(crate) fn members(&mut self) -> Result<Vec<Member>, ReadError> {
+        if self.0.has_overlapping_entries().map_err(unreadable)? {
+            let why = "its members overlap, as in a zip bomb; ask for another copy";
+            return Err(ReadError::File(why.to_owned()));
+        }
+        let mut members = Vec::new();
+        for (index, name) in self.0.file_names().enumerate() {
+            let name = name.map_err(unreadable)?;
+            // Windows has written both separators.
+            let path = name.split(['/', '\\']).filter(|it| !["", "."].contains(it));
+            let path: Vec<String> = path.map(str::to_owned).collect();
+            if !name.ends_with(['/', '\\']) && !path.iter().any(|it| is_hidden(it.as_bytes())) {
+                members.push(Member { path, index });
+            }
+        }
+        members.sort();
+        check_number(members.len()).map(|()| members)
+    }
+
+    /// Unpacks a member to its end, where its checksum is compared.
+    pub(crate) fn check(&mut self, member: &Member, sink: Sink<'_>) -> Result<(), ReadError> {
+        let mut bytes = self.bytes(member)?;
+        loop {
+            match std::io::copy(
+                &mut bytes.by_ref().take(CHECKED_BYTES),
+                &mut std::io::sink(),
+            ) {
+                Ok(0) => return Ok(()),
+                Ok(_) => sink(Event::Checking)?,
+                Err(error) => {
+                    return Err(ReadError::File(format!(
+                        "it is damaged ({error}); check the archive with unzip -t"
+                    )));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn bytes(&mut self, member: &Member) -> Result<impl Read, ReadError> {
+        let bytes = self.0.by_index(member.index).map_err(unreadable)?;
+        match bytes.is_symlink() {
+            true => Err(ReadError::File(format!(
+                "{} is a link; unpack the archive first",
+                shown(member.path.join("/"))
+            ))),
+            false => Ok(bytes),
+        }
+    }
+}
+
+fn unreadable(error: zip::result::ZipError) -> ReadError {
+    ReadError::File(format!(
+        "it can't be read as xlsx or zip ({error}); if it is complete, pipe it through unzip -p"
+    ))
+}

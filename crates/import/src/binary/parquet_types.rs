@@ -1,0 +1,200 @@
+//! What the types of Parquet mean, and their values as text or times.
+//!
+//! Invariant: an integer, a decimal and a UUID have the text that a database would export for them.
+
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time};
+use num_bigint::{BigInt, Sign};
+use parquet::basic::{ConvertedType, LogicalType, SortOrder, TimeUnit, Type};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::DataType;
+use parquet::errors::ParquetError;
+use parquet::schema::types::ColumnDescriptor;
+
+use super::number;
+use crate::time::Moment;
+use crate::value::Value;
+
+/// Rows that are decoded at once.
+pub(super) const CHUNK_ROWS: usize = 4096;
+const DAY_SECONDS: i64 = 86_400;
+
+type Values = Result<Vec<Value<'static>>, ParquetError>;
+
+/// What the stored numbers or bytes of a column mean.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Meaning {
+    Plain,
+    Float,
+    Unsigned,
+    Uuid,
+    Json,
+    /// With this number of decimal places.
+    Decimal(u8),
+    /// Days since 1970.
+    Date,
+    /// Parts of a second since 1970, in UTC or on a clock in an unknown zone.
+    Time {
+        per_second: i64,
+        is_utc: bool,
+    },
+    /// Parts of a second since midnight.
+    Clock(i64),
+}
+
+/// The meaning of a column of times of day.
+pub(super) fn clock(column: &ColumnDescriptor) -> Option<Meaning> {
+    Some(Meaning::Clock(
+        match (column.converted_type(), column.logical_type_ref()) {
+            _ if column.max_rep_level() > 0 => return None,
+            (_, Some(LogicalType::Time(it))) => per_second(&it.unit),
+            (ConvertedType::TIME_MILLIS, _) => 1_000,
+            (ConvertedType::TIME_MICROS, _) => 1_000_000,
+            _ => return None,
+        },
+    ))
+}
+
+fn per_second(unit: &TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::MILLIS => 1_000,
+        TimeUnit::MICROS => 1_000_000,
+        TimeUnit::NANOS => 1_000_000_000,
+    }
+}
+
+/// The meaning of a column whose type is one of dates or timestamps.
+pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
+    let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
+    match (column.converted_type(), column.logical_type_ref()) {
+        _ if column.max_rep_level() > 0 => None,
+        (_, Some(LogicalType::Timestamp(it))) => {
+            time(per_second(&it.unit), it.is_adjusted_to_u_t_c)
+        }
+        (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
+        (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
+        (ConvertedType::DATE, _) => Some(Meaning::Date),
+        // Spark writes UTC into it, Impala and pandas what the clock showed.
+        _ if column.physical_type() == Type::INT96 => time(1, false),
+        _ => None,
+    }
+}
+
+/// The time that is `seconds` after the beginning of 1970.
+fn time(seconds: i64, is_utc: bool) -> Value<'static> {
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::from_secs(seconds)));
+    // Beyond the calendar, it is too early or too late in any zone.
+    let local = civil.and_then(Result::ok).map(Moment::Local);
+    Value::Time(local.unwrap_or(Moment::Instant(seconds)))
+}
+
+/// `None` for lists, times and other values without one agreed text.
+pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
+    use ConvertedType::{
+        DATE, DECIMAL, INTERVAL, TIME_MICROS, TIME_MILLIS, TIMESTAMP_MICROS, TIMESTAMP_MILLIS,
+    };
+    Some(
+        match (
+            column.physical_type(),
+            column.converted_type(),
+            column.logical_type_ref(),
+        ) {
+            _ if column.max_rep_level() > 0 => return None,
+            (Type::BOOLEAN | Type::INT96, ..)
+            | (_, DATE | INTERVAL | TIME_MICROS | TIME_MILLIS, _)
+            | (_, TIMESTAMP_MICROS | TIMESTAMP_MILLIS, _)
+            | (.., Some(LogicalType::Time(_) | LogicalType::Timestamp(_) | LogicalType::Float16)) =>
+            {
+                return None;
+            }
+            (_, DECIMAL, _) => Meaning::Decimal(column.type_scale().try_into().ok()?),
+            (.., Some(LogicalType::Uuid)) => Meaning::Uuid,
+            (_, ConvertedType::JSON, _) | (.., Some(LogicalType::Json)) => Meaning::Json,
+            (Type::FLOAT | Type::DOUBLE, ..) => Meaning::Float,
+            (Type::INT32 | Type::INT64, ..) if column.sort_order() == SortOrder::UNSIGNED => {
+                Meaning::Unsigned
+            }
+            _ => Meaning::Plain,
+        },
+    )
+}
+
+/// The next values of a column. Those below the definition level `level` are null.
+pub(super) fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> Values {
+    let text = |text: String| Value::Text(text.into_bytes().into());
+    let integer = |signed: i64, unsigned: u64| match meaning {
+        Meaning::Unsigned => text(unsigned.to_string()),
+        Meaning::Decimal(places) => text(decimal(&signed.into(), places.into())),
+        Meaning::Date => time(signed.saturating_mul(DAY_SECONDS), false),
+        Meaning::Time { per_second, is_utc } => time(signed.div_euclid(per_second), is_utc),
+        Meaning::Clock(per_second) => {
+            let clock =
+                Time::midnight().checked_add(SignedDuration::from_secs(signed / per_second));
+            clock.map_or(Value::Unusable("is no time of day"), |it| {
+                text(it.to_string())
+            })
+        }
+        _ => text(signed.to_string()),
+    };
+    let bytes = |bytes: &[u8]| match meaning {
+        Meaning::Decimal(places) => {
+            text(decimal(&BigInt::from_signed_bytes_be(bytes), places.into()))
+        }
+        Meaning::Uuid => text(uuid(bytes)),
+        _ => Value::Text(bytes.to_vec().into()),
+    };
+    match reader {
+        ColumnReader::Int32ColumnReader(it) => {
+            values(it, level, |n| integer(n.into(), n.cast_unsigned().into()))
+        }
+        ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
+        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| time(n.to_seconds(), false)),
+        ColumnReader::FloatColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(24))),
+        ColumnReader::DoubleColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(53))),
+        ColumnReader::ByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
+        ColumnReader::FixedLenByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
+        _ => Err(ParquetError::General(
+            "a column contradicts the schema".to_owned(),
+        )),
+    }
+}
+
+fn values<T: DataType>(
+    reader: &mut ColumnReaderImpl<T>,
+    level: i16,
+    convert: impl Fn(T::T) -> Value<'static>,
+) -> Values {
+    let (mut levels, mut stored) = (Vec::new(), Vec::new());
+    let (count, ..) = reader.read_records(CHUNK_ROWS, Some(&mut levels), None, &mut stored)?;
+    let mut stored = stored.into_iter().map(convert);
+    let values = (0..count).map_while(|row| match levels.get(row) {
+        Some(&found) if found < level => Some(Value::Null),
+        _ => stored.next(),
+    });
+    Ok(values.collect())
+}
+
+fn decimal(unscaled: &BigInt, places: usize) -> String {
+    let sign = if unscaled.sign() == Sign::Minus {
+        "-"
+    } else {
+        ""
+    };
+    let mut text = format!("{sign}{:01$}", unscaled.magnitude(), places + 1);
+    if places > 0 {
+        text.insert(text.len() - places, '.');
+    }
+    text
+}
+
+fn uuid(bytes: &[u8]) -> String {
+    let number = bytes
+        .iter()
+        .fold(0, |all, &byte| all << 8 | u128::from(byte));
+    let mut text = format!("{number:032x}");
+    for at in [20, 16, 12, 8] {
+        text.insert(at, '-');
+    }
+    text
+}

@@ -1,0 +1,73 @@
+//! Lists the parts of a folder, as Spark, Hive and DuckDB write them.
+//!
+//! Invariant: the order depends on the names alone, and whatever is not hidden is a part or an
+//! error: nothing is passed over.
+
+use std::path::{Path, PathBuf};
+
+use walkdir::WalkDir;
+
+use crate::ReadError;
+use crate::path_columns::{PathColumns, is_hidden};
+
+/// Maximum number of files in a folder or an archive. Their names are in memory.
+pub(crate) const PARTS_MAX: usize = 1_000_000;
+
+/// A file of a folder.
+#[derive(Debug, Clone)]
+pub struct Part {
+    /// Its path, which begins with the folder's.
+    pub path: PathBuf,
+    pub(crate) columns: PathColumns,
+}
+
+/// The files in a folder and below it, by name. Names that begin with `_` or `.` are skipped, and
+/// links are followed.
+///
+/// # Errors
+/// It has no such file, a loop of links, or something that can't be read.
+pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
+    let is_skipped = |path: &Path| {
+        path.file_name()
+            .is_some_and(|it| is_hidden(it.as_encoded_bytes()))
+    };
+    let walk = WalkDir::new(folder).follow_links(true).sort_by_file_name();
+    let walk = walk.into_iter();
+    let mut parts = Vec::new();
+    for entry in walk.filter_entry(|it| it.depth() == 0 || !is_skipped(it.path())) {
+        let entry = match entry {
+            Ok(entry) if entry.file_type().is_dir() => continue,
+            Ok(entry) => entry,
+            // A link fails before its name is filtered.
+            Err(error) if error.depth() > 0 && error.path().is_some_and(is_skipped) => continue,
+            Err(error) => return Err(refused(&error)),
+        };
+        if !entry.file_type().is_file() {
+            let path = entry.path().display();
+            return Err(refused(&format!("{path} is not a regular file")));
+        }
+        let inside = entry.path().strip_prefix(folder).ok();
+        let folders = inside.and_then(Path::parent).into_iter().flatten();
+        let folders = folders.map(|name| name.as_encoded_bytes());
+        let columns = PathColumns::default().below(folder, folders)?;
+        let path = entry.into_path();
+        parts.push(Part { path, columns });
+        if parts.len() > PARTS_MAX {
+            break;
+        }
+    }
+    check_number(parts.len()).map(|()| parts)
+}
+
+fn refused(why: &dyn std::fmt::Display) -> ReadError {
+    ReadError::File(format!("{why}; move that away, or name the files to read"))
+}
+
+/// Checks the number of files in a folder or an archive.
+pub(crate) fn check_number(parts: usize) -> Result<(), ReadError> {
+    Err(ReadError::File(match parts {
+        0 => "it has no files; names that begin with _ or . are skipped".to_owned(),
+        1..=PARTS_MAX => return Ok(()),
+        _ => format!("it has more than {PARTS_MAX} files; load them in several runs"),
+    }))
+}

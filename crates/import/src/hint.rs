@@ -1,0 +1,166 @@
+//! Says what to try if a column is missing.
+//!
+//! Invariant: a guess is only ever suggested, and as a dry run.
+
+use std::fmt::Write;
+
+use crate::columns::{is_among, parts};
+use crate::event::shown;
+use crate::names::is_named;
+use crate::rows::Rows;
+use crate::{Quotes, path_columns};
+
+/// Maximum number of names that a message lists.
+const LISTED_MAX: usize = 100;
+/// The flags of the wanted columns, and parts of likely names, the likeliest first.
+const GUESSES: [(&str, &str); 3] = [
+    (
+        "--id-column",
+        "userid customerid eventid distinctid uuid user email id",
+    ),
+    (
+        "--tenant-column",
+        "tenant org account company workspace team project customer subject country",
+    ),
+    ("--time-column", "timestamp time date created occurred day"),
+];
+
+pub(crate) fn listed(names: &[String]) -> String {
+    let mut text = names
+        .iter()
+        .take(LISTED_MAX)
+        .map(shown)
+        .collect::<Vec<_>>()
+        .join(" ");
+    if names.len() > LISTED_MAX {
+        let _ = write!(text, " and {} more", names.len() - LISTED_MAX);
+    }
+    text
+}
+
+/// The message about a column that is not among `names`.
+pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows<'_>) -> String {
+    let mut all = names.to_vec();
+    all.extend(rows.path.names().map(str::to_owned));
+    let mut text = format!("{opening} {wanted}; it has {}. ", listed(&all));
+    let is_number = |text: &str| text.parse::<u128>().is_ok();
+    if names.iter().any(|name| name.contains(['\u{fffd}', '\0'])) {
+        text += "If that is garbled, name the encoding, such as --encoding windows-1252. ";
+    } else if let (Some(_), [_]) = (rows.detected.delimiter, names) {
+        text += "If these are several, set --delimiter; if it is a value, --no-header. ";
+    } else if is_number(wanted) || names.iter().any(|name| is_number(name)) {
+        text += "If there is no header, use --no-header and number the columns from 1. ";
+    }
+    let argument = rows.path.argument.as_deref().unwrap_or(rows.name);
+    let above = columns_above(argument, rows.path.argument.is_some());
+    let known = all.len();
+    all.extend(above.iter().map(|(name, _)| name.clone()));
+    let flags = column_flags(&all, rows);
+    let is_needed = |name: &str| {
+        let is_flagged =
+            |(_, value): &(_, String)| parts(value).any(|it| is_named(name.as_bytes(), it));
+        flags.iter().any(is_flagged) && !all[..known].iter().any(|it| is_named(it.as_bytes(), name))
+    };
+    let Some((name, folder)) = above.iter().find(|(name, _)| is_needed(name)) else {
+        return text + "Try: " + &command(argument, &flags, rows);
+    };
+    let name = shown(name);
+    let _ = write!(
+        text,
+        "{name} is in the path, which is read only below the named folder. "
+    );
+    text + "Try: " + &command(folder, &flags, rows)
+}
+
+/// The columns in the path of an argument, each with the folder that has it below itself.
+fn columns_above(argument: &str, is_folder: bool) -> Vec<(String, &str)> {
+    let (mut columns, mut start) = (Vec::new(), 0);
+    for folder in argument.split_inclusive('/') {
+        if let Some((name, _)) = path_columns::column(folder.as_bytes())
+            && (is_folder || folder.ends_with('/'))
+        {
+            columns.push((name, if start == 0 { "." } else { &argument[..start] }));
+        }
+        start += folder.len();
+    }
+    columns
+}
+
+/// The flags of the wanted columns, with likely ones among `names` for those that are missing.
+fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)> {
+    let options = rows.options;
+    let wanted = options.wanted();
+    let mut free: Vec<&String> = names.iter().filter(|name| !rows.is_wanted(name)).collect();
+    let is_read = |(flag, _): &(&str, &str)| *flag != GUESSES[1].0 || options.tenant.is_none();
+    let guesses = GUESSES.into_iter().filter(is_read);
+    let flags = guesses
+        .enumerate()
+        .take(wanted.len())
+        .map(|(index, (flag, words))| {
+            let plain = |name: &str| name.to_lowercase().replace(['_', ' ', '.', '-'], "");
+            let likely = |word| free.iter().position(|name| plain(name).contains(word));
+            match words.split(' ').find_map(likely) {
+                _ if is_among(names.iter().map(String::as_bytes), index, rows) => {
+                    (flag, wanted[index].to_owned())
+                }
+                Some(at) => (flag, free.remove(at).clone()),
+                None if flag == GUESSES[1].0 && free.is_empty() => ("--tenant", "NAME".to_owned()),
+                None => (flag, "COLUMN".to_owned()),
+            }
+        });
+    flags.collect()
+}
+
+/// A command with these flags of columns. It is a dry run, because they are guessed.
+fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
+    let options = rows.options;
+    let mut text = format!("headcount load {}", quoted(file));
+    let mut add = |flag: &str, value: &str| {
+        let joint = if value.starts_with('-') { '=' } else { ' ' };
+        let _ = write!(text, " {flag}{joint}{}", quoted(value));
+    };
+    columns.iter().for_each(|(flag, value)| add(flag, value));
+    let delimiter = options.delimiter.map(|byte| match byte {
+        b'\t' => "tab".to_owned(),
+        _ => char::from(byte).to_string(),
+    });
+    let skip_lines = (options.skip_lines > 0).then(|| options.skip_lines.to_string());
+    let time = options.time.as_ref();
+    let given = [
+        ("--tenant", options.tenant.as_deref()),
+        ("--format", options.format.map(crate::Format::name)),
+        ("--delimiter", delimiter.as_deref()),
+        (
+            "--encoding",
+            options.encoding.map(|encoding| encoding.name()),
+        ),
+        (
+            "--quotes",
+            (options.quotes != Quotes::default()).then(|| options.quotes.name()),
+        ),
+        ("--sheet", options.sheet.as_deref()),
+        ("--skip-lines", skip_lines.as_deref()),
+        ("--tz", time.and_then(|it| it.zone.as_ref()?.iana_name())),
+        (
+            "--time-format",
+            time.and_then(|it| Some(it.format.as_ref()?.as_str())),
+        ),
+    ];
+    for (flag, value) in given {
+        value.into_iter().for_each(|value| add(flag, value));
+    }
+    options.nulls.iter().for_each(|null| add("--null", null));
+    text + " --dry-run"
+}
+
+/// A text as one word of a shell, without what a terminal would act on.
+fn quoted(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./".contains(letter);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!(
+            "'{}'",
+            text.replace('\'', "'\\''").replace(char::is_control, "?")
+        ),
+    }
+}

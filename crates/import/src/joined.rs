@@ -1,0 +1,122 @@
+//! Makes one id or one time of several cells.
+//!
+//! Invariant: different cells never make the same id. The spelling of a joined id is frozen:
+//! another one would count every id again.
+
+use std::borrow::Borrow;
+
+use jiff::civil::Time;
+
+use crate::ReadError;
+use crate::columns::{Place, Places};
+use crate::rows::Rows;
+use crate::time::{self, Epoch, Moment};
+use crate::value::Value;
+
+impl Rows<'_> {
+    /// Takes a row of a table, which has a `cell` for each index of [`Places::cells`].
+    #[inline]
+    pub(crate) fn table_row<'v, V: Borrow<Value<'v>>>(
+        &mut self,
+        line: u64,
+        places: &Places,
+        cell: impl Fn(usize) -> V,
+    ) -> Result<(), ReadError> {
+        if !places.is_assembled {
+            return self.row(line, cell);
+        }
+        let (path, mut values) = (self.path, Vec::new());
+        for (index, parts) in places.values.iter().enumerate() {
+            let parts = parts.iter().map(|place| match place {
+                Place::Cell(index) => cell(*index).borrow().clone(),
+                Place::Path(name) => path.value(name),
+            });
+            values.push(self.joined(line, index, parts.collect())?);
+        }
+        self.row(line, |index| &values[index])
+    }
+
+    /// The wanted value with this index, from its parts. If a part has no value, neither has it.
+    pub(crate) fn joined<'v>(
+        &mut self,
+        line: u64,
+        index: usize,
+        mut parts: Vec<Value<'v>>,
+    ) -> Result<Value<'v>, ReadError> {
+        if parts.len() == 1 {
+            return Ok(parts.swap_remove(0));
+        }
+        if self.options.time_index() == Some(index) {
+            return Ok(joined_time(parts));
+        }
+        let null = parts.iter().position(|it| self.is_null(it));
+        if let Some(at) = null.or_else(|| parts.iter().position(|it| it.filled().is_none())) {
+            return Ok(parts.swap_remove(at));
+        }
+        let texts = parts.iter().filter_map(Value::filled);
+        for text in texts.clone().filter_map(|it| str::from_utf8(it).ok()) {
+            self.check_spelling(line, text)?;
+        }
+        Ok(joined_id(texts))
+    }
+}
+
+/// One id of these texts, written as a line of CSV: with commas between them, and in quotes if one
+/// has a comma or a quote, which is then doubled.
+fn joined_id<'t>(texts: impl Iterator<Item = &'t [u8]>) -> Value<'static> {
+    let mut id = Vec::new();
+    for text in texts {
+        let quote = text.iter().any(|it| b",\"".contains(it)).then_some(b'"');
+        id.extend(quote);
+        for &byte in text {
+            id.extend((byte == b'"').then_some(byte));
+            id.push(byte);
+        }
+        id.extend(quote);
+        id.push(b',');
+    }
+    id.pop();
+    Value::Joined(id)
+}
+
+/// One time of a date, a time of day and so on: their texts with spaces between them. If a part
+/// has no value, that part.
+fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
+    let is_stored = matches!(parts.first(), Some(Value::Time(_)));
+    let mut texts: Vec<String> = Vec::new();
+    for part in parts {
+        texts.push(match part {
+            Value::Time(moment) => stored_text(moment),
+            Value::Text(ref text) => match str::from_utf8(text).map(str::trim) {
+                Ok("") | Err(_) => return part,
+                Ok(text) => text.to_owned(),
+            },
+            _ => return part,
+        });
+    }
+    if let [date, clock, ..] = &mut texts[..] {
+        // A column of dates that went through a type of timestamps.
+        let ends = [" 00:00:00", "T00:00:00"].into_iter();
+        let length = ends
+            .filter_map(|end| date.strip_suffix(end))
+            .map(str::len)
+            .next();
+        date.truncate(length.filter(|_| clock.contains(':')).unwrap_or(date.len()));
+    }
+    let text = texts.join(" ");
+    // A stored date has no form that --time-format could name.
+    match is_stored.then(|| time::without_format(&text)) {
+        Some(Ok(moment)) => Value::Time(moment),
+        _ => Value::Text(text.into_bytes().into()),
+    }
+}
+
+fn stored_text(moment: Moment) -> String {
+    // A spreadsheet keeps a time of day as a time on its day 0.
+    let days_0 = [Epoch::OF_1900.0, Epoch::OF_1904.0];
+    match moment {
+        Moment::Local(civil) if days_0.contains(&civil.date()) => civil.time().to_string(),
+        Moment::Local(civil) if civil.time() == Time::midnight() => civil.date().to_string(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,173 @@
+//! The members of a JSON object, and their values by name or dotted path.
+//!
+//! Invariant: a value means what it means in `POST /items`: a string is its text, an integer its
+//! digits, and nothing else is a value. Only a time may be any number.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::Problem;
+use crate::event::shown;
+use crate::names::{self, Found};
+use crate::value::Value;
+
+/// Maximum depth of the paths that are listed.
+const LISTED_DEPTH_MAX: usize = 3;
+
+/// Maximum size in bytes of a time that is an object, which bounds its depth.
+const DATE_BYTES_MAX: usize = 256;
+
+/// The names of an object's members, with the JSON of their values.
+pub(super) type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
+
+pub(super) fn members(json: &str) -> serde_json::Result<Members<'_>> {
+    let mut parser = serde_json::Deserializer::from_str(json);
+    let members = parser.deserialize_map(MembersVisitor)?;
+    parser.end().map(|()| members)
+}
+
+struct MembersVisitor;
+
+impl<'de> Visitor<'de> for MembersVisitor {
+    type Value = Members<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Members<'de>, A::Error> {
+        let mut members = Vec::new();
+        while let Some((name, value)) = object.next_entry::<&RawValue, &RawValue>()? {
+            members.extend(string(name.get()).map(|name| (name, value.get())));
+        }
+        Ok(members)
+    }
+}
+
+/// The text of a JSON string; `None` if it has one half of a surrogate pair.
+fn string(json: &str) -> Option<Cow<'_, [u8]>> {
+    let inner = json.as_bytes().get(1..json.len() - 1)?;
+    match inner.contains(&b'\\') {
+        false => Some(inner.into()),
+        true => Some(
+            serde_json::from_str::<String>(json)
+                .ok()?
+                .into_bytes()
+                .into(),
+        ),
+    }
+}
+
+/// The value at a path. A name with dots in it wins over nested objects.
+pub(super) fn find<'a>(object: &Members<'a>, path: &str, is_time: bool) -> Value<'a> {
+    let nested = path
+        .rmatch_indices('.')
+        .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
+    for (name, rest) in std::iter::once((path, None)).chain(nested) {
+        let json = match names::find(object.iter().map(|(name, _)| &**name), name) {
+            Found::Nowhere => continue,
+            Found::Twice => return Value::Unusable("occurs more than once"),
+            Found::At(at) => object[at].1,
+        };
+        return match rest {
+            None if is_time => time(json),
+            None => value(json),
+            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, is_time)),
+        };
+    }
+    Value::Missing
+}
+
+/// An id or a tenant, from valid JSON.
+pub(crate) fn value(json: &str) -> Value<'_> {
+    Value::Unusable(match json.as_bytes().first() {
+        Some(b'"') => match string(json) {
+            Some(text) => return Value::Text(text),
+            None => "must not contain one half of a surrogate pair (\\ud800 to \\udfff)",
+        },
+        Some(b'n') => return Value::Null,
+        Some(b'{') => {
+            "must be a string or an integer, not an object; name its field by a dotted path"
+        }
+        Some(b'[') => "must be a string or an integer, not an array",
+        Some(b't' | b'f') => "must be a string or an integer, not a boolean",
+        _ if json.contains(['.', 'e', 'E']) => {
+            "must be a string or an integer, not a number with a fraction or an exponent, such as \
+             5.0; export it as text"
+        }
+        _ => return Value::Text(json.as_bytes().into()),
+    })
+}
+
+/// A time, from valid JSON.
+pub(crate) fn time(json: &str) -> Value<'_> {
+    match json.as_bytes().first() {
+        Some(b'-' | b'0'..=b'9') => Value::Text(json.as_bytes().into()),
+        Some(b'{') => match members(json).as_deref() {
+            // MongoDB's Extended JSON, which has the second inside the first.
+            Ok([(name, inner)]) if **name == *b"$date" && json.len() <= DATE_BYTES_MAX => {
+                time(inner)
+            }
+            Ok([(name, inner)]) if **name == *b"$numberLong" => value(inner),
+            _ => Value::Unusable("is an object; name its field by a dotted path"),
+        },
+        Some(b'[' | b't' | b'f') => Value::Unusable("must be a string or a number"),
+        _ => value(json),
+    }
+}
+
+pub(super) fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {
+    let example = shown(json.trim());
+    if error.is_data() {
+        return Problem::Json(format!("a row must be a JSON object, not {example}"));
+    }
+    // The parser's place is one within the row, which would be confused with that in the file.
+    let text = error.to_string();
+    let what = text
+        .rsplit_once(" at line ")
+        .map_or(&*text, |(what, _)| what);
+    let hint = if error.is_eof() {
+        "; if objects span lines, use --format json"
+    } else {
+        ""
+    };
+    Problem::Json(format!("is not JSON: {what} in {example}{hint}"))
+}
+
+/// The dotted paths of an object's values, with their JSON.
+pub(super) fn paths<'a>(object: &Members<'a>) -> Vec<(String, &'a str)> {
+    paths_at(object, 1)
+}
+
+fn paths_at<'a>(object: &Members<'a>, depth: usize) -> Vec<(String, &'a str)> {
+    let mut all = Vec::new();
+    for (name, json) in object {
+        let name = String::from_utf8_lossy(name);
+        match members(json) {
+            Ok(inner) if depth < LISTED_DEPTH_MAX => {
+                let inner = paths_at(&inner, depth + 1).into_iter();
+                all.extend(inner.map(|(path, json)| (format!("{name:.200}.{path}"), json)));
+            }
+            _ => all.push((name.into_owned(), *json)),
+        }
+    }
+    all
+}
+
+/// The JSON of an object's array, unless it has several.
+pub(super) fn only_array<'a>(object: &Members<'a>) -> Option<&'a str> {
+    let mut arrays = object.iter().filter(|(_, json)| json.starts_with('['));
+    arrays
+        .next()
+        .filter(|_| arrays.next().is_none())
+        .map(|(_, json)| *json)
+}
+
+/// The objects in an array.
+pub(super) fn objects(array: &str) -> impl Iterator<Item = Members<'_>> {
+    let elements: Vec<&RawValue> = serde_json::from_str(array).unwrap_or_default();
+    elements.into_iter().filter_map(|it| members(it.get()).ok())
+}

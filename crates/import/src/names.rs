@@ -1,0 +1,42 @@
+//! Finds a name among others.
+//!
+//! Invariant: an exact name wins over one in another case.
+
+use headcount_model::BYTE_ORDER_MARK;
+
+/// Where a name is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Found {
+    Nowhere,
+    At(usize),
+    Twice,
+}
+
+/// Whether a cell is a name, in any case. Joined files have byte order marks in their middle.
+#[inline]
+pub(crate) fn is_named(cell: &[u8], name: &str) -> bool {
+    let cell = cell
+        .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+        .unwrap_or(cell)
+        .trim_ascii();
+    if name.is_ascii() {
+        return cell.eq_ignore_ascii_case(name.trim_ascii().as_bytes());
+    }
+    let lower = name.chars().flat_map(char::to_lowercase);
+    str::from_utf8(cell).is_ok_and(|cell| cell.chars().flat_map(char::to_lowercase).eq(lower))
+}
+
+pub(crate) fn find<'a>(names: impl Iterator<Item = &'a [u8]> + Clone, wanted: &str) -> Found {
+    fn only(matches: impl Iterator<Item = bool>) -> Found {
+        let mut places = matches.enumerate().filter(|(_, is_match)| *is_match);
+        match (places.next(), places.next()) {
+            (None, _) => Found::Nowhere,
+            (Some((at, _)), None) => Found::At(at),
+            _ => Found::Twice,
+        }
+    }
+    match only(names.clone().map(|name| name == wanted.as_bytes())) {
+        Found::Nowhere => only(names.map(|name| is_named(name, wanted))),
+        found => found,
+    }
+}

@@ -1,0 +1,83 @@
+//! The columns that a part of a folder or of an archive has in its path, such as `tenant=acme/`.
+//!
+//! Invariant: only folders below the argument are columns, so that where an export is kept does not
+//! change what it counts.
+
+use percent_encoding::percent_decode;
+
+use crate::event::shown;
+use crate::value::Value;
+use crate::{ReadError, names};
+
+/// What Hive, Spark and DuckDB write for a null.
+const NULL: &[u8] = b"__HIVE_DEFAULT_PARTITION__";
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PathColumns {
+    /// The folder or archive as it was named; `None` for a file that was named itself.
+    pub argument: Option<String>,
+    /// Names and values, from the outside in.
+    columns: Vec<(String, Option<Vec<u8>>)>,
+}
+
+/// Whether a file or folder is a writer's bookkeeping, such as `_SUCCESS`, `.crc` or `__MACOSX`.
+pub(crate) fn is_hidden(name: &[u8]) -> bool {
+    matches!(name, [b'_' | b'.', ..])
+}
+
+/// The name and the value of a folder such as `tenant=acme`.
+pub(crate) fn column(folder: &[u8]) -> Option<(String, Option<Vec<u8>>)> {
+    let at = folder.iter().position(|byte| *byte == b'=');
+    let (name, value) = folder.split_at(at.filter(|at| *at > 0)?);
+    let value = (&value[1..] != NULL).then(|| percent_decode(&value[1..]).collect());
+    Some((percent_decode(name).decode_utf8_lossy().into(), value))
+}
+
+impl PathColumns {
+    /// The columns of a file that is in these further `folders` of `argument`.
+    pub(crate) fn below<'f>(
+        &self,
+        argument: &str,
+        folders: impl Iterator<Item = &'f [u8]>,
+    ) -> Result<Self, ReadError> {
+        let mut below = self.clone();
+        below.argument.get_or_insert_with(|| argument.to_owned());
+        for (name, value) in folders.filter_map(column) {
+            match below.columns.iter().find(|(other, _)| *other == name) {
+                None => below.columns.push((name, value)),
+                Some((_, other)) if *other == value => {}
+                Some(_) => {
+                    return Err(ReadError::File(format!(
+                        "a path has two values for the column {}; rename one of the folders",
+                        shown(name)
+                    )));
+                }
+            }
+        }
+        Ok(below)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.columns.is_empty()
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> + Clone {
+        self.columns.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// The value of a column; [`Value::Missing`] if the path has none.
+    pub(crate) fn value(&self, name: &str) -> Value<'_> {
+        match names::find(self.names().map(str::as_bytes), name) {
+            names::Found::Nowhere => Value::Missing,
+            names::Found::Twice => Value::Unusable("is in the path twice"),
+            names::Found::At(at) => match &self.columns[at].1 {
+                Some(text) => Value::Text(text.into()),
+                None => Value::Null,
+            },
+        }
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        !matches!(self.value(name), Value::Missing)
+    }
+}

@@ -1,0 +1,187 @@
+//! Which formats fit all times of some files, and not only the first.
+//!
+//! Invariant: a time speaks against a format only if another one reads it, so a row that is simply
+//! invalid decides nothing. The memory does not grow with the files.
+
+use std::fmt;
+
+use headcount_calendar::event_quarter;
+use jiff::Timestamp;
+
+use crate::Options;
+use crate::event::shown;
+use crate::time::{Candidate, as_flags, fitting, simplest};
+
+/// A time, and where it is.
+#[derive(Debug, Clone, Default)]
+struct Witness {
+    file: String,
+    line: u64,
+    /// In quotes.
+    time: String,
+}
+
+#[derive(Debug, Clone)]
+struct Tried {
+    candidate: Candidate,
+    /// The first time that it can't read.
+    misfit: Option<Witness>,
+    /// The first that it puts before 1980 or into the future. That may be the row's own fault, so
+    /// it only chooses among formats that read everything.
+    outlier: Option<Witness>,
+}
+
+/// The formats that the times so far allow. [`crate::survey`] adds the times of a file.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    tried: Vec<Tried>,
+    /// The time that needs a format. Without one, `tried` is `--time-format` and its swap.
+    first: Option<Witness>,
+    /// What shows that only the swap fits a file.
+    refusal: Option<Witness>,
+    now: i64,
+}
+
+impl Survey {
+    /// A check of `--time-format`, if its day and month could be swapped.
+    #[must_use]
+    pub fn of_order(options: &Options) -> Option<Self> {
+        let given = options.time.as_ref()?.format.as_ref()?;
+        let formats = [given.clone(), given.swapped()?];
+        Some(Self::of(formats.map(|format| Candidate {
+            date: format.as_str().to_owned(),
+            format,
+        })))
+    }
+
+    /// A search for the format of a file whose first time is `text`.
+    pub(crate) fn of_formats(file: &str, line: u64, text: &str) -> Self {
+        let mut candidates = fitting(text);
+        // Those that the text rules out, to notice a file that has both orders.
+        for swap in Vec::from_iter(candidates.iter().filter_map(Candidate::swapped)) {
+            if candidates.iter().all(|it| it.format != swap.format) {
+                candidates.push(swap);
+            }
+        }
+        let mut survey = Self::of(candidates);
+        survey.first = Some(witness(file, line, text));
+        survey.take(file, line, text);
+        survey
+    }
+
+    fn of(candidates: impl IntoIterator<Item = Candidate>) -> Self {
+        let tried = candidates.into_iter().map(|candidate| Tried {
+            candidate,
+            misfit: None,
+            outlier: None,
+        });
+        Self {
+            tried: tried.collect(),
+            now: Timestamp::now().as_second(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn take(&mut self, file: &str, line: u64, text: &str) {
+        let is_likely = |seconds| event_quarter(seconds, self.now).is_ok();
+        let formats = self.tried.iter().map(|it| &it.candidate.format);
+        let read = formats.map(|it| Some(is_likely(it.read(text).ok()?.roughly())));
+        let mut fits: Vec<Option<bool>> = read.collect();
+        if self.first.is_some() && fits.iter().all(Option::is_none) {
+            // Its time of day has another form, but its date still shows the order.
+            let dates = self.tried.iter().map(|it| it.candidate.begins(text));
+            fits = dates.map(|begins| begins.then_some(false)).collect();
+        }
+        let best = fits.iter().max().copied().flatten();
+        for (tried, fit) in self.tried.iter_mut().zip(fits) {
+            let against = match (fit, best) {
+                (None, Some(_)) => &mut tried.misfit,
+                (Some(false), Some(true)) => &mut tried.outlier,
+                _ => continue,
+            };
+            against.get_or_insert_with(|| witness(file, line, text));
+        }
+    }
+
+    /// Whether the rest of the file can't change the result.
+    pub(crate) fn is_settled(&self) -> bool {
+        match (&self.first, &self.tried[..]) {
+            (None, [_, swap]) => swap.misfit.is_some() || self.refusal.is_some(),
+            (_, tried) => tried.iter().all(|it| it.misfit.is_some()),
+        }
+    }
+
+    /// The order is judged for each file: one that is right must not excuse another.
+    pub(crate) fn end_file(&mut self) {
+        if self.first.is_some() {
+            return;
+        }
+        if let ([given, swap], [only]) = (&self.tried[..], &self.allowed()[..])
+            && only.format == swap.candidate.format
+        {
+            let against = given.misfit.clone().or(given.outlier.clone());
+            self.refusal = self.refusal.take().or(against);
+        }
+        for tried in &mut self.tried {
+            (tried.misfit, tried.outlier) = (None, None);
+        }
+    }
+
+    fn allowed(&self) -> Vec<&Candidate> {
+        let fitting = self.tried.iter().filter(|it| it.misfit.is_none());
+        let has_likely = fitting.clone().any(|it| it.outlier.is_none());
+        let allowed = fitting.filter(|it| it.outlier.is_none() || !has_likely);
+        allowed.map(|it| &it.candidate).collect()
+    }
+
+    /// The file that can't be loaded with the present flags, if there is one. The survey's
+    /// [`fmt::Display`] names the line and says why.
+    #[must_use]
+    pub fn refused_file(&self) -> Option<&str> {
+        Some(&self.first.as_ref().or(self.refusal.as_ref())?.file)
+    }
+
+    fn advise(&self, first: &Witness, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: time {} is not guessed", first.line, first.time)?;
+        let formats = simplest(self.allowed());
+        if !formats.is_empty() {
+            if formats.len() > 1 {
+                f.write_str(", and the times that were read fit more than one order")?;
+            }
+            return write!(f, "; name its form with {}", as_flags(&formats));
+        }
+        f.write_str(", and no one format fits all times: compare it with")?;
+        let others = self.tried.iter().filter_map(|it| it.misfit.as_ref());
+        let mut others = Vec::from_iter(others.map(|it| (&it.file, it.line, &it.time)));
+        others.retain(|(file, line, _)| (*file, *line) != (&first.file, first.line));
+        others.sort();
+        others.dedup();
+        for (file, line, time) in others {
+            write!(f, " {time} ({file}, line {line})")?;
+        }
+        f.write_str("; correct such rows, or load them apart from each other")
+    }
+}
+
+impl fmt::Display for Survey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.first, &self.refusal, self.tried.last()) {
+            (Some(first), ..) => self.advise(first, f),
+            (_, Some(Witness { line, time, .. }), Some(swap)) => write!(
+                f,
+                "line {line}: time {time} is valid only with day and month swapped, and no row of \
+                 the file speaks against that, so nothing was posted; use {}, or correct the row",
+                as_flags(&simplest([&swap.candidate]))
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn witness(file: &str, line: u64, text: &str) -> Witness {
+    Witness {
+        file: file.to_owned(),
+        line,
+        time: shown(text),
+    }
+}

@@ -1,0 +1,156 @@
+//! The usual formats that fit a time.
+//!
+//! Invariant: a format that fits a text is only ever suggested.
+
+use jiff::fmt::strtime::{self, BrokenDownTime};
+
+use super::Moment;
+use super::format::{TimeFormat, swapped};
+use super::spelled::plain;
+
+/// The years of which a suggestion is made: `%Y` also reads `25`.
+const LIKELY_YEARS: std::ops::Range<i16> = 1980..2200;
+
+/// Usual dates. A slash also stands for a dot and a hyphen.
+const DATES: [&str; 21] = [
+    "%d/%m/%Y",
+    "%m/%d/%Y",
+    "%Y/%m/%d",
+    "%d/%m/%y",
+    "%m/%d/%y",
+    "%y/%m/%d",
+    "%d/%b/%Y",
+    "%d/%b/%y",
+    "%Y%m%d",
+    "%d%m%Y",
+    "%m%d%Y",
+    "%d %m %Y",
+    "%m %d %Y",
+    "%Y %m %d",
+    "%d. %m. %Y",
+    "%Y. %m. %d.",
+    "%Y:%m:%d",
+    "%d%b%Y",
+    "%d %b %y",
+    "%a, %d %b %y",
+    "%A, %d/%b/%y",
+];
+/// What usually follows a date. A space also matches none.
+const TIMES: [&str; 26] = [
+    "",
+    " %H:%M",
+    " %H:%M:%S",
+    " %H:%M:%S%.f",
+    " %I:%M %p",
+    " %I:%M:%S %p",
+    " %I:%M:%S%.f %p",
+    ", %H:%M",
+    ", %H:%M:%S",
+    ", %I:%M %p",
+    ", %I:%M:%S %p",
+    "T%H:%M:%S%.f",
+    ":%H:%M:%S%.f",
+    " %H.%M",
+    " %H.%M.%S%.f",
+    " %I.%M.%S%.f %p",
+    "-%H.%M.%S%.f",
+    "T%H-%M-%S",
+    "_%H-%M-%S",
+    "%H%M",
+    "%H%M%S",
+    "%H%M%S%3f",
+    " %H%M",
+    " %H%M%S",
+    "_%H%M%S",
+    "-%H%M%S",
+];
+/// The hour alone, which follows only a date that begins with its year.
+const HOURS: [&str; 3] = ["%H", " %H", "T%H"];
+/// What usually follows a time of day.
+const ZONES: [&str; 4] = ["", " %z", " %:z", " %Z"];
+
+/// A format that may be that of a file.
+#[derive(Debug, Clone)]
+pub(crate) struct Candidate {
+    pub format: TimeFormat,
+    /// Its beginning, up to the end of the date.
+    pub date: String,
+}
+
+impl Candidate {
+    /// The same with day and month swapped, unless the year comes first: nobody writes that.
+    pub(crate) fn swapped(&self) -> Option<Self> {
+        let date =
+            swapped(&self.date).filter(|it| !it.starts_with("%Y") && !it.starts_with("%y"))?;
+        let format = self.format.swapped()?;
+        Some(Self { format, date })
+    }
+
+    /// Whether a text begins with a date of this form, whatever follows.
+    pub(crate) fn begins(&self, text: &str) -> bool {
+        begins_with(&self.date, &plain(text))
+    }
+}
+
+fn begins_with(date: &str, text: &str) -> bool {
+    let parts = BrokenDownTime::parse_prefix(date, text).ok();
+    let date = parts.and_then(|(parts, _)| parts.to_date().ok());
+    date.is_some_and(|it| LIKELY_YEARS.contains(&it.year()))
+}
+
+/// The usual formats that read a text, the simplest first.
+pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
+    let text = &*plain(text);
+    let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
+    let dates = DATES.map(|date| date.replace('/', separator.encode_utf8(&mut [0; 4])));
+    let mut all = Vec::new();
+    for date in dates.iter().filter(|date| begins_with(date, text)) {
+        let hours = HOURS.iter().filter(|_| date.starts_with("%Y"));
+        for time in TIMES.iter().chain(hours) {
+            for zone in ZONES
+                .iter()
+                .filter(|it| it.is_empty() || time.contains(':'))
+            {
+                let format = TimeFormat::of_pattern(&format!("{date}{time}{zone}"));
+                if format
+                    .read(text)
+                    .is_ok_and(|it| !is_chance(&format, it, text))
+                {
+                    let date = date.clone();
+                    all.push(Candidate { format, date });
+                }
+            }
+        }
+    }
+    all
+}
+
+/// Whether a format that reads a text does so by chance. The library lets a space match none, and
+/// takes `130` for 13:00 and the rest of a year for an hour.
+fn is_chance(format: &TimeFormat, read: Moment, text: &str) -> bool {
+    const JOINED: [&str; 6] = ["%H%M", "%m%d", "%d%m", "%d%H", "%Y%H", "%y%H"];
+    let (format, Moment::Local(civil)) = (format.as_str(), read) else {
+        return false;
+    };
+    let is_as_long = || strtime::format(format, civil).is_ok_and(|it| it.len() == text.len());
+    format.contains(' ') != text.contains(' ')
+        || JOINED.iter().any(|it| format.contains(it)) && !is_as_long()
+}
+
+/// The first format for each way to read the date.
+pub(crate) fn simplest<'c>(candidates: impl IntoIterator<Item = &'c Candidate>) -> Vec<String> {
+    let order = |it: &Candidate| it.date.replace(|it: char| !it.is_ascii_alphabetic(), "");
+    let mut firsts: Vec<&Candidate> = Vec::new();
+    for candidate in candidates {
+        if firsts.iter().all(|it| order(it) != order(candidate)) {
+            firsts.push(candidate);
+        }
+    }
+    Vec::from_iter(firsts.iter().map(|it| it.format.as_str().to_owned()))
+}
+
+/// Formats as alternatives on a command line.
+pub(crate) fn as_flags(formats: &[String]) -> String {
+    let flags = formats.iter().map(|it| format!("--time-format '{it}'"));
+    flags.collect::<Vec<_>>().join(" or ")
+}

@@ -1,0 +1,78 @@
+//! Tells a column of times that a load without `--time-column` passes over.
+//!
+//! Invariant: a number is taken for a time only under a name that says so: most are ids or amounts.
+
+use headcount_calendar::event_quarter;
+use jiff::Timestamp;
+
+use crate::rows::Rows;
+use crate::time::{fitting, is_serial, without_format};
+use crate::value::Value;
+use crate::{ReadError, Warning};
+
+/// Rows of a file in which times are looked for; the first ones may have none.
+pub(crate) const SEARCHED_ROWS_MAX: u8 = 10;
+/// Maximum size in bytes of a text that could be a time.
+const TIME_BYTES_MAX: usize = 100;
+/// The last words of names of times.
+const LAST_WORDS: &str = "time timestamp datetime date day ts dt at epoch created";
+/// Parts of names of times at which nothing was used.
+const NO_EVENTS: [&str; 3] = ["birth", "dob", "expir"];
+
+impl Rows<'_> {
+    /// Warns of a column of times among the `others` of a row, each with its name.
+    pub(crate) fn search_times<'v>(
+        &mut self,
+        line: u64,
+        others: impl Iterator<Item = (String, Value<'v>)>,
+    ) -> Result<(), ReadError> {
+        self.searches_left = self.searches_left.saturating_sub(1);
+        let (now, path) = (Timestamp::now().as_second(), self.path);
+        let mut others = others.filter(|(name, value)| is_time(name, value, now));
+        let in_path = || path.names().find(|it| is_time(it, &path.value(it), now));
+        let found = others.next().map(|(name, _)| name);
+        let Some(name) = found.or_else(|| in_path().map(str::to_owned)) else {
+            return Ok(());
+        };
+        self.searches_left = 0;
+        self.warn(line, Warning::UnusedTimes, name.as_bytes())
+    }
+}
+
+/// Whether a name is like `time`, `created_at`, `eventTime` or `timestamp_ms`.
+pub(crate) fn is_named_like_times(name: &str) -> bool {
+    let mut words = String::new();
+    for (letter, before) in name.chars().zip(" ".chars().chain(name.chars())) {
+        words.extend((letter.is_uppercase() && before.is_lowercase()).then_some(' '));
+        words.extend(letter.to_lowercase());
+    }
+    let mut words = words.rsplit(|it: char| !it.is_alphanumeric());
+    let last = words.find(|it| !["", "ms", "us", "ns", "utc"].contains(it));
+    LAST_WORDS.split(' ').any(|word| Some(word) == last)
+}
+
+/// Whether the times in a column of this name could be those of events.
+pub(crate) fn may_be_of_events(name: &str) -> bool {
+    let name = name.to_lowercase();
+    !NO_EVENTS.iter().any(|it| name.contains(it))
+}
+
+/// Whether a value could be the time of its row, when the clock shows `now`.
+fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
+    let text = match value {
+        _ if !may_be_of_events(name) => return false,
+        Value::Time(moment) => return event_quarter(moment.roughly(), now).is_ok(),
+        Value::Text(text) if text.len() <= TIME_BYTES_MAX => String::from_utf8_lossy(text),
+        _ => return false,
+    };
+    let (text, is_named) = (text.trim(), is_named_like_times(name));
+    let is_number = text.replace(',', ".").parse::<f64>().is_ok();
+    if is_number && !is_named || text.bytes().filter(u8::is_ascii_digit).count() < 4 {
+        return false;
+    }
+    // With a year of two digits, a version such as 1.10.12 is a date.
+    let is_clear = |date: &str| is_named || text.contains(':') || date.contains("%Y");
+    without_format(text).is_ok_and(|it| event_quarter(it.roughly(), now).is_ok())
+        || is_serial(text, now)
+        || fitting(text).iter().any(|it| is_clear(&it.date))
+}

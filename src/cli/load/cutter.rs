@@ -1,0 +1,274 @@
+//! Cuts the items of files into batches, and reports what else is read.
+//!
+//! Invariant: every item is in exactly one batch, in order, and waits for others at most
+//! [`AGE_MAX`]. A batch has items of one file, for one path of the service.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use headcount_import::{Detected, Event, Problem, ReadError, Warning};
+use tokio::sync::mpsc;
+
+use super::Load;
+use super::batch::{SourceBatch, write_item};
+use super::summary::TimeRange;
+use crate::cli::target::Target;
+
+/// Size in bytes at which a batch is full, far below the service's limit on request bodies.
+const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// How long an item waits for its batch to fill.
+const AGE_MAX: Duration = Duration::from_secs(1);
+/// How long a pipe is read on for a better suggestion, when the load has failed already.
+const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
+/// Items of each argument that a dry run shows.
+const PREVIEW_ITEMS_MAX: u64 = 5;
+
+/// Collects items into batches.
+pub(super) struct Cutter<'a> {
+    load: &'a Load,
+    batches: &'a mpsc::Sender<SourceBatch>,
+    /// The file, or the member of an archive, that is being read.
+    pub file: Arc<str>,
+    progress: FileProgress,
+    argument: ArgumentProgress,
+    target: Target,
+    body: Vec<u8>,
+    lines: Vec<u64>,
+    /// When the batch got its first item.
+    begun: Instant,
+    times: TimeRange,
+    /// Whether a file needed `--tz`.
+    is_zone_used: bool,
+    /// The first file that did not, with the line and the example of its warning.
+    unused_zone: Option<(Arc<str>, u64, String)>,
+}
+
+#[derive(Default)]
+struct FileProgress {
+    /// Whether it is in a folder or an archive.
+    is_part: bool,
+    /// Whether it is read past [`super::input::Polled`], which would notice a stop.
+    may_seek: bool,
+    has_items: bool,
+    is_zone_unused: bool,
+    /// Since when it is checked, which yields no items.
+    checked_since: Option<Instant>,
+}
+
+#[derive(Default)]
+struct ArgumentProgress {
+    items: u64,
+    has_rows: bool,
+    /// The warning that a part has no rows. Spark writes such parts, so it is held back.
+    empty_part: Option<(Arc<str>, String)>,
+    /// What a dry run showed last.
+    detected: Option<Detected>,
+}
+
+impl<'a> Cutter<'a> {
+    pub(super) fn new(load: &'a Load, batches: &'a mpsc::Sender<SourceBatch>) -> Self {
+        Self {
+            load,
+            batches,
+            file: "".into(),
+            progress: FileProgress::default(),
+            argument: ArgumentProgress::default(),
+            target: load.target,
+            body: Vec::new(),
+            lines: Vec::new(),
+            begun: Instant::now(),
+            times: TimeRange::default(),
+            is_zone_used: false,
+            unused_zone: None,
+        }
+    }
+
+    /// The items of the file before must have been sent.
+    pub(super) fn begin_file(&mut self, name: &str, is_part: bool) {
+        self.file = name.into();
+        self.progress = FileProgress {
+            is_part,
+            ..FileProgress::default()
+        };
+    }
+
+    pub(super) fn end_argument(&mut self) {
+        let ended = std::mem::take(&mut self.argument);
+        if let Some((file, example)) = ended.empty_part.filter(|_| !ended.has_rows) {
+            self.load.report.warning(&file, 1, Warning::Empty, &example);
+        }
+    }
+
+    /// Tells what only all files together show.
+    pub(super) fn end_load(self) {
+        if let Some((file, line, example)) = self.unused_zone.filter(|_| !self.is_zone_used) {
+            self.load
+                .report
+                .warning(&file, line, Warning::UnusedZone, &example);
+        }
+    }
+
+    pub(super) fn take(&mut self, event: Event<'_>) -> Result<(), ReadError> {
+        let Load { totals, stop, .. } = self.load;
+        let may_stop = self.progress.may_seek || matches!(event, Event::Checking);
+        self.argument.has_rows |= matches!(
+            event,
+            Event::Item { .. } | Event::Null | Event::Invalid { .. }
+        );
+        match event {
+            Event::Item {
+                line,
+                id,
+                tenant,
+                time,
+            } => self.add(line, id, tenant, time)?,
+            Event::Null => totals.left_out.add(1),
+            Event::Invalid {
+                line,
+                element,
+                problem,
+            } => self.reject(line, element, problem)?,
+            Event::Warning {
+                line,
+                kind,
+                example,
+            } => self.warn(line, kind, example),
+            Event::Member(name) => {
+                self.send()?;
+                self.begin_file(name, true);
+                self.progress.may_seek = true;
+            }
+            Event::Checking => drop(self.progress.checked_since.get_or_insert_with(Instant::now)),
+            Event::Detected(detected) => self.detected(detected),
+            Event::End { lines, trimmed } => {
+                totals.lines.add(lines);
+                totals.trimmed.add(trimmed);
+                self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
+            }
+        }
+        match may_stop && stop.load(Ordering::Relaxed) {
+            true => Err(ReadError::Stopped),
+            false => Ok(()),
+        }
+    }
+
+    fn detected(&mut self, detected: &Detected) {
+        self.progress.may_seek |= detected.encoding.is_none();
+        if self.progress.may_seek {
+            self.load.report.without_bytes();
+        }
+        let is_news = self.argument.items < PREVIEW_ITEMS_MAX
+            || self.argument.detected.as_ref() != Some(detected);
+        if self.load.args.dry_run && is_news {
+            self.load.report.detected(&self.file, detected);
+            self.argument.detected = Some(detected.clone());
+        }
+    }
+
+    fn reject(&self, line: u64, element: Option<u64>, problem: &Problem) -> Result<(), ReadError> {
+        let Load {
+            args,
+            totals,
+            report,
+            ..
+        } = self.load;
+        totals.read_invalid.add(1);
+        totals.refused.add(1);
+        let place = element
+            .map(|it| format!("element {it}: "))
+            .unwrap_or_default();
+        let detail = format!("{place}{problem}");
+        if !args.skip_invalid && !args.dry_run {
+            return Err(ReadError::Line(line, detail));
+        }
+        report.rejected(&self.file, line, &problem.kind(), &detail);
+        Ok(())
+    }
+
+    fn warn(&mut self, line: u64, kind: Warning, example: &str) {
+        let file = Arc::clone(&self.file);
+        match kind {
+            // A void has no time.
+            Warning::UnusedTimes | Warning::Undated if self.load.target == Target::Voids => {}
+            Warning::Empty if self.progress.is_part => {
+                self.argument
+                    .empty_part
+                    .get_or_insert((file, example.to_owned()));
+            }
+            Warning::UnusedZone => {
+                self.progress.is_zone_unused = true;
+                self.unused_zone
+                    .get_or_insert((file, line, example.to_owned()));
+            }
+            _ => self.load.report.warning(&file, line, kind, example),
+        }
+    }
+
+    fn add(
+        &mut self,
+        line: u64,
+        id: &str,
+        tenant: &str,
+        time: Option<i64>,
+    ) -> Result<(), ReadError> {
+        // CloudEvents have times without `--time-column`.
+        let target = match self.load.target {
+            Target::Voids => Target::Voids,
+            _ => Target::adding(time.is_some()),
+        };
+        if target != self.target {
+            self.send()?;
+            self.target = target;
+        }
+        self.progress.has_items = true;
+        self.argument.items += 1;
+        if self.load.args.dry_run && self.argument.items <= PREVIEW_ITEMS_MAX {
+            let time = time.map(|seconds| self.load.args.shown_time(seconds));
+            self.load.report.item(&self.file, line, id, tenant, time);
+        }
+        if let Some(seconds) = time {
+            self.times.add(seconds);
+        }
+        if self.lines.is_empty() {
+            self.begun = Instant::now();
+        }
+        self.lines.push(line);
+        let time = time.filter(|_| target == Target::Events);
+        write_item(&mut self.body, id, tenant, time);
+        if self.lines.len() >= self.load.args.batch_items || self.body.len() >= BATCH_BYTES_MAX {
+            self.send()?;
+        }
+        Ok(())
+    }
+
+    /// Called before each wait for input.
+    pub(super) fn tick(&mut self, is_regular: bool) -> Result<(), ReadError> {
+        let checked_since = self.progress.checked_since.filter(|_| !is_regular);
+        if checked_since.is_some_and(|it| it.elapsed() >= LOOK_AHEAD_MAX) {
+            return Err(ReadError::Stopped);
+        }
+        match self.begun.elapsed() >= AGE_MAX {
+            true => self.send(),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends the collected items, if there are any.
+    pub(super) fn send(&mut self) -> Result<(), ReadError> {
+        if self.lines.is_empty() {
+            return Ok(());
+        }
+        self.load.totals.read_valid.add(self.lines.len() as u64);
+        self.load.totals.times.lock().extend(self.times);
+        let batch = SourceBatch {
+            file: Arc::clone(&self.file),
+            target: self.target,
+            lines: std::mem::take(&mut self.lines),
+            body: std::mem::take(&mut self.body).into(),
+        };
+        self.batches
+            .blocking_send(batch)
+            .map_err(|_| ReadError::Stopped)
+    }
+}
