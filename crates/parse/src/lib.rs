@@ -40,6 +40,7 @@ use crate::plain::Taken;
 use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
 pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
+pub use crate::cloud_event::one::{CloudEvent, parse_cloud_event};
 pub use crate::findings::{ByReason, Finding, Findings, Reason};
 pub use crate::named::{Layout, PATH_CHARS_MAX, Timing};
 
