@@ -40,23 +40,38 @@ def service(program: str) -> Iterator[str]:
             process.kill()
 
 
+def call(driver: "subprocess.Popen[str]", *words: object) -> object:
+    assert driver.stdout
+    print(json.dumps(words), file=driver.stdin, flush=True)
+    return json.loads(driver.stdout.readline())
+
+
 def rate(command: list[str], url: str, items: int, has_spool: bool) -> float:
     with (
         tempfile.TemporaryDirectory() as spool,
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver,
     ):
-
-        def call(*words: object) -> object:
-            assert driver.stdout
-            print(json.dumps(words), file=driver.stdin, flush=True)
-            return json.loads(driver.stdout.readline())
-
-        call("open", [url], {"spool": spool} if has_spool else {})
+        call(driver, "open", [url], {"spool": spool} if has_spool else {})
         begun = time.perf_counter()
-        call("fill", "acme", items)
-        if (count := call("count", "acme")) != items:
+        call(driver, "fill", "acme", items)
+        if (count := call(driver, "count", "acme")) != items:
             sys.exit(f"the count is {count}, not {items}")
         return items / (time.perf_counter() - begun)
+
+
+def add_rate(command: list[str], items: int) -> float:
+    """Return the adds to a spool per second of CPU time, without the start of the process and without a delivery."""
+    seconds = []
+    for count in (0, items):
+        with tempfile.TemporaryDirectory() as spool:
+            options = {"spool": spool, "max_age": 3600, "batch_size": items + 1, "max_pending": items + 1}
+            before = cpu_of_children()
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver:
+                call(driver, "open", ["http://unused.invalid"], options)
+                call(driver, "fill", "acme", count)
+                driver.kill()
+            seconds.append(cpu_of_children() - before)
+    return items / (seconds[1] - seconds[0])
 
 
 def cpu_of_children() -> float:
@@ -91,6 +106,9 @@ def main() -> None:
                     before = cpu_of_children()
                     rates[name].append(rate(command, url, args.items, name.endswith("spool")))
                     cpu[name] += cpu_of_children() - before
+        for name in ("Python", "TypeScript"):
+            adds = statistics.median(add_rate(commands[name], args.items) for _ in range(args.runs))
+            print(f"{name + ', spool':18} {adds:10,.0f} adds per second of CPU time, without delivery")
     for name, runs in rates.items():
         print(f"{name:18} {statistics.median(runs):10,.0f} items/s ({min(runs):,.0f} to {max(runs):,.0f})", end="")
         print(f", {args.items * args.runs / cpu[name]:,.0f} per second of the client's CPU time")

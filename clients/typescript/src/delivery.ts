@@ -93,7 +93,8 @@ async function post(transport: Transport, batch: Item[], { asVoids, once }: Mode
     return item ? [{ item, error: new RequestError(detail, { status: 422 }) }] : [];
   });
   if (accepted !== batch.length - invalid.length) {
-    throw new RequestError("the response does not account for every item; check the URL", { status: 200, foreign: true });
+    const message = "the response does not account for every item; check the URL";
+    throw new RequestError(message, { status: 200, foreign: true });
   }
   return invalid;
 }

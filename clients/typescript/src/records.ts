@@ -11,8 +11,11 @@ const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
   return crc;
 });
 
+/** `toString(16)` would take longer than the checksum. */
+const HEX_TABLE = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
 export function encode(item: Item): string {
-  const json = line(item).replace(/[^ -~]/g, (char) => `\\u${hex(char.charCodeAt(0), 4)}`);
+  const json = line(item).replace(/[^ -~]/g, (char) => `\\u${hex16(char.charCodeAt(0))}`);
   return `\n${checksum(json)} ${json}\n`;
 }
 
@@ -38,10 +41,9 @@ function toItem(record: string): Item | undefined {
 function checksum(text: string): string {
   let crc = -1;
   for (let at = 0; at < text.length; at++) crc = (CRC_TABLE[(crc ^ text.charCodeAt(at)) & 0xff] ?? 0) ^ (crc >>> 8);
-  // Numbers beyond 31 bits take several times as long to print.
-  return hex(~crc >>> 16, 4) + hex(~crc & 0xffff, 4);
+  return hex16(~crc >>> 16) + hex16(~crc & 0xffff);
 }
 
-function hex(value: number, digits: number): string {
-  return value.toString(16).padStart(digits, "0");
+function hex16(value: number): string {
+  return (HEX_TABLE[value >>> 8] ?? "") + (HEX_TABLE[value & 0xff] ?? "");
 }

@@ -71,7 +71,7 @@ export abstract class Sender {
     this.maxPending = maxPending;
   }
 
-  /** Takes an item at once, so that a flush includes calls that were not awaited. Returns what the caller must await. */
+  /** Takes an item at once, so that a flush includes calls that were not awaited. Returns what to await. */
   abstract add(item: Item): Promise<unknown> | undefined;
   /** Forgets the kept items of a tenant that is erased. */
   abstract discard(tenant: string): Promise<void> | undefined;
@@ -161,7 +161,8 @@ export abstract class Sender {
     const outcome = await this.round(this.#drains.length > 0);
     const { error, note, due = Infinity } = outcome;
     if (note) this.#keptLog.warn(note);
-    this.#pausedUntil = error ? Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt()) : 0;
+    const retryAt = Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt());
+    this.#pausedUntil = error ? retryAt : 0;
     this.#errorsInARow = error ? this.#errorsInARow + 1 : 0;
     const mayPass = error instanceof RequestError && error.retryable;
     this.#drains = this.#drains.filter((drain) => {

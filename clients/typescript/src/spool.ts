@@ -43,8 +43,8 @@ class OpenFile {
   readonly fd: number;
   readonly inode: bigint;
   size: number;
-  /** What the other files of the spool hold. That grows only when this one is sealed. */
-  otherBytes = 0;
+  /** The size up to which it needs no look at the other files, which grow only when this one is sealed. */
+  sizeMax = 0;
 
   constructor(readonly path: string) {
     this.fd = fs.openSync(path, "a", 0o600);
@@ -113,12 +113,9 @@ export class Spool {
   add(item: Item): void {
     const record = encode(item);
     try {
-      for (let attempts = 0; attempts < RACES_MAX; attempts++) {
-        let file = this.#file;
-        if (!file || file.size >= FILE_BYTES_MAX || this.#exceeds(file, record)) file = this.#open(record);
-        if (file.append(record)) return;
-        this.release();
-      }
+      const file = this.#file;
+      if (file && file.size + record.length <= file.sizeMax && file.append(record)) return;
+      for (let attempts = 0; attempts < RACES_MAX; attempts++) if (this.#open(record).append(record)) return;
     } catch (error) {
       this.release();
       throw this.explain(error);
@@ -268,18 +265,16 @@ export class Spool {
     const path = this.#path("items.open");
     if ((stat(path)?.size ?? 0) >= FILE_BYTES_MAX) this.seal("items");
     const file = (this.#file = new OpenFile(path));
-    for (const { ino, size } of this.#statuses()) if (ino !== file.inode) file.otherBytes += Number(size);
-    if (this.#exceeds(file, record)) {
+    const others = this.#statuses().filter(({ ino }) => ino !== file.inode);
+    const room = others.reduce((left, { size }) => left - Number(size), this.#bytesMax);
+    file.sizeMax = Math.min(room, FILE_BYTES_MAX);
+    if (file.size + record.length > room) {
       throw new SpoolError(
         `the spool ${this.folder} is full at ${String(this.#bytesMax)} bytes, so the item was not added; ` +
           "flush() tells why its items are not delivered, and spoolMaxBytes sets the limit",
       );
     }
     return file;
-  }
-
-  #exceeds(file: OpenFile, record: string): boolean {
-    return file.otherBytes + file.size + record.length > this.#bytesMax;
   }
 
   async #discardFrom(name: string, tenant: string): Promise<void> {

@@ -60,8 +60,8 @@ class _OpenFile:
         weakref.finalize(self, os.close, self.fd).atexit = False
         status = os.fstat(self.fd)
         self.inode, self.size = status.st_ino, status.st_size
-        # What the other files of the spool hold. That grows only when this one is sealed.
-        self.other_bytes = 0
+        # The size up to which it needs no look at the other files, which grow only when this one is sealed.
+        self.size_max = 0
 
     def append(self, records: bytes) -> bool:
         """Return whether they count. After a short write, the next attempt raises its cause."""
@@ -121,12 +121,12 @@ class Spool:
         record = _records.encode(row)
         try:
             file = self._file
+            if file and file.size + len(record) <= file.size_max and file.append(record):
+                return
             for _ in range(RACES_MAX):
-                if not file or file.size >= FILE_BYTES_MAX or self._exceeds(file, record):
-                    file = self._file = self._open(record)
+                file = self._file = self._open(record)
                 if file.append(record):
                     return
-                file = None
         except OSError as error:
             raise self._explain(error) from error
         raise self._contended()
@@ -253,16 +253,14 @@ class Spool:
         if file.size >= FILE_BYTES_MAX:
             self.seal("items")
             file = _OpenFile(file.path)
-        file.other_bytes = sum(status.st_size for _, status in self._statuses() if status.st_ino != file.inode)
-        if self._exceeds(file, record):
+        room = self._bytes_max - sum(status.st_size for _, status in self._statuses() if status.st_ino != file.inode)
+        file.size_max = min(room, FILE_BYTES_MAX)
+        if file.size + len(record) > room:
             raise SpoolError(
                 f"the spool {self.folder} is full at {self._bytes_max} bytes, so the item was not added; "
                 "flush() tells why its items are not delivered, and spool_max_bytes sets the limit"
             )
         return file
-
-    def _exceeds(self, file: _OpenFile, record: bytes) -> bool:
-        return file.other_bytes + file.size + len(record) > self._bytes_max
 
     def _try_to_discard(self, name: str, tenant: str) -> bool:
         content = self.read(name)

@@ -35,7 +35,8 @@ class SpoolSender(Sender):
         self._refused_due = 0.0
 
     def offer(self, row: Row) -> None:
-        self.check_open()
+        if self._closed:
+            self.check_open()
         self._spool.add(row)
         with self._lock:
             self._added += 1
