@@ -115,7 +115,7 @@ groups:
           summary: "{{ $labels.instance }} receives requests with a wrong secret"
           description: "A node has another cluster-secret-file, a client has an API key that is wrong, revoked or expired, or a stranger tries keys."
       - alert: HeadcountItemsNotCounted
-        expr: sum without (outcome) (increase(headcount_items_flagged_total{outcome!="warned"}[15m])) > 0 or increase(headcount_posts_unread_total{reason!="too-large"}[15m]) > 0
+        expr: sum without (outcome) (increase(headcount_items_flagged_total{outcome!="warned"}[15m])) > 0 or increase(headcount_posts_unread_total{reason!~"key|too-large"}[15m]) > 0
         labels:
           severity: warning
         annotations:

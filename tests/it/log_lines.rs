@@ -240,7 +240,7 @@ async fn flagged_posts_are_logged_once_a_minute_and_without_ids() {
     assert!(lines.len() as u64 <= 1 + minutes, "{lines:?}");
     assert!(!lines[0].contains("secret"), "{lines:?}");
     let line: Value = serde_json::from_str(&lines[0]).expect("JSON");
-    let fields = ["outcome", "reason", "items", "tenant"].map(|it| line[it].clone());
+    let fields = ["outcome", "reason", "items", "last_tenant"].map(|it| line[it].clone());
     assert_eq!(
         json!(fields),
         json!(["left-out", "time-without-offset", 2, "a"])

@@ -201,7 +201,7 @@ impl Schedule {
         let schedule = Self::new(Asked { zone, ..asked }, now)?;
         Ok(Self {
             zone: asked.zone.clone(),
-            warning: offset.and_then(|it| doubt(asked, it, schedule.boundaries[0])),
+            warning: offset.and_then(|it| doubt(asked, it, &schedule.boundaries)),
             ..schedule
         })
     }
@@ -240,26 +240,34 @@ fn offset_of(text: &str) -> Option<Offset> {
     }
 }
 
-/// What suggests that a period without a zone, which begins at `from` with `offset`, needs one.
-fn doubt(asked: Asked<'_>, offset: Offset, from: Timestamp) -> Option<&'static str> {
+/// What suggests that a period without a zone needs one. Its `from` has `offset`.
+fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&'static str> {
     let has_calendar_steps = !matches!(asked.step, None | Some(Step::Quarter | Step::Hour));
     let of_to = asked.to.map(offset_of);
-    if offset.is_zero() && (has_calendar_steps || of_to == Some(None)) && begins_local_month(from) {
-        return Some(LOCAL_MIDNIGHT);
+    if !offset.is_zero() {
+        // Programs write the same instants in UTC, which says nothing about their zone.
+        let differs = of_to
+            .flatten()
+            .is_some_and(|it| it != offset && !it.is_zero());
+        return (has_calendar_steps && differs).then_some(TWO_OFFSETS);
     }
-    // Programs write the same instants in UTC, which says nothing about their zone.
-    let differs = of_to
-        .flatten()
-        .is_some_and(|it| it != offset && !it.is_zero());
-    (has_calendar_steps && differs).then_some(TWO_OFFSETS)
-}
-
-/// Whether a month begins at this instant at an offset from -11:00 to +14:00, other than in UTC.
-fn begins_local_month(instant: Timestamp) -> bool {
-    let utc = Offset::UTC.to_datetime(instant);
-    let minutes = i32::from(utc.hour()) * 60 + i32::from(utc.minute());
-    let is_west = utc.day() == 1 && (1..=11 * 60).contains(&minutes);
-    is_west || (utc.day() == utc.days_in_month() && minutes >= 10 * 60)
+    let from = Offset::UTC.to_datetime(*boundaries.first()?);
+    let minutes = i32::from(from.hour()) * 60 + i32::from(from.minute());
+    // Zones are from 11 hours west to 14 east, where it is the next day already.
+    let (is_west, is_east) = ((1..=11 * 60).contains(&minutes), minutes >= 10 * 60);
+    let begins_month =
+        (is_west && from.day() == 1) || (is_east && from.day() == from.days_in_month());
+    let has_months = matches!(asked.step, Some(Step::Month | Step::Year));
+    let to_later =
+        (boundaries.last()?.as_second() - boundaries.first()?.as_second()) % (24 * 60 * 60);
+    let crosses_change = minutes > 0
+        && of_to.flatten().is_some()
+        && [1, 23].map(|hours| hours * 60 * 60).contains(&to_later);
+    let is_doubtful = match has_calendar_steps {
+        true => begins_month || crosses_change || (has_months && is_east && from.day() >= 28),
+        false => begins_month && of_to == Some(None),
+    };
+    is_doubtful.then_some(LOCAL_MIDNIGHT)
 }
 
 /// Reads `from` or `to`.

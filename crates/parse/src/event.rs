@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::Reason;
 use crate::collector::Shape;
-use crate::faults::{Faults, OwnTime, Place, REPEATED};
+use crate::faults::{Faults, Place, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
@@ -123,12 +123,11 @@ impl Clock<'_> {
     }
 
     #[inline]
-    pub(crate) fn own_time(self, time: Written<'_>) -> Option<OwnTime<'_>> {
-        let Written::Once(json) = time else {
-            return None;
-        };
-        let (text, now) = (json.trim_matches('"'), self.now);
-        Some(OwnTime { text, now })
+    pub(crate) fn when(self, time: Written<'_>) -> When<'_> {
+        match time {
+            Written::Once(json) => When::Own(json.trim_matches('"'), self.now),
+            Written::Missing | Written::Repeated => When::Now,
+        }
     }
 
     fn seconds(self, json: &str) -> Result<i64, TimeFault> {
@@ -200,7 +199,7 @@ impl Shape for EventShape {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
         if let (Some((tenant, id)), Some(quarter), false) = (item, quarter, faults.refuse_all()) {
-            let time = self.clock.own_time(fields.time);
+            let time = self.clock.when(fields.time);
             faults.doubt(place, tenant, time, &fields.item.ignored);
             self.sightings.add(tenant, Some(quarter), id);
         }

@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use crate::ignored::Ignored;
+use crate::ignored::{Ignored, Sign, Suspect};
 use crate::json::Field;
 use crate::{
     ERASED, Findings, INVALID_ITEMS_MAX, Invalid, ItemError, Layout, ParseError, Reason, Rules,
@@ -62,11 +62,13 @@ pub(crate) struct Faults<'r> {
     reason: Option<Reason>,
 }
 
-/// The time that an item has itself, and the present Unix time in seconds.
+/// Which time an item gets.
 #[derive(Clone, Copy)]
-pub(crate) struct OwnTime<'a> {
-    pub(crate) text: &'a str,
-    pub(crate) now: i64,
+pub(crate) enum When<'a> {
+    Never,
+    Now,
+    /// That of this text, when the clock shows so many Unix seconds.
+    Own(&'a str, i64),
 }
 
 impl<'r> Faults<'r> {
@@ -200,26 +202,44 @@ impl<'r> Faults<'r> {
         &mut self,
         place: Place,
         tenant: CheckedTenant<'_>,
-        time: Option<OwnTime<'_>>,
+        when: When<'_>,
         ignored: &Ignored<'_>,
     ) {
-        if time.is_some_and(|it| looks_like_ticks(it.text, it.now)) {
+        if matches!(when, When::Own(text, now) if looks_like_ticks(text, now)) {
             let path = self.layout.as_ref().and_then(|it| it.time_field.clone());
-            self.warn(Reason::TICKS, place, tenant, path.as_deref());
+            let field = path.map(|it| Suspect {
+                name: it.into(),
+                sign: Sign::Name,
+            });
+            self.warn(Reason::TICKS, place, tenant, field.as_ref());
         }
         let Some(suspects) = ignored.suspects() else {
             return;
         };
-        if let (Some(name), None) = (&suspects.time, time) {
-            self.warn(Reason::IGNORED_TIME, place, tenant, Some(name));
-        }
-        if let Some(name) = &suspects.amount {
-            self.warn(Reason::IGNORED_AMOUNT, place, tenant, Some(name));
+        let time = suspects.time.as_ref().filter(|it| match when {
+            // Whoever only counts has no use for most times.
+            When::Never => it.sign == Sign::Name,
+            When::Now => true,
+            When::Own(..) => false,
+        });
+        for (reason, field) in [
+            (Reason::IGNORED_TIME, time),
+            (Reason::IGNORED_AMOUNT, suspects.amount.as_ref()),
+        ] {
+            if field.is_some() {
+                self.warn(reason, place, tenant, field);
+            }
         }
     }
 
     #[cold]
-    fn warn(&mut self, reason: Reason, at: Place, tenant: CheckedTenant<'_>, field: Option<&str>) {
+    fn warn(
+        &mut self,
+        reason: Reason,
+        at: Place,
+        tenant: CheckedTenant<'_>,
+        field: Option<&Suspect<'_>>,
+    ) {
         if let Some(findings) = &mut self.findings {
             let tenant = Some(tenant.as_str());
             findings.doubtful.add(reason, at.index, tenant, field);

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::ignored::{Sign, Suspect};
+
 /// Maximum number of tenants that a finding tells apart.
 const TENANTS_MAX: usize = 32;
 
@@ -76,10 +78,10 @@ impl Reason {
 pub struct Finding {
     /// The index of the first.
     pub index: usize,
-    /// The ignored field of the first.
+    /// The ignored field of the first. Its name may be anything, so only its sender may see it.
     pub field: Option<String>,
-    /// Their number, by tenant.
-    pub tenants: BTreeMap<String, u64>,
+    /// By tenant: their number, and an ignored field whose name is that of a time or an amount.
+    pub tenants: BTreeMap<String, (u64, Option<String>)>,
     /// The number of those without a valid tenant, or beyond the limit of tenants.
     pub others: u64,
 }
@@ -88,17 +90,24 @@ impl Finding {
     /// The number of all its items.
     #[must_use]
     pub fn items(&self) -> u64 {
-        self.others + self.tenants.values().sum::<u64>()
+        self.others + self.tenants.values().map(|(items, _)| items).sum::<u64>()
     }
 
-    fn count(&mut self, tenant: Option<&str>) {
+    fn count(&mut self, tenant: Option<&str>, field: Option<&Suspect<'_>>) {
+        let shown = || field.filter(|it| it.sign > Sign::Value).map(shortened);
         let has_room = self.tenants.len() < TENANTS_MAX;
         match tenant.map(|name| (name, self.tenants.get_mut(name))) {
-            Some((_, Some(items))) => *items += 1,
-            Some((name, None)) if has_room => drop(self.tenants.insert(name.to_owned(), 1)),
+            Some((_, Some((items, _)))) => *items += 1,
+            Some((name, None)) if has_room => {
+                drop(self.tenants.insert(name.to_owned(), (1, shown())))
+            }
             _ => self.others += 1,
         }
     }
+}
+
+fn shortened(field: &Suspect<'_>) -> String {
+    field.name.chars().take(FIELD_CHARS_MAX).collect()
 }
 
 /// Findings, each under its reason.
@@ -122,14 +131,17 @@ impl ByReason {
         reason: Reason,
         index: usize,
         tenant: Option<&str>,
-        field: Option<&str>,
+        field: Option<&Suspect<'_>>,
     ) {
         let first = || Finding {
             index,
-            field: field.map(|name| name.chars().take(FIELD_CHARS_MAX).collect()),
+            field: field.map(shortened),
             ..Finding::default()
         };
-        self.0.entry(reason).or_insert_with(first).count(tenant);
+        self.0
+            .entry(reason)
+            .or_insert_with(first)
+            .count(tenant, field);
     }
 }
 

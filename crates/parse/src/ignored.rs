@@ -5,15 +5,15 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use crate::json::{Field, field_of_json};
+use crate::json::{Field, each_member, field_of_json};
 use headcount_calendar::{TimeError, looks_like_ticks, parse_time, parse_unix};
 
-/// How names of times end, as in `@timestamp`, `event_time` and `createdAt`.
-const TIME_WORDS: [&str; 12] = [
-    "timestamp",
+/// The usual names of the time of a record.
+const TIME_NAMES: [&str; 3] = ["time", "timestamp", "ts"];
+
+/// Other words in names of times, as in `createdAt` and `event_date`.
+const TIME_WORDS: [&str; 10] = [
     "stamp",
-    "time",
-    "ts",
     "date",
     "datetime",
     "at",
@@ -21,19 +21,21 @@ const TIME_WORDS: [&str; 12] = [
     "epoch",
     "unixtime",
     "eventtime",
+    "msec",
     "t",
 ];
 
-/// What may follow the name of a time, as in `timestamp_ms`.
-const UNIT_WORDS: [&str; 9] = [
-    "s", "ms", "us", "ns", "millis", "micros", "nano", "unix", "utc",
-];
+/// How words begin in names of times that are not those of events.
+const OTHER_TIMES: [&str; 3] = ["birth", "dob", "expir"];
 
 /// How names of amounts end, as in `quantity` and `input_tokens`.
-const AMOUNT_WORDS: [&str; 14] = [
+const AMOUNT_WORDS: [&str; 12] = [
     "quantity", "qty", "amount", "value", "count", "units", "usage", "used", "total", "cost",
-    "credits", "tokens", "bytes", "seconds",
+    "credits", "tokens",
 ];
+
+/// The same for amounts that nearly every line of a log has, whatever is counted.
+const MEASURE_WORDS: [&str; 2] = ["bytes", "seconds"];
 
 /// The numbers that pass for a time, in Unix seconds: from 2001 to 2100. Less are durations.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
@@ -46,27 +48,58 @@ const TIME_DIGITS_MIN: usize = 4;
 #[derive(Default)]
 pub(crate) struct Ignored<'a>(Option<Box<Suspects<'a>>>);
 
-/// The first field of each kind.
+/// The most suspicious field of each kind.
 #[derive(Default)]
 pub(crate) struct Suspects<'a> {
-    pub(crate) time: Option<Cow<'a, str>>,
-    pub(crate) amount: Option<Cow<'a, str>>,
+    pub(crate) time: Option<Suspect<'a>>,
+    pub(crate) amount: Option<Suspect<'a>>,
+}
+
+pub(crate) struct Suspect<'a> {
+    pub(crate) name: Cow<'a, str>,
+    pub(crate) sign: Sign,
+}
+
+/// What makes a field suspicious, the weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sign {
+    /// Only its value. Its name may be anything, even an id.
+    Value,
+    /// A word of its name.
+    Word,
+    /// Its whole name.
+    Name,
 }
 
 impl<'a> Ignored<'a> {
-    /// Looks at a field whose value is this valid JSON.
+    /// Looks at a field whose value is this valid JSON, and at the fields directly in it.
     // Out of line, so that the code for items without other fields stays small.
     #[inline(never)]
     pub(crate) fn note(&mut self, name: Cow<'a, str>, json: &str) {
-        let text = match field_of_json(json) {
-            Field::Text(text) => text,
-            Field::Inexact => json.into(),
-            _ => return,
-        };
-        if is_time(&name, &text) {
-            self.0.get_or_insert_default().time.get_or_insert(name);
-        } else if is_amount(&name, &text) {
-            self.0.get_or_insert_default().amount.get_or_insert(name);
+        self.note_with(name, json, &MEASURE_WORDS);
+    }
+
+    /// The same in JSON that is taken as it is.
+    pub(crate) fn note_of_log(&mut self, name: Cow<'a, str>, json: &str) {
+        self.note_with(name, json, &[]);
+    }
+
+    fn note_with(&mut self, name: Cow<'a, str>, json: &str, measures: &[&str]) {
+        each_member(json, |inner, json| {
+            // The outer name may be anything.
+            let kind =
+                kind(inner, json, measures).map(|(is_time, sign)| (is_time, sign.min(Sign::Word)));
+            self.keep(kind, || format!("{name}.{inner}").into());
+        });
+        self.keep(kind(&name, json, measures), || name);
+    }
+
+    fn keep(&mut self, kind: Option<(bool, Sign)>, name: impl FnOnce() -> Cow<'a, str>) {
+        let Some((is_time, sign)) = kind else { return };
+        let Suspects { time, amount } = &mut **self.0.get_or_insert_default();
+        let kept = if is_time { time } else { amount };
+        if kept.as_ref().is_none_or(|it| it.sign < sign) {
+            *kept = Some(Suspect { name: name(), sign });
         }
     }
 
@@ -76,49 +109,72 @@ impl<'a> Ignored<'a> {
     }
 }
 
-/// A date in RFC 3339 is a time under any name. Other texts and numbers need the name of one.
-fn is_time(name: &str, text: &str) -> bool {
-    if matches!(parse_time(text), Ok(_) | Err(TimeError::NoOffset)) {
-        return true;
+/// If a field is suspicious: whether as a time and not as an amount, and why.
+fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
+    let text = match field_of_json(json) {
+        Field::Text(text) => text,
+        Field::Inexact => json.into(),
+        _ => return None,
+    };
+    if let Some(sign) = time_sign(name, &text) {
+        return Some((true, sign));
     }
-    let (mut before, mut word) = last_word(name);
-    while is_among(word, &UNIT_WORDS) {
-        (before, word) = last_word(before);
-    }
-    is_among(word, &TIME_WORDS)
-        && match parse_unix(text) {
-            Ok(seconds) => {
-                LIKELY_SECONDS.contains(&seconds) || looks_like_ticks(text, LIKELY_SECONDS.end)
-            }
-            Err(_) => is_written_time(text),
-        }
+    let is_named = words(name)
+        .next()
+        .is_some_and(|it| is_among(it, &AMOUNT_WORDS) || is_among(it, measures));
+    // An amount of 1 is what an id counts anyway.
+    let differs = |number: f64| number.is_finite() && number.total_cmp(&1.0).is_ne();
+    (is_named && text.parse().is_ok_and(differs)).then_some((false, Sign::Word))
 }
 
-fn is_written_time(text: &str) -> bool {
+/// A date in RFC 3339 is a time under any name. Other texts and numbers need the name of one.
+fn time_sign(name: &str, text: &str) -> Option<Sign> {
+    let is_time_word = |word| is_among(word, &TIME_NAMES) || is_among(word, &TIME_WORDS);
+    let sign = match is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {
+        true => Sign::Name,
+        false if words(name).any(is_time_word) => Sign::Word,
+        false => Sign::Value,
+    };
+    let is_time = matches!(parse_time(text), Ok(_) | Err(TimeError::NoOffset))
+        || (sign > Sign::Value && could_be_time(text));
+    let is_other = || {
+        OTHER_TIMES
+            .iter()
+            .any(|it| name.to_ascii_lowercase().contains(it))
+    };
+    (is_time && !is_other()).then_some(sign)
+}
+
+fn could_be_time(text: &str) -> bool {
+    if let Ok(seconds) = parse_unix(text) {
+        // Such as 20250501, with or without a time of day.
+        let is_compact =
+            matches!(text.len(), 8 | 12 | 14) && text.starts_with("20") && !text.contains('.');
+        return is_compact
+            || LIKELY_SECONDS.contains(&seconds)
+            || looks_like_ticks(text, LIKELY_SECONDS.end);
+    }
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
     digits >= TIME_DIGITS_MIN && text.matches([':', '/', '-', '.', ' ']).count() >= 2
-}
-
-/// An amount of 1 is what an id counts anyway.
-fn is_amount(name: &str, text: &str) -> bool {
-    is_among(last_word(name).1, &AMOUNT_WORDS)
-        && (text.parse())
-            .is_ok_and(|number: f64| number.is_finite() && number.total_cmp(&1.0).is_ne())
 }
 
 fn is_among(word: &str, words: &[&str]) -> bool {
     words.iter().any(|it| it.eq_ignore_ascii_case(word))
 }
 
-/// Splits the last word off a name in snake case, camel case or the like.
-fn last_word(name: &str) -> (&str, &str) {
-    let name = name.trim_end_matches(|it: char| !it.is_alphanumeric());
+/// The words of a name in snake case, camel case or the like, the last first.
+fn words(mut name: &str) -> impl Iterator<Item = &str> {
     let begins_word = |pair: &[u8]| {
         let is_hump = pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase();
         is_hump || pair[0].is_ascii_punctuation() || pair[0] == b' '
     };
-    let before = name.as_bytes().windows(2).rposition(begins_word);
-    name.split_at(before.map_or(0, |at| at + 1))
+    std::iter::from_fn(move || {
+        let rest = name.trim_end_matches(|it: char| !it.is_alphanumeric());
+        let before = rest.as_bytes().windows(2).rposition(begins_word);
+        let word;
+        (name, word) = rest.split_at(before.map_or(0, |at| at + 1));
+        Some(word).filter(|it| !it.is_empty())
+    })
 }
 
 #[cfg(test)]
@@ -146,6 +202,12 @@ mod tests {
             ("timeUnixNano", r#""1746100800000000000""#),
             ("Time", "638816976000000000"),
             ("ISODATE", r#""2025-05-01T12:00:00+02:00""#),
+            ("time_local", r#""01/May/2025:12:00:00 +0000""#),
+            ("msec", r#""1746100800.123""#),
+            ("TimeGenerated", "1746100800"),
+            ("date", "20250501"),
+            ("timestamp", r#"{"$date":1746100800000}"#),
+            ("meta", r#"{"a":[],"timestamp":1746100800}"#),
             ("day", r#""2025-05-01""#),
             ("DATE", r#""May  1 12:00:00""#),
             ("date", r#""05/01/2025""#),
@@ -160,6 +222,7 @@ mod tests {
             ("quantity", "5"),
             ("Qty", r#""2.5""#),
             ("input_tokens", "0"),
+            ("data", r#"{"quantity":5}"#),
             ("totalAmount", "-3e2"),
             ("usage.bytes", "1746100800"),
         ] {
@@ -175,6 +238,8 @@ mod tests {
             ("count", r#""many""#),
             ("value", r#""NaN""#),
             ("account", "7"),
+            ("birthday", r#""1990-04-01""#),
+            ("expiresAt", "1746100800"),
             ("update", "1746100800"),
             ("user_id", "1746100800"),
             ("response_time", "35.25"),

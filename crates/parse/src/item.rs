@@ -6,7 +6,7 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::collector::Shape;
-use crate::faults::{Faults, Place};
+use crate::faults::{Faults, Place, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
 use crate::plain::Scanner;
@@ -109,7 +109,8 @@ impl Shape for ItemShape {
     #[inline]
     fn take(&mut self, fields: &ItemFields<'_>, place: Place, faults: &mut Faults<'_>) {
         if let (Some((tenant, id)), false) = (fields.check(place, faults), faults.refuse_all()) {
-            faults.doubt(place, tenant, None, &fields.ignored);
+            let when = self.quarter.map_or(When::Never, |_| When::Now);
+            faults.doubt(place, tenant, when, &fields.ignored);
             self.items.add(tenant, self.quarter, id);
         }
     }

@@ -3,18 +3,16 @@
 //! Invariant: a field that is named must be there; the clock and `tenant=` never stand in for it.
 //! Values mean what they mean under the usual names.
 
-use std::fmt;
-
 use jiff::tz::TimeZone;
-use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
-use crate::faults::{Faults, MISSING, Place};
+use crate::faults::{Faults, MISSING, Place, When};
 use crate::ignored::Ignored;
 use crate::item::checked_id;
-use crate::json::{Field, Written, field_of_json, next_name};
+use crate::json::{Field, Written, each_member, field_of_json, next_name};
 use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, TenantName};
 
 /// Maximum number of characters of a path. It also limits how deep an item is searched.
@@ -110,12 +108,10 @@ impl<'l, 'a> Search<'l, 'a> {
                 Some(clock) => clock.set(&mut self.found, json),
                 None => self.found = Written::Repeated,
             },
-            Some(rest) if rest.starts_with('.') && json.starts_with('{') => {
-                let inner = Members(|name: &str, json: &'a str| {
-                    self.look_for(&rest[1..], depth + 1, name, json);
+            Some(rest) if rest.starts_with('.') => {
+                each_member(json, |name, json| {
+                    self.look_for(&rest[1..], depth + 1, name, json)
                 });
-                // The syntax has been checked.
-                let _ = serde_json::Deserializer::from_str(json).deserialize_map(inner);
             }
             _ => {}
         }
@@ -127,24 +123,6 @@ impl<'l, 'a> Search<'l, 'a> {
             Written::Repeated => Field::Repeated,
             Written::Once(json) => field_of_json(json),
         }
-    }
-}
-
-/// Passes the name and the JSON of each field of an object to a function.
-struct Members<F>(F);
-
-impl<'de, F: FnMut(&str, &'de str)> Visitor<'de> for Members<F> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
-        while let Some(name) = next_name::<A, true>(&mut object)? {
-            (self.0)(&name, object.next_value::<&RawValue>()?.get());
-        }
-        Ok(())
     }
 }
 
@@ -213,7 +191,7 @@ impl Shape for NamedShape<'_> {
             has_specversion |= name == "specversion";
             let is_time = time.clock.is_some() && time.look(&name, json);
             if !(id.look(&name, json) | tenant.look(&name, json) | is_time) {
-                ignored.note(name, json);
+                ignored.note_of_log(name, json);
             }
         }
         Ok(NamedFields {
@@ -244,7 +222,11 @@ impl Shape for NamedShape<'_> {
         if let (Some(id), Some(tenant), Some(quarter)) = (id, tenant, quarter)
             && !faults.refuse_all()
         {
-            let time = clock.and_then(|it| it.own_time(fields.time));
+            let time = match (clock, quarter) {
+                (Some(clock), _) => clock.when(fields.time),
+                (None, Some(_)) => When::Now,
+                (None, None) => When::Never,
+            };
             faults.doubt(place, tenant, time, &fields.ignored);
             self.items.add(tenant, quarter, id);
         }

@@ -212,9 +212,18 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
 }
 
 #[test]
+fn an_undated_item_is_warned_of_only_the_usual_names_of_a_time() {
+    for (name, warnings) in [("@timestamp", 1), ("created_at", 0)] {
+        let body = format!(r#"{{"id":1,"tenant":"a","{name}":1746100800}}"#);
+        let found = found(false, |it| parse_by(Format::Json, body.as_bytes(), 9, it));
+        assert_eq!(found.warnings().len(), warnings, "{name}");
+    }
+}
+
+#[test]
 fn a_named_field_is_not_ignored() {
     let layout = of_tenant(paths("count", "", "ts"));
-    let body = br#"{"count":5,"ts":1746100800,"created_at":1746100800,"value":2}"#;
+    let body = br#"{"count":5,"ts":1746100800,"created_at":1746100800,"bytes":512,"value":2}"#;
     let named = (&layout, Timing::Own(NOW));
     let warnings = found(false, |it| parse_named(named, Format::Json, body, 9, it)).warnings();
     assert!(

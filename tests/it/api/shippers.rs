@@ -230,3 +230,23 @@ async fn syslog_ng_ships_a_log_past_an_erased_tenant_a_broken_line_and_an_outage
     counts(&node, 2_500).await;
     reaper::kill(&mut shipper);
 }
+
+#[tokio::test]
+async fn a_field_is_shown_only_for_its_tenant_and_a_wrong_key_is_counted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let key = add(&data_dir, "ops", &["--scope=admin"]);
+    let node = Node::start_in(&data_dir, &[]);
+    let events = json!([
+        {"id": "carol", "tenant": "a", "carol": NOON},
+        {"id": 1, "tenant": "b", "timestamp": NOON},
+        {"id": 1, "tenant": "c", "meta": {"ts": NOON}},
+    ]);
+    for key in [&key, "wrong"] {
+        post(&node, key, "/events", &events).await;
+    }
+    let warned =
+        ["a 1", "b timestamp 1", "c meta.ts 1"].map(|it| format!("warned ignored-time {it}"));
+    let found = flagged(&node, &key).await;
+    assert_eq!((&*found[0], &found[1..]), ("refused key 1", &warned[..]));
+}

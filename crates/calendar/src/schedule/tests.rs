@@ -232,6 +232,9 @@ fn a_period_that_probably_lacks_its_zone_has_a_warning() {
             "year",
             Some(LOCAL_MIDNIGHT),
         ),
+        ("2025-03-30T22:00:00Z", june, "month", Some(LOCAL_MIDNIGHT)),
+        ("2025-03-14T23:00:00Z", june, "day", Some(LOCAL_MIDNIGHT)),
+        ("2025-04-14T22:00:00Z", june, "day", None),
         ("1740783600", "2025-04-01", "", Some(LOCAL_MIDNIGHT)),
         (
             "2025-03-01T00:00+01:00",

@@ -32,6 +32,11 @@ const PARAMETER: Reason = Reason {
     name: "parameter",
     advice: "A parameter of the URL is not valid. Post to it with curl to see which.",
 };
+const KEY: Reason = Reason {
+    name: "key",
+    advice: "The API key is missing, wrong, revoked or expired, or lacks the scope write. The log has \
+             the sender's address.",
+};
 const BODY: Reason = Reason {
     name: "body",
     advice: "The body is not what Content-Type and Content-Encoding declare. Send lines of JSON \
@@ -57,7 +62,7 @@ impl Flagged {
         ] {
             reasons.iter().for_each(|it| count_items(outcome, *it, 0));
         }
-        for reason in [PARAMETER, BODY, TOO_LARGE] {
+        for reason in [KEY, PARAMETER, BODY, TOO_LARGE] {
             count_posts(reason, 0);
         }
         Self(Mutex::default())
@@ -90,6 +95,20 @@ impl Flagged {
         }
     }
 
+    /// Notes a post that was answered with `problem` because of its API key.
+    #[cold]
+    pub(crate) fn denied(&self, problem: &Problem) {
+        if matches!(problem.status(), 401 | 403) {
+            self.note(
+                &Grant::default(),
+                Outcome::Refused,
+                KEY,
+                None,
+                Tally::of_post(),
+            );
+        }
+    }
+
     /// What `viewer` may see.
     pub(crate) fn rows(&self, viewer: Viewer<'_>) -> Vec<Row> {
         self.0.lock().rows(viewer, Instant::now())
@@ -98,20 +117,19 @@ impl Flagged {
     #[cold]
     fn note_all(&self, grant: &Grant, outcome: Outcome, findings: &ByReason) {
         for (reason, finding) in findings.iter() {
-            let field = finding.field.as_deref().filter(|it| is_harmless(it));
-            let named = finding.tenants.iter().map(|(name, items)| {
-                let is_allowed = grant.key().is_none_or(|key| key.allows(name));
-                (is_allowed.then_some(name.as_str()), *items)
-            });
-            for (tenant, items) in named.chain([(None, finding.others)]) {
-                self.note(
-                    grant,
-                    outcome,
-                    reason,
-                    tenant,
-                    Tally::of_items(items, field),
-                );
+            for (name, (items, field)) in &finding.tenants {
+                let tenant =
+                    Some(name.as_str()).filter(|it| grant.key().is_none_or(|key| key.allows(it)));
+                let tally = Tally::of_items(*items, field.as_deref().filter(|it| is_harmless(it)));
+                self.note(grant, outcome, reason, tenant, tally);
             }
+            self.note(
+                grant,
+                outcome,
+                reason,
+                None,
+                Tally::of_items(finding.others, None),
+            );
         }
     }
 
@@ -148,8 +166,8 @@ impl Flagged {
                 reason,
                 items,
                 posts,
-                tenant,
-                key,
+                last_tenant = tenant,
+                last_key = key,
                 field,
                 advice,
                 "post flagged"

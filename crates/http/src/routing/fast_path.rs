@@ -229,6 +229,11 @@ impl Routes {
         let grant = match self.grant(route.needed, &mut parts.headers, &foreign, caller) {
             Ok(grant) => grant,
             Err(problem) => {
+                if let (Some(fast_path), Some(Fast::Items | Fast::Events)) =
+                    (&self.inner.fast_path, route.fast)
+                {
+                    fast_path.app.flagged.denied(&problem);
+                }
                 let mut response = self.refuse(problem, &info.method);
                 methods::share(&mut response, foreign);
                 return response;

@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::collector::Shape;
 use crate::event::NOT_SUMMED;
-use crate::faults::{Faults, MISSING, OwnTime, Place, REPEATED, UNPAIRED};
+use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
 use crate::{ItemError, ParseError};
@@ -241,8 +241,9 @@ impl Shape for CloudEventShape {
         }
         let is_kept = version.and(kind).and(id).is_some() && !faults.refuse_all();
         if let (Some(tenant), Some(quarter), true) = (tenant, quarter, is_kept) {
-            let (text, now) = (event.text(Name::Time).ok(), self.now);
-            let time = text.map(|text| OwnTime { text, now });
+            let time = event
+                .text(Name::Time)
+                .map_or(When::Now, |it| When::Own(it, self.now));
             faults.doubt(place, tenant, time, &event.ignored);
             self.sightings.add(tenant, Some(quarter), &self.id);
         }
