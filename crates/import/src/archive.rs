@@ -3,6 +3,7 @@
 //! Invariant: a member has passed its checksum before any of its bytes is handed on. No byte of the
 //! archive belongs to two members, so what is unpacked is bounded by deflate's 1,032 to 1.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 
@@ -10,7 +11,7 @@ use zip::ZipArchive;
 
 use crate::event::shown;
 use crate::folder::check_number;
-use crate::path_columns::is_hidden;
+use crate::path_columns::{LOGS, is_hidden};
 use crate::seekable::ReadAt;
 use crate::{Event, ReadError, Sink};
 
@@ -33,6 +34,8 @@ pub(crate) struct Member {
     /// Its folders, then its name.
     pub path: Vec<String>,
     index: usize,
+    /// The name of the log of the table that it belongs to.
+    pub log: Option<&'static str>,
 }
 
 /// Whether a file that begins with `head` is a zip archive, as a workbook is too.
@@ -59,15 +62,22 @@ impl<'f> Archive<'f> {
             let why = "its members overlap, as in a zip bomb; ask for another copy";
             return Err(ReadError::File(why.to_owned()));
         }
-        let mut members = Vec::new();
+        let (mut members, mut logs) = (Vec::new(), BTreeMap::new());
         for (index, name) in self.0.file_names().enumerate() {
             let name = name.map_err(unreadable)?;
             // Windows has written both separators.
             let path = name.split(['/', '\\']).filter(|it| !["", "."].contains(it));
             let path: Vec<String> = path.map(str::to_owned).collect();
-            if !name.ends_with(['/', '\\']) && !path.iter().any(|it| is_hidden(it.as_bytes())) {
-                members.push(Member { path, index });
+            if let Some(at) = path.iter().position(|it| is_hidden(it.as_bytes())) {
+                let log = LOGS.into_iter().find(|log| *log == path[at]);
+                logs.extend(log.map(|log| (path[..at].to_vec(), log)));
+            } else if !name.ends_with(['/', '\\']) {
+                let log = None;
+                members.push(Member { path, index, log });
             }
+        }
+        for Member { path, log, .. } in &mut members {
+            *log = (0..path.len()).find_map(|depth| logs.get(&path[..depth]).copied());
         }
         members.sort();
         check_number(members.len()).map(|()| members)

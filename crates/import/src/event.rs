@@ -21,7 +21,7 @@ pub enum Event<'a> {
     Member(&'a str),
     /// The input is being checked, which yields no rows: a chance to stop.
     Checking,
-    /// What kind of file it is; before its first row.
+    /// What kind of file it is; before its first row, and again if an array is found later.
     Detected(&'a Detected),
     /// A valid item.
     Item {
@@ -76,6 +76,9 @@ pub struct Detected {
     pub delimiter: Option<char>,
     /// The sheet of a workbook.
     pub sheet: Option<String>,
+    /// The array of a JSON object that has the rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub array: Option<String>,
     /// The line of the header.
     pub header_line: Option<u64>,
     /// The column of the id, then that of the tenant unless it is given.
@@ -94,6 +97,7 @@ impl fmt::Display for Detected {
             self.encoding.map(str::to_owned),
             self.delimiter.map(|it| format!("delimiter {it:?}")),
             self.sheet.as_ref().map(|it| format!("sheet {}", shown(it))),
+            (self.array.as_ref()).map(|it| format!("rows from the array {}", shown(it))),
             self.header_line.map(|it| format!("header on line {it}")),
             column(0, "id"),
             column(1, "tenant"),

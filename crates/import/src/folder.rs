@@ -3,12 +3,13 @@
 //! Invariant: the order depends on the names alone, and whatever is not hidden is a part or an
 //! error: nothing is passed over.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use walkdir::WalkDir;
 
 use crate::ReadError;
-use crate::path_columns::{PathColumns, is_hidden};
+use crate::path_columns::{LOGS, PathColumns, column, is_hidden};
 
 /// Maximum number of files in a folder or an archive. Their names are in memory.
 pub(crate) const PARTS_MAX: usize = 1_000_000;
@@ -34,9 +35,13 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
     let walk = WalkDir::new(folder).follow_links(true).sort_by_file_name();
     let walk = walk.into_iter();
     let mut parts = Vec::new();
+    let (outer_log, mut logs) = (log_above(folder), BTreeMap::new());
     for entry in walk.filter_entry(|it| it.depth() == 0 || !is_skipped(it.path())) {
         let entry = match entry {
-            Ok(entry) if entry.file_type().is_dir() => continue,
+            Ok(entry) if entry.file_type().is_dir() => {
+                logs.extend(log_in(entry.path()).map(|log| (entry.into_path(), log)));
+                continue;
+            }
             Ok(entry) => entry,
             // A link fails before its name is filtered.
             Err(error) if error.depth() > 0 && error.path().is_some_and(is_skipped) => continue,
@@ -49,14 +54,31 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
         let inside = entry.path().strip_prefix(folder).ok();
         let folders = inside.and_then(Path::parent).into_iter().flatten();
         let folders = folders.map(|name| name.as_encoded_bytes());
-        let columns = PathColumns::default().below(folder, folders)?;
+        let mut columns = PathColumns::default().below(folder, folders)?;
         let path = entry.into_path();
+        let log = path.ancestors().find_map(|it| logs.get(it).copied());
+        columns.log = log.or(outer_log);
         parts.push(Part { path, columns });
         if parts.len() > PARTS_MAX {
             break;
         }
     }
     check_number(parts.len()).map(|()| parts)
+}
+
+fn log_in(folder: &Path) -> Option<&'static str> {
+    LOGS.into_iter().find(|log| folder.join(log).is_dir())
+}
+
+/// The log of the table of which a folder such as `table/day=1` is a partition.
+fn log_above(folder: &str) -> Option<&'static str> {
+    let is_partition = |path: &&Path| {
+        path.file_name()
+            .is_some_and(|it| column(it.as_encoded_bytes()).is_some())
+    };
+    let folder = Path::new(folder).canonicalize().ok()?;
+    let mut partitions = folder.ancestors().take_while(is_partition);
+    partitions.find_map(|it| log_in(it.parent()?))
 }
 
 fn refused(why: &dyn std::fmt::Display) -> ReadError {

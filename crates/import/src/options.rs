@@ -103,6 +103,8 @@ pub struct Options {
     pub nulls: Vec<String>,
     /// The times of the rows, which make them events.
     pub time: Option<TimeOptions>,
+    /// Whether the load goes on after an invalid row.
+    pub skip_invalid: bool,
 }
 
 impl Options {

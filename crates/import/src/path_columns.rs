@@ -12,10 +12,15 @@ use crate::{ReadError, names};
 /// What Hive, Spark and DuckDB write for a null.
 const NULL: &[u8] = b"__HIVE_DEFAULT_PARTITION__";
 
+/// The folders in which Delta Lake, Hudi and Spark's streams note which files make a table.
+pub(crate) const LOGS: [&str; 3] = ["_delta_log", ".hoodie", "_spark_metadata"];
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PathColumns {
     /// The folder or archive as it was named; `None` for a file that was named itself.
     pub argument: Option<String>,
+    /// The name of the log of the table that the file belongs to.
+    pub log: Option<&'static str>,
     /// Names and values, from the outside in.
     columns: Vec<(String, Option<Vec<u8>>)>,
 }

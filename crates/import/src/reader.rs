@@ -164,9 +164,11 @@ fn read_archive(
             sink(Event::Member(name))?;
             archive.check(&member, sink)?;
         }
+        let mut path = outer.path.below(outer.name, folders(&member))?;
+        path.log = member.log.or(path.log);
         let source = Source {
             name,
-            path: &outer.path.below(outer.name, folders(&member))?,
+            path: &path,
             is_member: true,
             ..outer
         };

@@ -26,6 +26,8 @@ pub(crate) struct Rows<'a> {
     pub path: &'a PathColumns,
     pub earlier: Earlier<'a>,
     pub detected: Detected,
+    /// Whether that is to be told before the next row.
+    pub is_detected_untold: bool,
     /// Lines that were read to their end.
     pub lines: u64,
     pub trimmed: u64,
@@ -54,6 +56,7 @@ impl<'a> Rows<'a> {
             path: source.path,
             earlier: source.earlier,
             detected: Detected::default(),
+            is_detected_untold: false,
             lines: 0,
             trimmed: 0,
             element: None,
@@ -71,6 +74,9 @@ impl<'a> Rows<'a> {
 
     #[inline]
     pub(crate) fn tell(&mut self, event: Event<'_>) -> Result<(), ReadError> {
+        if self.is_detected_untold && !matches!(event, Event::Checking) {
+            self.tell_detected()?;
+        }
         (self.sink)(match self.survey {
             None => event,
             Some(_) => Event::Checking,
@@ -100,6 +106,12 @@ impl<'a> Rows<'a> {
     /// Tells what was detected.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
+        self.tell_detected()
+    }
+
+    #[cold]
+    fn tell_detected(&mut self) -> Result<(), ReadError> {
+        self.is_detected_untold = false;
         let detected = self.detected.clone();
         self.tell(Event::Detected(&detected))
     }
@@ -172,11 +184,11 @@ impl<'a> Rows<'a> {
         time: Option<i64>,
     ) -> Result<(), ReadError> {
         (self.has_any, self.has_items) = (true, true);
-        if !self.path.is_empty() && self.options.tenant.is_none() {
-            let in_path = self.path.value(self.wanted[1]);
-            if in_path.filled().is_some_and(|it| it != tenant.as_bytes()) {
-                self.warn(line, Warning::OtherInPath, tenant.as_bytes())?;
-            }
+        if let Some(log) = self.path.log {
+            self.warn(line, Warning::TableLog, log.as_bytes())?;
+        }
+        if !self.path.is_empty() {
+            self.check_tenant_in_path(line, tenant)?;
         }
         self.tell(Event::Item {
             line,
@@ -184,6 +196,16 @@ impl<'a> Rows<'a> {
             tenant,
             time,
         })
+    }
+
+    fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
+        let (path, is_given) = (self.path, self.options.tenant.is_some());
+        let in_path = path.value(if is_given { "tenant" } else { self.wanted[1] });
+        match in_path.filled().filter(|it| *it != tenant.as_bytes()) {
+            Some(other) if is_given => self.warn(line, Warning::MergedTenant, other),
+            Some(_) => self.warn(line, Warning::OtherInPath, tenant.as_bytes()),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn null(&mut self) -> Result<(), ReadError> {
@@ -212,7 +234,7 @@ impl<'a> Rows<'a> {
     }
 
     /// The Unix seconds of a row. A flag that the file's first time lacks ends the reading, even
-    /// if invalid rows are skipped: all would be.
+    /// if invalid rows are skipped, unless its form is rare: all would be.
     fn time(&mut self, line: u64, value: &Value<'_>) -> Result<Result<i64, Problem>, ReadError> {
         let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
@@ -244,16 +266,21 @@ impl<'a> Rows<'a> {
                 Ok(Ok(seconds))
             }
             Err(fault) => {
-                let ends = fault.lacks_flag() && !times.has_any();
+                let is_first = fault.lacks_flag() && !times.has_any();
+                let ends = is_first && times.speaks_for_all(text);
+                let may_survey = ends || is_first && !self.options.skip_invalid;
                 if times.fits_swapped(text) {
                     self.warn(line, Warning::SwappedTime, text.as_bytes())?;
                 }
                 match Problem::Time(shown(example()), fault) {
                     // Which format to suggest depends on the other rows.
-                    problem @ Problem::Time(_, TimeFault::NeedsFormat(_)) if ends => {
+                    problem @ Problem::Time(_, TimeFault::NeedsFormat(_)) if may_survey => {
                         self.tell_end()?;
                         *self.survey = Some(Survey::of_formats(self.name, line, text));
                         Ok(Err(problem))
+                    }
+                    Problem::Time(time, TimeFault::NeedsFormat(_)) if is_first => {
+                        Ok(Err(Problem::Time(time, TimeFault::Form)))
                     }
                     problem if ends => Err(ReadError::Line(line, problem.to_string())),
                     problem => Ok(Err(problem)),

@@ -87,10 +87,13 @@ impl Survey {
         let formats = self.tried.iter().map(|it| &it.candidate.format);
         let read = formats.map(|it| Some(is_likely(it.read(text).ok()?.roughly())));
         let mut fits: Vec<Option<bool>> = read.collect();
-        if self.first.is_some() && fits.iter().all(Option::is_none) {
+        if fits.iter().all(Option::is_none) {
             // Its time of day has another form, but its date still shows the order.
-            let dates = self.tried.iter().map(|it| it.candidate.begins(text));
-            fits = dates.map(|begins| begins.then_some(false)).collect();
+            let dates = self
+                .tried
+                .iter()
+                .map(|it| it.candidate.format.has_date(text));
+            fits = dates.map(|has_date| has_date.then_some(false)).collect();
         }
         let best = fits.iter().max().copied().flatten();
         for (tried, fit) in self.tried.iter_mut().zip(fits) {

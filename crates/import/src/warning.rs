@@ -54,6 +54,13 @@ const TICKS: &str = "looks like .NET's ticks, but counts as a Unix time in nanos
 const UNUSED_ZONE: &str = "of --tz applies to no row: each time has an offset or is a Unix time, \
     which is in UTC. If they are local times all the same, export them without an offset";
 const OTHER_IN_PATH: &str = "is the row's own tenant, and counts, but its folder names another one";
+const MERGED_TENANT: &str = "is the tenant in the file's path, but its rows count for that of \
+    --tenant; omit the flag to keep the tenants apart";
+const TABLE_LOG: &str = "is the log of this file's table, and is not read, so files that it has \
+    removed or never committed count too; export the table, and load that";
+const SEVERAL_ARRAYS: &str = "is read for its rows in more than one object. That is right for \
+    pages of an export; if the objects are the rows, name their fields with --id-column and \
+    --tenant-column";
 
 /// A kind of warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +119,12 @@ pub enum Warning {
     UnusedZone,
     /// A tenant that differs from the one in the file's path.
     OtherInPath,
+    /// A tenant in the file's path that differs from the given one.
+    MergedTenant,
+    /// The log of a table, which tells which of its files are current.
+    TableLog,
+    /// A second object whose array is read for rows.
+    SeveralArrays,
     /// A file without rows.
     Empty,
 }
@@ -229,6 +242,9 @@ impl Warning {
             Self::Ticks => TICKS,
             Self::UnusedZone => UNUSED_ZONE,
             Self::OtherInPath => OTHER_IN_PATH,
+            Self::MergedTenant => MERGED_TENANT,
+            Self::TableLog => TABLE_LOG,
+            Self::SeveralArrays => SEVERAL_ARRAYS,
             Self::Empty => "has no rows",
         }
     }

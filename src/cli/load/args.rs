@@ -157,6 +157,7 @@ impl LoadArgs {
             tenant_column: self.tenant_column.clone(),
             tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
             nulls: self.nulls.clone(),
+            skip_invalid: self.skip_invalid,
             time: self.time_column.clone().map(|column| TimeOptions {
                 column,
                 zone: self.tz.clone(),

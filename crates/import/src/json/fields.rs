@@ -1,7 +1,8 @@
 //! Takes the id, the tenant and the time from a row of JSON.
 //!
 //! Invariant: an object that is a valid row by its own fields is read so. Only in a file without
-//! one is an object read as a CloudEvent, or for the rows in its array.
+//! one is an object read as a CloudEvent, or for the rows in its array. No array is read after
+//! an object that is a row itself, even one that is invalid or left out.
 
 use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
@@ -34,6 +35,8 @@ pub(super) struct Fields {
     /// The error if no row has it: with `--null`, a mistyped name would leave out every row.
     unseen: [Option<ReadError>; WANTED_MAX],
     plain: Plain,
+    /// Whether an object outside of such an array was a row itself, valid or not.
+    has_own_row: bool,
     /// Whether the rows are those in the array of an object.
     pub is_inside: bool,
 }
@@ -57,7 +60,11 @@ impl Fields {
                     .map(|()| None);
             }
         };
-        if cloud_event::is_one(&object) {
+        let is_cloud_event = cloud_event::is_one(&object);
+        if !self.has_own_row && !self.is_inside && !is_cloud_event {
+            self.has_own_row = is_own_row(&object, rows);
+        }
+        if is_cloud_event {
             if self.takes_cloud_event(&object, rows)? {
                 return cloud_event::take(line, json, rows).map(|()| None);
             }
@@ -66,7 +73,10 @@ impl Fields {
             && let Some(array) = self.array_of_rows(&object, rows)
             && self.lacks_plain_rows(rows)?
         {
-            return Ok(Some(array));
+            return name_array(line, &object, rows).map(|()| Some(array));
+        }
+        if self.plain == Plain::NoneYet && !self.is_inside && is_row(&object, rows) {
+            self.plain = Plain::Some;
         }
         self.take_plain(line, &object, rows).map(|()| None)
     }
@@ -151,11 +161,11 @@ impl Fields {
             Plain::Some => false,
             Plain::None | Plain::NoneYet => true,
         };
-        is_open && !self.is_inside && rows.element.is_none()
+        is_open && !self.has_own_row && !self.is_inside && rows.element.is_none()
     }
 
     fn array_of_rows<'j>(&self, object: &Members<'j>, rows: &Rows<'_>) -> Option<&'j str> {
-        let array = only_array(object).filter(|_| !is_row(object, rows))?;
+        let array = only_array(object)?;
         // An empty list of tags must not hide a row that lacks its id; an empty page may follow.
         let is_empty_page =
             array[1..].trim_start() == "]" && (object.len() == 1 || self.plain != Plain::NotAsked);
@@ -166,12 +176,19 @@ impl Fields {
     /// Whether to read the array of an object that is too long for a row, and is `around` it.
     pub(super) fn takes_array(
         &mut self,
+        line: u64,
         around: &[u8],
         rows: &mut Rows<'_>,
     ) -> Result<bool, ReadError> {
         let object = str::from_utf8(around).ok().and_then(|it| members(it).ok());
-        let is_other = object.is_some_and(|it| !is_row(&it, rows) && !cloud_event::is_one(&it));
-        Ok(is_other && self.lacks_plain_rows(rows)?)
+        let Some(object) = object.filter(|it| !cloud_event::is_one(it)) else {
+            return Ok(false);
+        };
+        self.has_own_row |= is_own_row(&object, rows);
+        if self.has_own_row || !self.lacks_plain_rows(rows)? {
+            return Ok(false);
+        }
+        name_array(line, &object, rows).map(|()| true)
     }
 
     pub(super) fn finish(self) -> Result<(), ReadError> {
@@ -192,6 +209,44 @@ fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
 
 fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
     (0..rows.wanted.len()).all(|index| has(object, index, rows))
+}
+
+/// Whether an object is a row, if only one without a value. One that is around the rows may have an
+/// id too, but then lacks another field altogether.
+fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
+    let values = |index: usize| {
+        let is_time = rows.options.time_index() == Some(index);
+        let field = |name: &str| field(object, name, is_time);
+        let names = names_of(index, |name| field(name).is_some(), rows);
+        Vec::from_iter(names.into_iter().filter_map(field))
+    };
+    let is_lacking = |value: Value<'_>| value.filled().is_none() || rows.is_null(&value);
+    is_row(object, rows)
+        || !values(0).is_empty() && (0..rows.wanted.len()).flat_map(values).any(is_lacking)
+}
+
+/// The value at a path, if the object has it. That of `user.id` is null if `user` is.
+fn field<'j>(object: &Members<'j>, path: &str, is_time: bool) -> Option<Value<'j>> {
+    match find(object, path, is_time) {
+        Value::Missing => {
+            let outer = path.match_indices('.').map(|(at, _)| &path[..at]);
+            let mut outer = outer.map(|path| find(object, path, false));
+            outer.find(|it| matches!(it, Value::Null))
+        }
+        value => Some(value),
+    }
+}
+
+/// Tells that the rows are in the array of this object. Several such objects may be rows instead.
+fn name_array(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    let array = object.iter().find(|(_, json)| json.starts_with('['));
+    let name = array.map_or(&[][..], |(name, _)| &**name);
+    if rows.detected.array.is_some() {
+        return rows.warn(line, Warning::SeveralArrays, name);
+    }
+    rows.detected.array = Some(String::from_utf8_lossy(name).into_owned());
+    rows.is_detected_untold = true;
+    Ok(())
 }
 
 fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {

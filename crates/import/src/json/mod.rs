@@ -39,7 +39,8 @@ pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), Rea
         Some(Format::Ndjson) => Format::Ndjson,
         named => detect(text, named == Some(Format::Json))?,
     };
-    rows.begin(format)?;
+    // The first row shows whether they are in an array.
+    (rows.detected.format, rows.is_detected_untold) = (format.name(), true);
     let mut fields = Fields::default();
     match format {
         Format::Ndjson => read_lines(text, &mut fields, rows)?,
@@ -210,7 +211,7 @@ fn read_long(
     }
     rows.lines += if is_line { 0 } else { long.line_ends };
     match long.array {
-        Some(array) if fields.takes_array(&array.around, rows)? => {
+        Some(array) if fields.takes_array(line, &array.around, rows)? => {
             read_inside(line + array.line_ends, array.json, fields, rows).map(|()| true)
         }
         _ => rows.invalid(line, &Problem::JsonTooLong).map(|()| false),

@@ -29,7 +29,7 @@ impl Read for Trickle<'_> {
 }
 
 /// Options from words such as `id=user null=`. In the time format `as`, `_` is a space. The
-/// word `unused` asks for the warnings about unused times and zones.
+/// word `unused` asks for the warnings about unused times and zones, and `detected` for that line.
 fn options(words: &str) -> Options {
     let mut options = Options::default();
     for word in words.split_whitespace() {
@@ -63,7 +63,8 @@ fn options(words: &str) -> Options {
                 let format = TimeFormat::new(&value.replace('_', " ")).unwrap();
                 options.time.as_mut().unwrap().format = Some(format);
             }
-            "unused" => {}
+            "skip-invalid" => options.skip_invalid = true,
+            "unused" | "detected" => {}
             _ => panic!("{word}"),
         }
     }
@@ -111,6 +112,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
             Event::Member(name) => Some(format!("> {name}")),
+            Event::Detected(it) if words.contains("detected") => Some(it.to_string()),
             Event::Detected(_) | Event::Checking | Event::End { .. } => None,
         });
         Ok(())

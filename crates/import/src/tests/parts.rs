@@ -150,3 +150,25 @@ fn a_zip_that_is_damaged_or_nested_yields_no_row() {
     overlapping[at + 42] = 0;
     check(overlapping, "", &["! its members overlap…"]);
 }
+
+#[test]
+fn the_log_of_a_table_is_pointed_out() {
+    for log in ["_delta_log", ".hoodie", "_spark_metadata"] {
+        let entry = format!("o/t/{log}/0");
+        let files = [("o/s/a", "id\n1\n"), ("o/t/D=1/a", "id\n2\n"), (&entry, "")];
+        let (dir, told) = (folder(&files), ["1@a", "2? TableLog", "2@a"]);
+        assert_eq!(events_below(&dir, "o", "for=a"), told);
+        for below in ["o/t", "o/t/", "o/t/D=1"] {
+            assert_eq!(events_below(&dir, below, "for=a"), told[1..]);
+        }
+        let archive = zip(&files.map(|(name, content)| (name, content.as_bytes())));
+        check(archive, "for=a", &["> …", told[0], "> …", told[1], told[2]]);
+    }
+}
+
+#[test]
+fn a_given_tenant_that_differs_from_the_path_is_pointed_out() {
+    let dir = folder(&[("o/tenant=a/a", "id\n1\n"), ("o/tenant=b/a", "id\n2\n")]);
+    let told = ["1@a", "2? MergedTenant", "2@a"];
+    assert_eq!(events_below(&dir, "o", "for=a"), told);
+}

@@ -74,10 +74,16 @@ fn the_rows_may_be_in_the_only_array_of_an_object() {
         "{\"Records\":[A,B]}",
         "{\"id\":\"page\",\"meta\":{\"n\":[1]},\"data\":[A,B],\"next\":null}",
         "{\n \"data\": [\n  A,\n  B\n ]\n}\n",
-        "{\"data\":[A]}\n{\"n\":0,\"data\":[]}\n{\"data\":[B]}\n",
-        "{\"data\":[A]}{\"data\":[B]}",
     ] {
-        check(shape.replace('A', a).replace('B', b), "", TWO);
+        let content = shape.replace('A', a).replace('B', b);
+        check(&content, "", TWO);
+        check(&content, "null=", TWO);
+    }
+    for (between, line) in [("\n{\"n\":0,\"data\":[]}\n", 2), ("", 1)] {
+        let pages = format!("{{\"data\":[{a}]}}{between}{{\"data\":[{b}]}}");
+        let detected = "…rows from the array \"data\", id from \"id\", tenant from \"tenant\"";
+        let warned = format!("{line}? SeveralArrays");
+        check(pages, "detected", &[detected, TWO[0], &warned, TWO[1]]);
     }
     check(
         "{\n\"data\":\n[{\"id\":1},\n{\"id\":true}]}",
@@ -99,13 +105,61 @@ fn the_rows_may_be_in_the_only_array_of_an_object() {
 }
 
 #[test]
+fn the_array_of_a_row_is_not_read() {
+    let inner = r#""all":[{"id":"x","tenant":"b","at":1746100800,"user":{"id":"x"}}]"#;
+    let lines = |own: &[&str]| own.iter().map(|it| format!("{{{it}{inner}}}\n")).collect();
+    let (null, valid) = (r#""id":null,"#, r#""id":"u","#);
+    for (own, words, told) in [
+        (
+            &[null, valid, null][..],
+            "for=a null=",
+            &["null", "u@a", "null"][..],
+        ),
+        (&[null, ""], "for=a null=", &["null", "null"]),
+        (&[r#""id":"","#], "for=a null=", &["null"]),
+        (&[r#""id":"NA","#], "null=NA", &["null", "! …"]),
+        (&[r#""user":null,"#], "for=a id=user.id", &["1: …"]),
+        (&[null], "for=a", &["1: id is null…"]),
+        (&[r#""id":5.0,"#], "for=a", &["1: id must…"]),
+        (&[r#""id":"u","tenant":null,"#], "null=", &["null"]),
+        (&[r#""id":"u","tenant":null,"#], "", &["1: tenant is null…"]),
+        (
+            &[r#""id":"u","at":null,"#],
+            "for=a time=at",
+            &["1: time is null"],
+        ),
+    ] {
+        let content: String = lines(own);
+        check(&content, words, told);
+        assert_eq!(
+            events_of_file(&content, words),
+            events(content.as_bytes(), words)
+        );
+    }
+    // On a pipe, nothing is known of the later rows at first.
+    check(
+        lines(&["", valid, ""]),
+        "for=a null=",
+        &["x@a", "u@a", "null"],
+    );
+    let (event, plain) = (cloud_event(""), "{\"id\":1,\"tenant\":\"a\"}\n");
+    let told = [ROUTE, "1@a", "3? CloudEvent", "null"];
+    check(format!("{event}{plain}{event}"), "null=", &told);
+    let told = ["x@a", "2? SeveralArrays", "x@a"];
+    check(lines(&[r#""name":"u","#; 2]), "for=a", &told);
+}
+
+#[test]
 fn that_array_may_be_longer_than_a_row() {
     let rows = vec![format!("{{\"id\":1,\"x\":\"]{:1000}\"}}", ""); 1_200];
     for end in ["", "\n"] {
         let array = format!("[{end}{}]", rows.join(&format!(",{end}")));
         let page = format!("{{{end}\"note\":\"[\",\"data\":{array},\"more\":{{\"a\":[1]}}}}");
-        check(page.repeat(2), "for=a", &["1@a"; 2_400]);
-        for other in ["\"id\":7", "\"others\":[]"] {
+        let mut told = vec!["1@a"; 2_400];
+        told.insert(1_200, "…? SeveralArrays");
+        told.insert(0, "…rows from the array \"data\", id from \"id\"");
+        check(page.repeat(2), "for=a detected", &told);
+        for other in ["\"id\":7", "\"id\":null", "\"others\":[]"] {
             let content = format!("{{{end}\"data\":{array},{other}}}\n{{\"id\":2}}");
             check(content, "for=a", &["1: longer than…", "2@a"]);
         }

@@ -60,12 +60,48 @@ fn a_spelling_without_an_offset_needs_the_zone() {
         "Thu May 01 14:00:00 CEST 2025",
     ] {
         check_times(&[time], BERLIN, &[NOON]);
-        check_times(&[time], "", &["! line 2: …"]);
+        let told = events(format!("id;at\na;{time}\n").as_bytes(), "for=t time=at");
+        assert!(
+            told.len() == 1 && told[0].contains("name its zone with --tz"),
+            "{told:?}"
+        );
     }
     check_times(
         &["1 May 2025 12:00 AM"],
         "tz=UTC",
         &["a@t 2025-05-01T00:00:00Z"],
+    );
+}
+
+#[test]
+fn a_first_time_in_a_rare_form_is_one_invalid_row() {
+    for first in [
+        "2025-05-01 12:00:00 EST",
+        "Thu May  1 14:00:00 2025",
+        "May 1, 2025 @ 14:00:00.000",
+        "2025-05-01\u{a0}12:00",
+        "2025-05-13-14.00.00.000000",
+        "13MAY2025:14:00:00",
+        "5/13/2025 2:00 PM UTC",
+        "13 05 2025",
+        "05132025",
+    ] {
+        let times = [first, "2025-05-01T12:00:00Z"];
+        check_times(&times, "skip-invalid", &["2: time …", NOON]);
+    }
+    for first in [
+        "2025-05-01 12:00",
+        "13/05/2025 12:00",
+        "1 May 2025",
+        "20250501",
+    ] {
+        check_times(&[first, "1746100800"], "skip-invalid", &["! line 2: …"]);
+    }
+    // One row is no ground for a suggestion.
+    check_times(
+        &["03 04 2025"],
+        "skip-invalid",
+        &["2: time …'%d.%m.%Y %H:%M'"],
     );
 }
 

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::counted::{Epoch, ticks};
 use super::spelled::plain;
+use super::suggest::begins_with;
 use super::zone::Zone;
 use super::{Moment, TimeFault};
 
@@ -17,6 +18,10 @@ use super::{Moment, TimeFault};
 const SAMPLE: Timestamp = Timestamp::constant(1_763_919_956, 0);
 /// The directives that set the month.
 const MONTHS: [char; 6] = ['m', 'b', 'B', 'h', 'F', 'D'];
+/// Those that set the year.
+const YEARS: [char; 4] = ['Y', 'y', 'F', 'D'];
+/// The words of a time among which its date is looked for.
+const WORDS_MAX: usize = 8;
 
 /// A format of `strptime` that gives a whole date, or the name of a count of days or ticks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,9 +101,27 @@ impl TimeFormat {
         &self.text
     }
 
-    /// The same with day and month in each other's place, if both are numbers.
+    /// The same with day and month in each other's place, see [`swapped`].
     pub(crate) fn swapped(&self) -> Option<Self> {
         Some(Self::of_pattern(&swapped(&self.text)?))
+    }
+
+    /// Whether a text has a date in this format's form, whatever its time of day is like.
+    pub(crate) fn has_date(&self, text: &str) -> bool {
+        let Form::Pattern { pattern, .. } = &self.form else {
+            return false;
+        };
+        let is_of_date =
+            |it: &char| MONTHS.contains(it) || YEARS.contains(it) || "de".contains(*it);
+        let places = directives(pattern).filter(|(_, letter)| is_of_date(letter));
+        let places = places.map(|(place, _)| place);
+        let Some(date) = places.reduce(|first, last| first.start..last.end) else {
+            return false;
+        };
+        let text = plain(text);
+        let words = text.match_indices([' ', '[', '(', ',', '_']);
+        let mut starts = std::iter::once(0).chain(words.map(|(at, _)| at + 1).take(WORDS_MAX));
+        starts.any(|start| begins_with(&pattern[date.clone()], &text[start..]))
     }
 
     /// The same for a workbook whose days count from `epoch`.
@@ -159,8 +182,14 @@ fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
     })
 }
 
-/// A format with its day and its month in each other's place.
+/// A format with its day and its month in each other's place, if both are numbers. Year, month,
+/// day has none: nobody writes the day between them, so `2025-13-01` is a typo.
 pub(super) fn swapped(format: &str) -> Option<String> {
+    let letters = directives(format).map(|(_, letter)| letter);
+    let order = Vec::from_iter(letters.filter(|it| YEARS.contains(it) || "mde".contains(*it)));
+    if matches!(order[..], ['F', ..] | ['Y' | 'y', 'm', ..]) {
+        return None;
+    }
     let (mut text, mut done, mut found) = (String::new(), 0, (false, false));
     for (place, letter) in directives(format) {
         let flagged = &format[place.start..place.end - 1];
@@ -168,7 +197,6 @@ pub(super) fn swapped(format: &str) -> Option<String> {
             'd' | 'e' => (format!("{flagged}m"), true, false),
             'm' => (format!("{flagged}d"), false, true),
             'D' => ("%d/%m/%y".to_owned(), true, true),
-            'F' => ("%Y-%d-%m".to_owned(), true, true),
             _ => continue,
         };
         text.extend([&format[done..place.start], &other]);

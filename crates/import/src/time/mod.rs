@@ -19,6 +19,7 @@ use thiserror::Error;
 
 pub(crate) use self::counted::Epoch;
 pub use self::format::TimeFormat;
+use self::suggest::is_common;
 pub(crate) use self::suggest::{Candidate, as_flags, fitting, simplest};
 use self::zone::{Abbreviation, Zone};
 use crate::Warning;
@@ -133,7 +134,7 @@ pub enum TimeFault {
 }
 
 impl TimeFault {
-    /// Whether a flag is missing, so that the other rows of the file most likely have it too.
+    /// Whether a flag is missing, which the other rows of the file may need too.
     pub(crate) fn lacks_flag(&self) -> bool {
         matches!(
             self,
@@ -200,6 +201,13 @@ impl<'a> Times<'a> {
         self.has_text || self.has_stored
     }
 
+    /// Whether the other rows most likely lack the flag that this first time lacks. A rare form may
+    /// be a stray row. The text of a stored time is empty.
+    pub(crate) fn speaks_for_all(&self, text: &str) -> bool {
+        let is_iso = matches!(standard(text), Ok(Moment::Local(_)));
+        text.is_empty() || self.format.is_some() || is_iso || is_common(text)
+    }
+
     /// Whether a sheet has both dates and text that needs a format. A spreadsheet leaves that when
     /// it takes days for months, and keeps as text what has no such month.
     pub(crate) fn is_mixed(&self) -> bool {
@@ -218,13 +226,15 @@ impl<'a> Times<'a> {
         name.filter(|name| !["UTC", "Etc/UTC"].contains(name))
     }
 
-    /// Whether a text would be a valid time if day and month were swapped in the format.
+    /// Whether a text would have a valid date if day and month were swapped in the format.
     pub(crate) fn fits_swapped(&self, text: &str) -> bool {
         let is_valid = |format: &Option<TimeFormat>| {
             let read = format.as_ref().and_then(|it| it.read(text).ok());
             read.is_some_and(|it| event_quarter(it.roughly(), self.now).is_ok())
         };
+        let has_date = |it: &Option<TimeFormat>| it.as_ref().is_some_and(|it| it.has_date(text));
         is_valid(&self.swapped) && !is_valid(&self.format)
+            || has_date(&self.swapped) && !has_date(&self.format)
     }
 
     pub(crate) fn of_text(&mut self, text: &str) -> Dated {

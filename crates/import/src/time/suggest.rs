@@ -69,6 +69,13 @@ const HOURS: [&str; 3] = ["%H", " %H", "T%H"];
 /// What usually follows a time of day.
 const ZONES: [&str; 4] = ["", " %z", " %:z", " %Z"];
 
+/// The forms that end a load as a file's first time, even if invalid rows are skipped. These lists
+/// are frozen: another entry would end loads that now skip such a row.
+const COMMON_DATES: &str = "%d/%m/%Y|%m/%d/%Y|%Y/%m/%d|%d/%m/%y|%m/%d/%y|%y/%m/%d|%d/%b/%Y|\
+    %d/%b/%y|%Y%m%d|%d %b %Y|%d %B %Y|%b %d, %Y|%B %d, %Y|%a, %d %b %Y|%A, %B %d, %Y|%d/%b/%Y:";
+const COMMON_TIMES: &str = "| %H:%M| %H:%M:%S| %H:%M:%S%.f| %I:%M %p| %I:%M:%S %p|, %H:%M:%S|\
+    , %I:%M:%S %p| %H:%M:%S %z| %H:%M:%S %:z|%H%M%S|T%H%M%S";
+
 /// A format that may be that of a file.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
@@ -78,31 +85,44 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// The same with day and month swapped, unless the year comes first: nobody writes that.
+    /// The same with day and month swapped.
     pub(crate) fn swapped(&self) -> Option<Self> {
-        let date =
-            swapped(&self.date).filter(|it| !it.starts_with("%Y") && !it.starts_with("%y"))?;
+        let date = swapped(&self.date)?;
         let format = self.format.swapped()?;
         Some(Self { format, date })
     }
-
-    /// Whether a text begins with a date of this form, whatever follows.
-    pub(crate) fn begins(&self, text: &str) -> bool {
-        begins_with(&self.date, &plain(text))
-    }
 }
 
-fn begins_with(date: &str, text: &str) -> bool {
+/// Whether a text begins with a date of this form, whatever follows.
+pub(super) fn begins_with(date: &str, text: &str) -> bool {
     let parts = BrokenDownTime::parse_prefix(date, text).ok();
     let date = parts.and_then(|(parts, _)| parts.to_date().ok());
     date.is_some_and(|it| LIKELY_YEARS.contains(&it.year()))
 }
 
+/// A date with the separator of a text in place of its slashes.
+fn separated_like(text: &str, date: &str) -> String {
+    let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
+    date.replace('/', separator.encode_utf8(&mut [0; 4]))
+}
+
+/// Whether a text has one of [`COMMON_DATES`] and one of [`COMMON_TIMES`].
+pub(super) fn is_common(text: &str) -> bool {
+    let dates = COMMON_DATES.split('|').map(|it| separated_like(text, it));
+    dates.filter(|date| begins_with(date, text)).any(|date| {
+        // Without separators, the rest of a year would pass for an hour.
+        let is_apart = |time: &&str| !time.contains("%H%M") || date == "%Y%m%d";
+        let mut times = COMMON_TIMES.split('|').filter(is_apart);
+        times.any(|time| {
+            strtime::parse(format!("{date}{time}"), text).is_ok_and(|it| it.to_datetime().is_ok())
+        })
+    })
+}
+
 /// The usual formats that read a text, the simplest first.
 pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
     let text = &*plain(text);
-    let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
-    let dates = DATES.map(|date| date.replace('/', separator.encode_utf8(&mut [0; 4])));
+    let dates = DATES.map(|date| separated_like(text, date));
     let mut all = Vec::new();
     for date in dates.iter().filter(|date| begins_with(date, text)) {
         let hours = HOURS.iter().filter(|_| date.starts_with("%Y"));
@@ -126,14 +146,16 @@ pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
 }
 
 /// Whether a format that reads a text does so by chance. The library lets a space match none, and
-/// takes `130` for 13:00 and the rest of a year for an hour.
+/// takes `130` for 13:00, the rest of a year for an hour, and half a day, `0.5`, for 00:05.
 fn is_chance(format: &TimeFormat, read: Moment, text: &str) -> bool {
     const JOINED: [&str; 6] = ["%H%M", "%m%d", "%d%m", "%d%H", "%Y%H", "%y%H"];
     let (format, Moment::Local(civil)) = (format.as_str(), read) else {
         return false;
     };
     let is_as_long = || strtime::format(format, civil).is_ok_and(|it| it.len() == text.len());
+    let has_whole_clock = || text.ends_with(&civil.strftime("%H.%M").to_string());
     format.contains(' ') != text.contains(' ')
+        || format.ends_with("%H.%M") && !has_whole_clock()
         || JOINED.iter().any(|it| format.contains(it)) && !is_as_long()
 }
 
