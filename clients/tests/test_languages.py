@@ -236,7 +236,7 @@ def test_python_takes_uuids_and_integers_of_numpy_and_voids_only_values(python):
         assert client.count(tenant) == client.count(str(tenant)) == client.counts([tenant])[0].count == 5
         assert client.lookup(tenant, id) and client.usage(tenant, "2025-05-01").tenant == str(tenant)
         frame = pandas.DataFrame({"user": [6, 7]})
-        wrong = [frame, {"user": 6}, frame.to_numpy(), io.StringIO("user"), bytearray(b"5"), frame.user > 6]
+        wrong = [frame, frame.to_numpy(), io.StringIO("user"), bytearray(b"5"), frame.user > 6]
         for ids in (*wrong, numpy.float64(5), numpy.True_, numpy.timedelta64(5, "s")):
             unittest.TestCase().assertRaises(TypeError, client.void, tenant, ids)
         unittest.TestCase().assertRaises(TypeError, client.counts, frame)
@@ -245,6 +245,17 @@ def test_python_takes_uuids_and_integers_of_numpy_and_voids_only_values(python):
         assert client.count(tenant) == 1 and client.lookup(tenant, "user")
         client.erase(tenant)
         assert client.reopen(tenant)
+    """)
+
+
+def test_python_takes_the_keys_of_a_mapping(python):
+    python("""
+        import collections, types
+        for id in range(4):
+            client.add("a", id)
+        for ids in ({0: 3}, collections.Counter([1, 1]), types.MappingProxyType({2: 3})):
+            client.void("a", ids)
+        assert client.counts({"a": "b"}) == [TenantCount("a", 1)] and client.lookup("a", 3)
     """)
 
 

@@ -189,9 +189,52 @@ def test_refusals_of_all_items_keep_them(start, proxy):
     for fault in (problem(401, "key-required"), problem(404, "not-found"), answer(403), answer(422)):
         proxy.faults = [fault] * 1000
         assert client("flush") == {"kept": ["1", "2"]}
-    assert all(len(seen.body.splitlines()) == 2 for seen in proxy.seen)
+    # No batch is halved. A response that is not Headcount's is followed by two posts without items.
+    assert [len(seen.body.split()) for seen in proxy.seen] == [2, 2, 2, 0, 0, 2, 0, 0]
     proxy.faults = []
     assert client("count", "a") == 1
+
+
+def firewall(proxy, blocks, status=403):
+    proxy.faults = [lambda forward: (answer(status) if blocks(proxy.seen[-1]) else lambda it: it())(forward)] * 10_000
+
+
+@pytest.mark.parametrize("status", [403, 302, 200])
+def test_an_item_that_a_proxy_refuses_stays_and_blocks_no_other(start, spool, proxy, service, status):
+    firewall(proxy, lambda seen: b"<script>" in seen.body, status)
+    client = start()
+    client("add", "a", "<script>")
+    assert client("flush") == {"kept": ["<script>"]}
+    client("fill", "a", 50)
+    client("add", "a", "<script>2")
+    client("add", "a", "dated", TIME)
+    client("add", "b", "1")
+    assert client("count", "b") == 1
+    assert sorted(client("count", "a")["kept"]) == ["<script>", "<script>2"]
+    assert service.count("a") == 51
+    assert names(spool) == ["refused.open", "spool.json"] and content(spool).count(b'"id"') == 2
+    proxy.faults = []
+    assert client("count", "a") == 53
+
+
+@pytest.mark.parametrize("path", ["/items", "/events"])
+def test_a_path_that_a_proxy_refuses_blocks_no_other(start, proxy, path):
+    firewall(proxy, lambda seen: seen.path == path)
+    client = start()
+    client("add", "items", "1")
+    client("add", "events", "1", TIME)
+    assert client("count", "events" if path == "/items" else "items") == 1
+    assert client("flush") == {"kept": ["1"]}
+
+
+def test_a_proxy_that_refuses_every_item_gets_few_posts(start, spool, proxy):
+    firewall(proxy, lambda seen: b"id" in seen.body)
+    client = start()
+    client("fill", "a", 500)
+    assert len(client("flush")["kept"]) == 500 and len(proxy.seen) < 100
+    assert content(spool).count(b'"id"') == 500
+    (spool / "refused.open").unlink()
+    assert client("count", "a") == 0
 
 
 def test_a_forbidden_tenant_stays_and_blocks_no_other(start, language, spool, proxy, service):

@@ -1,14 +1,16 @@
-// Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+// Posts items in batches, and splits a batch that is refused for its size, for one tenant or by a firewall.
 //
 // Invariant: an item that was not acknowledged is in the result, once.
 
 import { RequestError, type Failure } from "./errors.js";
 import type { Written } from "./session.js";
-import type { Transport } from "./transport.js";
+import { isAstray, type Transport } from "./transport.js";
 import type { Item } from "./types.js";
 
 /** For ASCII, the default limit of nginx. */
 const BODY_CHARS_MAX = 1024 * 1024;
+/** A sieve halves no batch after this many refusals in a row. */
+const REFUSALS_MAX = 32;
 
 interface Receipt extends Written {
   accepted?: number;
@@ -27,6 +29,38 @@ interface Mode {
   asVoids?: boolean;
   /** The caller retries, so the first error that is no verdict on items ends the delivery. */
   once?: boolean;
+  sieve?: Sieve;
+}
+
+/** Finds the items for which a proxy refuses a post, as a firewall does with `<script>`. */
+export class Sieve {
+  refusals = 0;
+  #isOpen = false;
+
+  constructor(private readonly transport: Transport) {}
+
+  /** Whether the response is a proxy's, although a post without items reaches the service. */
+  async blamesItems(error: RequestError): Promise<boolean> {
+    if (!isAstray(error)) return false;
+    this.#isOpen ||= (await this.#reaches("/items")) || (await this.#reaches("/events"));
+    return this.#isOpen;
+  }
+
+  /** What to try in place of a refused batch. It is random, so that a retry gets other items through. */
+  halves(batch: Item[]): Item[][] {
+    if (++this.refusals > REFUSALS_MAX || batch.length === 1) return [];
+    const mixed = batch.map((item) => ({ item, rank: Math.random() })).sort((a, b) => a.rank - b.rank);
+    return [0, 1].map((half) => mixed.filter((_, index) => index % 2 === half).map(({ item }) => item));
+  }
+
+  async #reaches(path: string): Promise<boolean> {
+    try {
+      await this.transport.request("POST", `${path}?partial=true`, "accepted", { body: "\n", once: true });
+      return true;
+    } catch (error) {
+      return error instanceof RequestError && !error.foreign && !error.retryable;
+    }
+  }
 }
 
 /** It never rejects. */
@@ -38,6 +72,7 @@ export async function deliver(transport: Transport, items: Item[], size: number,
       const batch = group.slice(done, done + size);
       try {
         refused.push(await post(transport, batch, mode));
+        if (mode.sieve) mode.sieve.refusals = 0;
       } catch (cause) {
         const error = cause instanceof RequestError ? cause : new RequestError(String(cause), { cause });
         if ((error.status === 408 || error.status === 413) && batch.length > 1) {
@@ -45,7 +80,13 @@ export async function deliver(transport: Transport, items: Item[], size: number,
           continue;
         }
         const isForbidden = error.status === 403 && !error.foreign;
-        if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
+        if (mode.sieve && (await mode.sieve.blamesItems(error))) {
+          const halves = mode.sieve.halves(batch);
+          if (halves.length > 0) {
+            groups.push(group.slice(done + batch.length), ...halves);
+            break;
+          }
+        } else if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
           // The other items have waited as long as those that were retried.
           return { refused: refused.flat(), unsent: [group.slice(done), ...groups].flat(), error };
         }

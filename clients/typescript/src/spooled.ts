@@ -3,7 +3,7 @@
 // Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid. Each attempt
 // reads the files again, so what an erasure has discarded is not retried from memory.
 
-import { deliver, type Result } from "./delivery.js";
+import { deliver, Sieve, type Result } from "./delivery.js";
 import type { Failure, RequestError } from "./errors.js";
 import { KEPT_LISTED_MAX, Sender, type Outcome } from "./sender.js";
 import { CLAIM_MS, Spool, type Kind } from "./spool.js";
@@ -51,7 +51,7 @@ export class SpoolSender extends Sender {
     const spool = this.#spool;
     const round = new Round(
       spool,
-      (items) => deliver(this.transport, items, this.batchSize, { once: true }),
+      (items) => deliver(this.transport, items, this.batchSize, { once: true, sieve: new Sieve(this.transport) }),
       (failures) => {
         this.giveUp(failures, this.maxPending);
       },
@@ -148,7 +148,8 @@ class Round {
     const others: Item[] = [];
     for (const item of items) {
       const error = this.refused.get(item.tenant);
-      if (error?.status === 403) known.push({ item, error });
+      // A proxy's 403 is about one item, not about its tenant.
+      if (error?.status === 403 && !error.foreign) known.push({ item, error });
       else others.push(item);
     }
     const { refused: failures, unsent, error } = await this.post(others);

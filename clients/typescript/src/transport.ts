@@ -142,7 +142,7 @@ export function backoffMs(earlierAttempts: number): number {
 }
 
 /** Whether the URL leads to something else. A proxy's 413 and 414 are about the request. */
-function isAstray(error: RequestError): boolean {
+export function isAstray(error: RequestError): boolean {
   return error.foreign && !error.retryable && error.status !== 413 && error.status !== 414;
 }
 

@@ -1,4 +1,4 @@
-"""Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+"""Posts items in batches, and splits a batch that is refused for its size, for one tenant or by a firewall.
 
 Invariant: an item that was not acknowledged is in the result, once.
 """
@@ -6,16 +6,19 @@ Invariant: an item that was not acknowledged is in the result, once.
 from __future__ import annotations
 
 import contextlib
+import random
 from collections.abc import Iterable
 from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
 from typing import NamedTuple, Optional, Union, cast
 
-from ._transport import Transport
+from ._transport import Transport, is_astray
 from ._types import Failure, Item, RequestError
 
 # The default limit of nginx.
 BODY_BYTES_MAX = 1024 * 1024
+# A sieve halves no batch after this many refusals in a row.
+REFUSALS_MAX = 32
 
 # An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
 Row = tuple[str, str, Union[datetime, str, None]]
@@ -32,7 +35,47 @@ class Result(NamedTuple):
         return [failure(*it) for it in self.refused] + (fail(self.unsent, self.error) if self.error else [])
 
 
-def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = False, once: bool = False) -> Result:
+class Sieve:
+    """Finds the items for which a proxy refuses a post, as a firewall does with `<script>`."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._is_open = False
+        self.refusals = 0
+
+    def blames_items(self, error: RequestError) -> bool:
+        """Return whether the response is a proxy's, although a post without items reaches the service."""
+        if not is_astray(error):
+            return False
+        self._is_open = self._is_open or any(map(self._reaches, ("/items", "/events")))
+        return self._is_open
+
+    def halves(self, batch: list[Row]) -> list[list[Row]]:
+        """Return what to try in place of a refused batch. It is random, so that a retry gets other items through."""
+        self.refusals += 1
+        if len(batch) == 1 or self.refusals > REFUSALS_MAX:
+            return []
+        mixed = random.SystemRandom().sample(batch, len(batch))
+        return [mixed[::2], mixed[1::2]]
+
+    def _reaches(self, path: str) -> bool:
+        target, headers = f"{path}?partial=true", {"Content-Type": "application/x-ndjson"}
+        try:
+            self._transport.request("POST", target, "accepted", once=True, content="\n", headers=headers)
+        except RequestError as error:
+            return not (error.foreign or error.retryable)
+        return True
+
+
+def deliver(
+    transport: Transport,
+    rows: list[Row],
+    size: int,
+    *,
+    void: bool = False,
+    once: bool = False,
+    sieve: Sieve | None = None,
+) -> Result:
     """With `once`, the caller retries, so the first error that is no verdict on items ends the delivery."""
     groups = [[row for row in rows if row[2] is not None], [row for row in rows if row[2] is None]]
     refused: list[tuple[Row, RequestError]] = []
@@ -41,6 +84,8 @@ def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = Fa
         while batch := group[done : done + size]:
             try:
                 refused += _post(transport, batch, void, once)
+                if sieve:
+                    sieve.refusals = 0
             except RequestError as error:
                 if error.status in (408, 413) and len(batch) > 1:
                     size = len(batch) // 2
@@ -48,7 +93,11 @@ def deliver(transport: Transport, rows: list[Row], size: int, *, void: bool = Fa
                 # A traceback would keep all items in memory for as long as this error.
                 error.with_traceback(None)
                 is_forbidden = error.status == 403 and not error.foreign
-                if error.retryable or (once and not is_forbidden and error.status != 413):
+                if sieve and sieve.blames_items(error):
+                    if halves := sieve.halves(batch):
+                        groups += [group[done + len(batch) :], *halves]
+                        break
+                elif error.retryable or (once and not is_forbidden and error.status != 413):
                     # The other items have waited as long as those that were retried.
                     return Result(refused, [row for rest in (group[done:], *groups) for row in rest], error)
                 if is_forbidden and (half := set(sorted({row[0] for row in batch})[1::2])):

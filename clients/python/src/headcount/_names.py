@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import io
 import operator
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from numbers import Integral
 from uuid import UUID
 
@@ -27,13 +27,13 @@ def text(name: object) -> str:
 
 
 def texts(names: Name | Iterable[Name]) -> list[str]:
-    """Take one name or many. Refuse a collection whose iteration yields something other than its values."""
+    """Take one name or many, also a mapping's keys. Refuse a table or a file, which yields labels or raw lines."""
     if isinstance(names, (str, int, bytes, bytearray, memoryview)) or not isinstance(names, Iterable):
         return [text(names)]
     kind = type(names)
     # A Series of pandas has `keys` too, but yields its values.
     yields_labels = hasattr(kind, "columns") or (hasattr(kind, "keys") and getattr(names, "ndim", None) != 1)
-    if yields_labels or isinstance(names, io.IOBase):
+    if (yields_labels and not isinstance(names, Mapping)) or isinstance(names, io.IOBase):
         raise TypeError(
             f"iterating over a {kind.__name__} yields its keys, column names or raw lines; "
             "give a list of the values, or one column"

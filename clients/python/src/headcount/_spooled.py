@@ -11,7 +11,7 @@ import random
 import time
 from collections.abc import Callable
 
-from ._delivery import Result, Row, deliver, failure
+from ._delivery import Result, Row, Sieve, deliver, failure
 from ._sender import KEPT_LISTED_MAX, NEVER, Outcome, Sender
 from ._spool import CLAIM_S, Kind, Spool
 from ._transport import Transport
@@ -94,7 +94,7 @@ class SpoolSender(Sender):
         return Outcome(error, list(this.kept.values()), note, this.refused, NEVER if self._closed else due)
 
     def _post(self, rows: list[Row]) -> Result:
-        return deliver(self._transport, rows, self._batch_size, once=True)
+        return deliver(self._transport, rows, self._batch_size, once=True, sieve=Sieve(self._transport))
 
 
 class _Round:
@@ -151,7 +151,8 @@ class _Round:
 
     def _try(self, rows: list[Row]) -> tuple[list[Row], list[Failure], Result]:
         """Post items. Return those that are refused but may pass later, the invalid ones, and the result."""
-        forbidden = {tenant: error for tenant, error in self.refused.items() if error.status == 403}
+        # A proxy's 403 is about one item, not about its tenant.
+        forbidden = {tenant: it for tenant, it in self.refused.items() if it.status == 403 and not it.foreign}
         result = self._post([row for row in rows if row[0] not in forbidden])
         if os.getpid() != self._pid:
             raise SpoolError("this round is the parent's")

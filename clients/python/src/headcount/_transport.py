@@ -148,8 +148,8 @@ class Transport:
     def _note(self, errors: dict[int, RequestError], node: int, error: RequestError, backoff: float) -> None:
         """Leave a coordinator alone after its error, or raise the error if no retry can help."""
         errors[node] = error
-        if _is_astray(error):
-            if sum(map(_is_astray, errors.values())) == len(self.urls):
+        if is_astray(error):
+            if sum(map(is_astray, errors.values())) == len(self.urls):
                 self._pauses = [(0, None)] * len(self.urls)
                 raise error
             backoff = BACKOFF_MAX_S
@@ -187,7 +187,7 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
     return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign)
 
 
-def _is_astray(error: RequestError) -> bool:
+def is_astray(error: RequestError) -> bool:
     """Return whether the URL leads to something else. A proxy's 413 and 414 are about the request."""
     return error.foreign and not error.retryable and error.status not in (413, 414)
 
