@@ -194,7 +194,7 @@ fn other_commands_tell_of_an_erased_tenant() {
     for line in ["add a 1", "add a 1 --time now", "void a 1"] {
         assert_eq!(user.fails(line, "is erased").stderr.lines().count(), 1);
     }
-    user.write("rows", &format!("id,tenant\n1,b\n{}", "1,a\n".repeat(300)));
+    user.write("rows", format!("id,tenant\n1,b\n{}", "1,a\n".repeat(300)));
     let stopped = user.fails("load rows", "line 3: tenant is erased").stderr;
     assert!(
         stopped.contains("--skip-invalid") && stopped.lines().count() < 15,
