@@ -177,6 +177,10 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
             report.orphans,
             if report.voids > 0 { " or voids" } else { "" }
         ),
+        0 if report.is_ledger_wrong => "the totals of new ids differ from the events; `headcount \
+             salvage` derives them again, and a counter of a cluster can start with an empty data \
+             directory"
+            .to_owned(),
         0 => "all counts agree".to_owned(),
         differing => format!("{differing} differ"),
     };

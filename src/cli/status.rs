@@ -14,6 +14,7 @@ use serde_json::json;
 use super::StatusArgs;
 use super::print::{print, print_json, print_screen};
 use super::table::table;
+use crate::config::MEMORY_BYTES_MAX;
 use headcount_client::{
     ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, PublicClient,
 };
@@ -28,6 +29,9 @@ const LAG_NOTED_MS: u64 = 5_000;
 const CATCH_UP_SHOWN_MS: u64 = 10 * 60 * 1_000;
 /// The tenants that are named for a reason of flagged items.
 const FLAGGED_TENANTS_MAX: usize = 3;
+const MEMORY_MB_MAX: u64 = MEMORY_BYTES_MAX as u64 >> 20;
+const OUTGROWN: &str =
+    "its ids have outgrown memory-mb, so new ones cost disk reads and posts are slower";
 /// How the reason of a counter begins that waits for the history of a backup.
 const NOT_RESTORED: &str = "not restored";
 
@@ -60,8 +64,8 @@ struct ClusterStatus {
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Note {
     counter: String,
-    /// What it is about: `reason`, `catch-up`, `problem`, `warning`, `lag`, `move` or
-    /// `last catch-up`.
+    /// What it is about: `reason`, `catch-up`, `problem`, `warning`, `lag`, `move`,
+    /// `last catch-up` or `memory`.
     about: &'static str,
     text: String,
 }
@@ -78,7 +82,11 @@ impl ClusterStatus {
         let (why_not_writes, why_not_reads) = (reason(writes)?, reason(reads)?);
         let counters = counters?;
         Ok(Self {
-            notes: counters.iter().flat_map(notes).collect(),
+            notes: counters
+                .iter()
+                .flat_map(notes)
+                .chain(memory_notes(&counters))
+                .collect(),
             writes: why_not_writes.is_none(),
             why_not_writes,
             reads: why_not_reads.is_none(),
@@ -201,6 +209,33 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
             about,
             text: text?,
         })
+    });
+    notes.collect()
+}
+
+/// A note for each node whose `memory-mb` has become too small. Its replicas get equal parts.
+fn memory_notes(counters: &[CounterStatus]) -> Vec<Note> {
+    let mut nodes = BTreeMap::<&str, (u64, u64)>::new();
+    for counter in counters {
+        let split = counter
+            .partition
+            .and_then(|it| counter.name.rsplit_once(&format!("-p{it}")));
+        let (replicas, bytes) = nodes
+            .entry(split.map_or(&counter.name, |(node, _)| node))
+            .or_default();
+        (*replicas, *bytes) = (
+            *replicas + 1,
+            counter.memory_wanted_bytes.unwrap_or(0).max(*bytes),
+        );
+    }
+    let short = nodes.into_iter().filter(|(_, (_, bytes))| *bytes > 0);
+    let notes = short.map(|(node, (replicas, bytes))| Note {
+        counter: node.to_owned(),
+        about: "memory",
+        text: match (replicas * bytes) >> 20 {
+            wanted @ ..=MEMORY_MB_MAX => format!("{OUTGROWN}; restart it with --memory-mb {wanted}"),
+            _ => format!("{OUTGROWN}; --memory-mb {MEMORY_MB_MAX} is the most, so add counters and partitions"),
+        },
     });
     notes.collect()
 }
@@ -405,6 +440,27 @@ mod tests {
             (2, "not restored (b-p2 is not restored)".into()),
         ];
         assert_eq!(partitions_down(&counters), expected.into());
+    }
+
+    #[test]
+    fn a_node_is_told_the_memory_for_all_its_replicas() {
+        let replica = |partition, name, mib: Option<u64>| CounterStatus {
+            partition,
+            memory_wanted_bytes: mib.map(|it| it << 20),
+            ..counter(name, "complete")
+        };
+        let notes = memory_notes(&[
+            replica(Some(0), "a-p1-p0", None),
+            replica(Some(1), "a-p1-p1-2", Some(160)),
+            replica(None, "b", None),
+            replica(None, "c", Some(20_000)),
+        ]);
+        assert_eq!(
+            Vec::from_iter(notes.iter().map(|it| &*it.counter)),
+            ["a-p1", "c"]
+        );
+        assert!(notes[0].text.ends_with("--memory-mb 320"), "{notes:?}");
+        assert!(notes[1].text.ends_with("and partitions"), "{notes:?}");
     }
 
     #[test]

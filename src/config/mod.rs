@@ -47,6 +47,9 @@ const _: () = assert!(
     "the histograms of durations reach the longest wait"
 );
 
+/// The greatest `memory-mb`, in bytes.
+pub(crate) const MEMORY_BYTES_MAX: usize = 16 * GIB;
+
 /// Maximum of `body-bytes-max`. With it, the batch of one post stays below RabbitMQ 4's message
 /// size limit of 16 MiB.
 const BODY_BYTES_CEILING: usize = 12 * MIB;
@@ -225,7 +228,7 @@ pub struct StoreArgs {
     pub dir: DataDirArgs,
     /// Memory: at most half for memtables of recent items, the rest for filters and cached counts.
     #[arg(long, env, value_name = "SIZE", default_value = "128MiB",
-          value_parser = size("MiB", MIB..=16 * GIB))]
+          value_parser = size("MiB", MIB..=MEMORY_BYTES_MAX))]
     pub memory_mb: usize,
 }
 

@@ -4,19 +4,27 @@
 //! before any data is touched. At shutdown a node stops accepting connections and answers the
 //! requests in flight before it closes anything that they use.
 
+use std::path::Path;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::NodeError;
+use super::data_dir::partition_dirs::part_dirs;
 use super::system::{Endpoints, open_endpoints, start_metrics, stop_signal};
 use crate::config::{CommonArgs, Reload};
 use headcount_http::{self as http, AccessLimits, Routes};
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;
+use headcount_store::disk::is_converted_at_start;
+
+/// How long clients wait for a conversion before they get an answer. Probes wait a second.
+const QUIET_CONVERSION: Duration = Duration::from_millis(500);
 
 /// A node with signal handlers, metrics and a listen address, and nothing else yet.
 pub(super) struct Lifecycle {
@@ -70,6 +78,32 @@ impl Lifecycle {
 }
 
 impl Server {
+    /// Runs `open`, which opens the stores in `data_dir` and blocks. If it converts one, another
+    /// thread answers `/healthz` meanwhile. Otherwise early clients wait, and get no 503.
+    pub(super) fn while_opening<T>(&self, data_dir: &Path, open: impl FnOnce() -> T) -> T {
+        let mut dirs = part_dirs(data_dir).into_iter().chain([data_dir.to_owned()]);
+        if !dirs.any(|dir| is_converted_at_start(&dir)) {
+            return open();
+        }
+        let (runtime, Endpoints { all, probes, .. }) = (Handle::current(), &self.endpoints);
+        let (opening, opened) = oneshot::channel::<()>();
+        let opened = opened.map(drop).shared();
+        let answer = async {
+            if timeout(QUIET_CONVERSION, opened.clone()).await.is_err() {
+                let serve = |it| {
+                    http::serve_meanwhile(it, http::converting_routes(), opened.clone().boxed())
+                };
+                join_all(probes.iter().chain([all]).map(serve)).await;
+            }
+        };
+        std::thread::scope(|scope| {
+            // Without that thread, clients wait as they do at any start.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, || runtime.block_on(answer));
+            let _opening = opening;
+            open()
+        })
+    }
+
     /// Waits for something without which nothing can be served; `None` if the node must stop first.
     pub(super) async fn before<T>(&mut self, needed: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
@@ -158,5 +192,48 @@ async fn serve(endpoints: Endpoints, routes: Routes, stopped: BoxFuture<'_, ()>)
             connections = cut,
             "connections cut after the drain timeout; their last posts may or may not be counted"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+
+    use clap::Parser;
+
+    use super::*;
+    use crate::config::ServeArgs;
+
+    #[derive(Parser)]
+    struct Serve {
+        #[command(flatten)]
+        config: ServeArgs,
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_that_converts_its_store_is_alive_and_takes_nothing() {
+        let Serve { config } = Serve::parse_from(["serve", "--listen", "127.0.0.1:0"]);
+        let supervisor = Supervisor::default();
+        let endpoints = open_endpoints(&config.common, config.api.access(), 1, &supervisor).await;
+        let server = Server {
+            endpoints: endpoints.expect("listening"),
+            supervisor,
+            stop: Box::pin(std::future::pending()),
+            shutdown_delay: Duration::ZERO,
+        };
+        let address = server.endpoints.address.to_string();
+        let status = |line: &str| {
+            let mut stream = TcpStream::connect(&address).expect("connected");
+            let patience = Some(Duration::from_mins(1));
+            stream.set_read_timeout(patience).expect("set");
+            write!(stream, "{line} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
+            let mut start = [0; 12];
+            stream.read_exact(&mut start).expect("answered");
+            String::from_utf8_lossy(&start[9..]).into_owned()
+        };
+        let old = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/a7b70edb/folder");
+        let ask = || ["GET /healthz", "GET /readyz", "POST /items"].map(status);
+        assert_eq!(server.while_opening(&old, ask), ["200", "503", "503"]);
     }
 }

@@ -53,7 +53,8 @@ pub async fn serve(
     } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
     let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
-    let parts = start_all(&config, partitioning, &supervisor)?;
+    let start = || start_all(&config, partitioning, &supervisor);
+    let parts = server.while_opening(&config.store.dir.data_dir, start)?;
     let lender = parts.first().map(|(part, _)| part.reader.clone());
     let (coordinators, counters, stores, origins) = apart(parts);
     let started = Instant::now();

@@ -98,6 +98,9 @@ pub struct CounterStatus {
     pub disk_bytes: Option<u64>,
     /// Its memory that grows with the number of items, in bytes.
     pub memory_bytes: Option<u64>,
+    /// Its part of `memory-mb` that would keep posts fast, in bytes, if it has outgrown its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_wanted_bytes: Option<u64>,
     /// Its release.
     pub version: Option<String>,
 }

@@ -53,6 +53,7 @@ pub use connection::tls::{Certificate, CertificateError};
 pub use internal::served::ServedCounters;
 pub use internal::{CounterApp, counter_routes};
 pub use request::origin::AccessLimits;
+pub use routing::converting::converting_routes;
 pub use routing::fast_path::Routes;
 pub use routing::routes;
-pub use server::{Endpoint, PROBE_CONNECTIONS, ServerLimits, serve};
+pub use server::{Endpoint, PROBE_CONNECTIONS, ServerLimits, serve, serve_meanwhile};

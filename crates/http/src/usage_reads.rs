@@ -4,7 +4,8 @@
 //!
 //! On its way to a scan, a read needs permits that all reads share: for a barrier, for a request to
 //! a counter, for a wait there, for the disk. This limit is at most half of each of theirs. The
-//! scans themselves are shared out by the counters, which alone know whether one is long.
+//! scans themselves are shared out by the counters, which alone know whether one is long. Reads of
+//! new ids need no scan, and have a few permits of their own, so that they wait behind none.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -17,24 +18,28 @@ use tokio::time::{Instant, timeout};
 use crate::error::Problem;
 use crate::request::params::TIMEOUT_MS_MAX;
 use headcount_coordinator::{ReadError, ReadOptions};
+use headcount_model::Measure;
 use headcount_rpc::Share;
 
 /// The most reads of usage of one share that are in progress. Each further one has a connection,
 /// and waits.
 const SHARE_READS_MAX: usize = 32;
 
+/// The same for reads of new ids, which take milliseconds.
+const SHARE_NEW_READS_MAX: usize = 8;
+
 /// The longest such wait.
 const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 
 /// The permits of the shares that have reads in progress.
 #[derive(Default)]
-pub(crate) struct UsageReads(Mutex<HashMap<Share, Weak<Semaphore>>>);
+pub(crate) struct UsageReads(Mutex<HashMap<(Share, Measure), Weak<Semaphore>>>);
 
 impl UsageReads {
     /// Waits for a permit of `share`, and takes that time off the timeout of the read.
     pub(crate) async fn admit(
         &self,
-        share: Share,
+        share: (Share, Measure),
         options: &mut ReadOptions,
     ) -> Result<OwnedSemaphorePermit, Problem> {
         let permits = self.of(share);
@@ -48,13 +53,16 @@ impl UsageReads {
         permit.ok_or_else(|| ReadError::TooManyScans.into())
     }
 
-    fn of(&self, share: Share) -> Arc<Semaphore> {
+    fn of(&self, share: (Share, Measure)) -> Arc<Semaphore> {
         let mut shares = self.0.lock();
         if let Some(permits) = shares.get(&share).and_then(Weak::upgrade) {
             return permits;
         }
         shares.retain(|_, permits| permits.strong_count() > 0);
-        let permits = Arc::new(Semaphore::new(SHARE_READS_MAX));
+        let permits = Arc::new(Semaphore::new(match share.1 {
+            Measure::Distinct => SHARE_READS_MAX,
+            Measure::New => SHARE_NEW_READS_MAX,
+        }));
         shares.insert(share, Arc::downgrade(&permits));
         permits
     }
@@ -68,21 +76,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_read_waits_only_for_its_own_share_and_within_its_timeout() {
         let (reads, second) = (UsageReads::default(), Duration::from_secs(1));
-        let admit = async |key: &str| {
+        let admit_for = async |key: &str, measure| {
             let mut options = ReadOptions {
                 consistency: Consistency::Session,
                 after: None,
                 also_after: Vec::new(),
                 timeout: 5 * second,
             };
-            let permit = reads.admit(Share::Key(key.to_owned()), &mut options).await;
+            let share = (Share::Key(key.to_owned()), measure);
+            let permit = reads.admit(share, &mut options).await;
             permit.ok().map(|permit| (options.timeout, permit))
         };
+        let admit = async |key: &str| admit_for(key, Measure::Distinct).await;
         let mut held = Vec::new();
         for _ in 0..SHARE_READS_MAX {
             held.push(admit("a").await.expect("a permit"));
         }
         assert_eq!(admit("b").await.map(|it| it.0), Some(5 * second));
+        assert_eq!(
+            admit_for("a", Measure::New).await.map(|it| it.0),
+            Some(5 * second)
+        );
         assert!(admit("a").await.is_none());
         let end = async {
             tokio::time::sleep(second).await;

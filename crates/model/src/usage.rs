@@ -89,13 +89,18 @@ impl Period {
         self.0.partition_point(|boundary| *boundary <= quarter)
     }
 
+    /// The quarter-hours of its buckets.
+    #[must_use]
+    pub fn quarters(&self) -> Range<Quarter> {
+        self.0[0]..self.0[self.buckets()]
+    }
+
     /// The quarter-hours on whose sightings a measure depends.
     #[must_use]
     pub fn read_by(&self, measure: Measure) -> Range<Quarter> {
-        let end = self.0[self.buckets()];
         match measure {
-            Measure::Distinct => self.0[0]..end,
-            Measure::New => Quarter::FIRST..end,
+            Measure::Distinct => self.quarters(),
+            Measure::New => Quarter::FIRST..self.quarters().end,
         }
     }
 }
@@ -121,8 +126,8 @@ pub struct Usage {
     pub total: u64,
     /// Those of each bucket.
     pub buckets: Vec<u64>,
-    /// The number of sightings that this was derived from. Of two replicas, the one with more of
-    /// them knows more, even if it has fewer new ids in the period.
+    /// The number of sightings that this was derived from; for new ids, all of the store. Of two
+    /// replicas, the one with more of them knows more, even if it has fewer new ids in the period.
     pub sightings: u64,
 }
 

@@ -218,6 +218,9 @@ pub struct Status {
     /// that does not report it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub commit_us: u64,
+    /// The memory limit of its store that would keep posts fast; 0 if the present one does.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub memory_wanted_bytes: u64,
     /// Its release; empty for one that does not report it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,

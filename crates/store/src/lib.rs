@@ -54,6 +54,8 @@ pub struct StoreStats {
     pub memory_bytes: u64,
     /// Number of sorted runs; 0 for a store without runs.
     pub runs: u64,
+    /// The memory limit that would keep posts fast, if the store has outgrown its own.
+    pub memory_wanted_bytes: Option<u64>,
 }
 
 /// A counter's store. One task owns it; any number of [`StoreReader`]s read its last commit.
@@ -387,7 +389,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     ) -> Reading<Vec<TenantCounts>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
-    /// returned. The reading itself is short; it leaves a long scan to its caller.
+    /// returned. The reading itself is short; it leaves a long scan to its caller. New ids need none.
     fn usage(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,

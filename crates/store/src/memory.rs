@@ -428,9 +428,20 @@ impl StoreReader for MemoryReader {
         Reading::Known(shown.take(range.limit).collect())
     }
 
-    fn usage(&self, _: &RwLockReadGuard<'_, CommittedState>, asked: &UsageOf) -> Reading<Scan> {
+    fn usage(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        asked: &UsageOf,
+    ) -> Reading<Scan> {
         let items = self.shared.items.read();
         let each = asked.tenants.iter().map(|it| items.usage(it, asked));
+        let each = each.map(|usage| match asked.measure {
+            Measure::Distinct => usage,
+            Measure::New => Usage {
+                sightings: committed.sightings(),
+                ..usage
+            },
+        });
         Reading::Known(Scan::Done(each.collect()))
     }
 
@@ -458,6 +469,7 @@ impl StoreReader for MemoryReader {
             disk_bytes: 0,
             memory_bytes: (self.shared.items.read().keys.len() * KEY_BYTES) as u64,
             runs: 0,
+            memory_wanted_bytes: None,
         }
     }
 

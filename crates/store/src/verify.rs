@@ -42,6 +42,9 @@ pub struct Recount {
     /// Number of keys that lack their id. A recount leaves it to
     /// [`count_orphans`](crate::disk::count_orphans), which reads them once more.
     pub orphans: u64,
+    /// Whether the totals of new ids differ from what the keys say. A recount leaves that to
+    /// [`is_ledger_right`](crate::disk::is_ledger_right).
+    pub is_ledger_wrong: bool,
     /// All tenants with a difference, ascending.
     pub differences: Vec<Difference>,
 }
@@ -50,7 +53,10 @@ impl Recount {
     /// Whether nothing is wrong.
     #[must_use]
     pub fn is_right(&self) -> bool {
-        self.differences.is_empty() && self.misplaced == 0 && self.orphans == 0
+        self.differences.is_empty()
+            && self.misplaced == 0
+            && self.orphans == 0
+            && !self.is_ledger_wrong
     }
 
     /// Number of keys of all kinds that were read.

@@ -64,7 +64,7 @@ pub async fn counter(
     };
     let mut replicas = Replicas::new(&config, surroundings);
     if let Some(division) = &known {
-        start(&mut replicas, &config, division)?;
+        server.while_opening(data_dir, || start(&mut replicas, &config, division))?;
     }
 
     let secret = config.cluster.secret.cluster_secret_file.clone();

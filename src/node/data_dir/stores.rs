@@ -23,7 +23,7 @@ use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
     DiskOptions, DiskReader, DiskStore, Examination, Salvaged, count_orphans, examine,
-    salvage as salvage_store,
+    is_ledger_right, salvage as salvage_store,
 };
 use headcount_store::verify::{Recount, finer_part, recount, recount_part};
 use headcount_store::{Store, StoreError, StoreReader, StoreShape, origin};
@@ -180,6 +180,7 @@ pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examin
     let reader = open_reader(&dir, options)?;
     let mut found = recount_part(&reader, place_of(path))?;
     found.orphans = count_orphans(&reader)?;
+    found.is_ledger_wrong = !is_ledger_right(&reader)?;
     if found.is_right() {
         refuse_finer(path, &reader)?;
     }

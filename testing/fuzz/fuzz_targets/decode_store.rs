@@ -5,7 +5,8 @@
 //! An input edits the files of a small store. Each edit consists of the number of the file (1
 //! byte), the operation (1), the offset (2), the number of bytes (1), and these bytes. Every store
 //! is tried unchanged, and with its checksums corrected. If the first operation has its highest bit
-//! set, the store is one of the former format, which is converted.
+//! set, the store is one of the former format, which is converted; with the next bit, it has
+//! events.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -23,7 +24,8 @@ const FORMER_DIR: &str = match cfg!(test) {
     ),
 };
 
-static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample().expect("a store")));
+static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample(false).expect("a store")));
+static DATED: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample(true).expect("a store")));
 static FORMER: LazyLock<StoreFiles> = LazyLock::new(|| checked(former()));
 
 #[cfg(not(test))]
@@ -32,6 +34,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 pub(crate) fn run(input: &[u8]) {
     let mut files = match input.get(1) {
         Some(128..) => FORMER.clone(),
+        Some(64..) => DATED.clone(),
         _ => SAMPLE.clone(),
     };
     let mut rest = input;

@@ -16,7 +16,8 @@ use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
 use headcount_log::wire;
 use headcount_model::{
-    AcceptanceEffect, Batch, Epoch, GroupName, ItemHash, LossId, Partition, Requirement, Usage,
+    AcceptanceEffect, Batch, Epoch, GroupName, ItemHash, LossId, Measure, Partition, Requirement,
+    Usage,
 };
 use headcount_rpc::{
     Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica, Scanned, UsageQuery,
@@ -96,7 +97,7 @@ impl CoveredItems {
     }
 
     fn excess_usage(&self, query: &UsageQuery, each: &[Usage]) -> Option<String> {
-        let read = query.period().read_by(query.measure());
+        let read = query.period().quarters();
         query
             .tenants()
             .iter()
@@ -108,7 +109,11 @@ impl CoveredItems {
                     .iter()
                     .filter(|(group, _)| groups.contains(group));
                 let covered = covered.map(|(_, hashes)| hashes.len() as u64).sum::<u64>();
-                let shown = usage.sightings;
+                let shown = match query.measure() {
+                    Measure::Distinct => usage.sightings,
+                    // Its sightings are those of all tenants. Each new id has one in the period.
+                    Measure::New => usage.total,
+                };
                 (shown > covered).then(|| {
                     format!("an answer has {shown} sightings of {tenant} and covers {covered}")
                 })

@@ -132,8 +132,20 @@ async fn assert_has(node: &Node, contents: Contents) {
         assert_eq!(item.json["voided"], true);
     }
     assert_eq!(node.count("asd").await, contents.count);
-    let usage = node.get("/items/asd/usage?from=2025-05-01&to=2025-05-02");
-    assert_eq!(usage.await.json["total"], contents.first_of_may);
+    for measure in ["distinct", "new"] {
+        let path = format!("/items/asd/usage?from=2025-05-01&to=2025-05-02&measure={measure}");
+        assert_eq!(
+            node.get(&path).await.json["total"],
+            contents.first_of_may,
+            "{measure}"
+        );
+    }
+    // Whatever is seen on several days is new on one.
+    let total = async |measure| {
+        let path = format!("/items/asd/usage?from=2025-05-01&to=2025-06-01&measure={measure}");
+        node.get(&path).await.json["total"].clone()
+    };
+    assert_eq!(total("new").await, total("distinct").await);
     for tenant in ["asd", "gone", "left"] {
         let dry_run = node.request(Method::DELETE, &format!("/tenants/{tenant}?dry_run=true"));
         let is_erased = contents.erased.contains(&tenant);

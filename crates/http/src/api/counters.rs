@@ -200,6 +200,11 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     memory_bytes: Option<u64>,
+    /// Only if its filters have less than half of the memory that they need: the part of
+    /// `memory-mb` that it should get, in bytes. A node divides that setting evenly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    memory_wanted_bytes: Option<u64>,
 }
 
 /// A summary of the position of a counter. An epoch is one incarnation of a coordinator.
@@ -296,6 +301,7 @@ impl From<CounterInfo> for CounterAnswer {
                 answer.forks = Some(status.forks);
                 answer.disk_bytes = Some(status.disk_bytes);
                 answer.memory_bytes = Some(status.memory_bytes);
+                answer.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|it| *it > 0);
             }
         }
         answer

@@ -197,7 +197,9 @@ pub(crate) async fn get_usage(
     let (schedule, measure) = period(&params)?;
     let query = UsageQuery::of(tenant, schedule.period().clone(), measure);
     let query = query.asked_by(key_name(&grant));
-    let admitted = app.usage_reads.admit(query.share(), &mut options);
+    let admitted = app
+        .usage_reads
+        .admit((query.share(), measure), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut read = read(&app, &caller, &query, options).await?;
     let usage = read
@@ -246,7 +248,7 @@ pub(crate) async fn get_all_usage(
     let mut range = tenants::range(&params)?;
     range.limit = range.limit.min(UsageQuery::tenants_max(schedule.period()));
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
-    let admitted = app.usage_reads.admit(share, &mut options);
+    let admitted = app.usage_reads.admit((share, measure), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
@@ -324,8 +326,7 @@ async fn read(
             sightings_max,
         } => Err(Problem::scan_too_large(format!(
             "A counter would read about {sightings} events, and may read {sightings_max}. Ask for \
-             a shorter period or a smaller page. measure=new reads all events before to; if \
-             these are too many, the service needs more partitions."
+             a shorter period or a smaller page."
         ))),
     }
 }

@@ -29,7 +29,7 @@ use serde::Serialize;
 use headcount_model::{TenantItems, item_count};
 
 /// Where the lines go.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct AuditLog(Option<PathBuf>);
 
 #[derive(Serialize)]

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the fast path answers as the router would.
 
+pub(crate) mod converting;
 pub(crate) mod error_log;
 pub(crate) mod fast_path;
 #[cfg(feature = "test-util")]

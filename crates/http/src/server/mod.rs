@@ -107,25 +107,28 @@ impl Endpoint {
 
 /// Serves `routes` at `endpoint` until `stop` resolves, then drains. Returns the number of
 /// connections that were cut because their requests exceeded the drain timeout.
-pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, ()>) -> usize {
-    let Endpoint {
-        listener,
-        access,
-        limits,
-        only_probes,
-        certificate,
-        audit,
-        supervisor,
-    } = endpoint;
+pub async fn serve(endpoint: Endpoint, routes: Routes, stop: BoxFuture<'_, ()>) -> usize {
+    let open = accept_until(&endpoint, routes, stop).await;
+    drop(endpoint);
+    open.drain().await
+}
+
+/// The same, but the endpoint keeps listening. New connections wait for the next routes.
+pub async fn serve_meanwhile(endpoint: &Endpoint, routes: Routes, stop: BoxFuture<'_, ()>) {
+    accept_until(endpoint, routes, stop).await.drain().await;
+}
+
+async fn accept_until(endpoint: &Endpoint, routes: Routes, mut stop: BoxFuture<'_, ()>) -> Open {
+    let (listener, limits) = (&endpoint.listener, endpoint.limits);
     let address = listener.address();
     let terms = Terms {
-        access,
+        access: endpoint.access.clone(),
         // A web page cannot make a browser connect to a Unix socket.
         is_local: matches!(address, Ok(SocketAddress::Tcp(address)) if address.ip().is_loopback()),
-        only_probes,
-        certificate,
-        audit,
-        supervisor,
+        only_probes: endpoint.only_probes,
+        certificate: endpoint.certificate.clone(),
+        audit: endpoint.audit.clone(),
+        supervisor: endpoint.supervisor.clone(),
         rejections: Rejections::default(),
         buffered_bytes: AtomicUsize::new(0),
     };
@@ -133,7 +136,7 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
     loop {
         let overdue = open.overdue_probe();
         let accepted = tokio::select! {
-            accepted = open.permits.accept(&listener, limits) => accepted,
+            accepted = open.permits.accept(listener, limits) => accepted,
             // Removes connections as they end, so that the set does not grow.
             Some(ended) = open.connections.join_next_with_id() => {
                 open.forget(ended);
@@ -143,7 +146,7 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
                 open.evict_probe(probe);
                 continue;
             }
-            () = &mut stop => break,
+            () = &mut stop => return open,
         };
         match accepted {
             Ok(accepted) => open.add(accepted),
@@ -153,8 +156,6 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, mut stop: BoxFuture<'_, (
             }
         }
     }
-    drop(listener);
-    open.drain().await
 }
 
 /// An open connection.

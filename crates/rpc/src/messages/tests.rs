@@ -199,6 +199,7 @@ proptest! {
             applied: 12,
             duplicates: 13,
             commit_us: 14,
+            memory_wanted_bytes: 15,
             version: "0.1.0".into(),
             name: "c1".into(), complete: flag, tenants, items, epochs, last_applied: last, holes,
             lag_ms, redeliveries, snapshots, forks, disk_bytes, memory_bytes, runs, doubt,

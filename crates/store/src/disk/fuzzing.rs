@@ -3,14 +3,14 @@
 //!
 //! Invariant: this module is compiled for fuzzing only, and uses no real disk.
 
-use super::DiskStore;
 use super::engine::disk_space;
 use super::files::{generation, journal, manifest, record};
 use super::legacy;
 use super::run::block::{self, BLOCK_BYTES};
-use super::run::{FOOT_BYTES, Foot};
+use super::run::{FOOT_BYTES, Foot, head};
 use super::sample::{ITEMS, count, open, tenant};
 use super::sim_disk::SimFiles;
+use super::{DiskStore, is_ledger_right};
 use crate::fs::vfs::Files;
 use crate::state::frames;
 use crate::usage::UsageOf;
@@ -33,14 +33,21 @@ fn renew(store: &mut DiskStore, byte: u8) -> Result<(), StoreError> {
 }
 
 /// Returns the files of a killed store, by name: a run, a checkpoint, some commits in the journal.
-/// Generation and cold epochs come last, so that the indexes of the other files do not change.
+/// If it `is_dated`, runs and journal have the ledger of events too. Generation and cold epochs come
+/// last, so that the indexes of the other files do not change.
 ///
 /// # Errors
 /// Only errors of the simulated disk, which reports none.
-pub fn sample() -> Result<StoreFiles, StoreError> {
+pub fn sample(is_dated: bool) -> Result<StoreFiles, StoreError> {
     let sim = SimFiles::new();
     let mut store = super::sample::sample(&sim)?;
     renew(&mut store, 1)?;
+    if let Some(tenant) = tenant(0).filter(|_| is_dated) {
+        date_and_scan(&mut store)?;
+        let earlier = tenant.sightings(Quarter::FIRST);
+        store.insert(Partition(0), &earlier, &[ItemHash::of_id("0")])?;
+        store.commit()?;
+    }
     let files: &dyn Files = &sim;
     let mut all = Vec::new();
     for name in files.names()? {
@@ -146,6 +153,9 @@ fn seal_journal(bytes: &mut [u8]) {
 
 fn seal_run(bytes: &mut [u8]) {
     seal_start(bytes, 20);
+    if number(bytes, 4).map(u32::from_le_bytes) > Some(head::FORMAT.version) {
+        seal_start(bytes, 28);
+    }
     let Some(foot_at) = bytes.len().checked_sub(FOOT_BYTES as usize) else {
         return;
     };
@@ -201,14 +211,19 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     let Some(period) = Period::new(boundaries) else {
         return Ok(());
     };
-    let asked = UsageOf {
-        tenants,
-        period,
-        measure: Measure::New,
-    };
     let reader = store.reader();
-    let scan = reader.usage(&reader.committed(), &asked);
-    scan.finish()?.finish().map(drop)
+    Measure::ALL.iter().try_for_each(|&measure| {
+        let (tenants, period) = (tenants.clone(), period.clone());
+        let scan = reader.usage(
+            &reader.committed(),
+            &UsageOf {
+                tenants,
+                period,
+                measure,
+            },
+        );
+        scan.finish()?.finish().map(drop)
+    })
 }
 
 /// Voids an id of one tenant, and erases and reopens another.
@@ -241,6 +256,7 @@ pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
     let reader = store.reader();
     // The differences are ignored: a store with corrected checksums may contain anything.
     recount(&reader)?;
+    is_ledger_right(&reader)?;
     reader.committed().position().whole()?;
     for item in (0..2 * ITEMS).step_by(7) {
         if let Some(tenant) = tenant(item) {

@@ -30,7 +30,7 @@
 //! | file | content | format |
 //! |---|---|---|
 //! | `journal-N` | the commits since the checkpoint, one record each | `journal`, `record` |
-//! | `run-N` | ascending keys, with index and filter | `run`, `block`, `index`, `filter` |
+//! | `run-N` | ascending keys and rows, with indexes and filter | `run` |
 //! | `checkpoint-N` | totals, live epochs, completeness | `checkpoint` |
 //! | `epochs-N` | cold epochs, ascending | `epoch_file` |
 //! | `GENERATION` | the generation that the queue on the broker holds too | `generation` |
@@ -75,6 +75,14 @@
 //! A whole batch is looked up at once, one place after the other. The lookups in one place do not
 //! depend on each other, so the processor waits for many cache misses at the same time. That
 //! includes the searches in an index (`search`). Large filters are in huge pages.
+//!
+//! # Ledger
+//!
+//! Beside its keys, a run has the rows of the `ledger`: each id's earliest quarter-hour, and the
+//! number of such ids by tenant and quarter-hour. They follow from sightings and voids. A commit
+//! derives them, a compaction combines them, and a mark hides them like keys. A snapshot has none:
+//! an ingest derives them from the keys that it gets, and an opening from those of a store of an
+//! earlier release (`first_ledger`). Both sort these keys by id (`sorter`).
 //!
 //! # Filters
 //!
@@ -170,6 +178,7 @@
 //! # Costs
 //!
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
+//! An id with a time has a row of about 13, and a total takes 3.
 //! A compaction needs the disk space of its inputs a second time until it ends. Memtables,
 //! filters and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent
 //! of the number of keys. The names in memtables, and while they are sorted, take at most half of
@@ -200,6 +209,7 @@ mod engine;
 mod files;
 #[cfg(feature = "test-util")]
 pub mod fuzzing;
+mod ledger;
 mod legacy;
 mod memtable;
 mod repair;
@@ -209,14 +219,17 @@ mod sample;
 mod scan;
 #[cfg(any(test, feature = "test-util"))]
 pub mod sim_disk;
+mod sorter;
 
 pub use crate::state::epoch_file::COLD_EPOCH_BYTES;
 pub use backup::{
     BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
 };
 pub use engine::reader::DiskReader;
+pub use engine::recovery::is_converted_at_start;
 pub use engine::writer::DiskStore;
 pub use repair::examine::{Examination, examine};
+pub use repair::ledger_check::is_ledger_right;
 pub use repair::orphans::count_orphans;
 pub use repair::salvage::{Salvaged, salvage};
 
@@ -294,11 +307,14 @@ const TENANTS_BYTES_MIN: usize = 64 * 1024;
 /// at once, and readers wait for that.
 const COUNTS_BYTES_MAX: usize = 12 << 20;
 
+/// The steps in which a greater memory limit is suggested.
+const MEMORY_STEP_BYTES: usize = 16 << 20;
+
 /// Bytes per slot: one slot in each of two memtables, and its hash in the sorted copy.
 const MEMTABLES_SLOT_BYTES: usize = 2 * memtable::SLOT_BYTES + headcount_model::ITEM_HASH_BYTES;
 
 impl DiskOptions {
-    /// Number of keys of a full memtable. A single commit with more keys gets its own memtable that
+    /// Number of keys and rows of a full memtable. A single commit with more keys gets its own memtable that
     /// exceeds the limit: the caller must bound the size of a commit.
     fn memtable_keys_max(&self) -> usize {
         self.memtable_slots() / 8 * 7
@@ -337,6 +353,30 @@ impl DiskOptions {
     /// Memory for the counts that were read last, in bytes.
     fn counts_bytes_max(&self) -> usize {
         (self.memory_bytes_max / 16).min(COUNTS_BYTES_MAX)
+    }
+
+    /// The least limit at which `ids` ids have filters of full size, if this one leaves them less
+    /// than half of that. Many new ids then cost a read of each large run.
+    fn memory_wanted(&self, ids: u64) -> Option<u64> {
+        // During a compaction of all runs, the old filters, the new one and a folded copy.
+        let needed = run::filter::full_bytes(ids).saturating_mul(5) / 2;
+        let suffices = |&memory_bytes_max: &usize| {
+            Self {
+                memory_bytes_max,
+                ..*self
+            }
+            .filters_bytes_max()
+                >= needed
+        };
+        let first = usize::try_from(needed)
+            .ok()?
+            .next_multiple_of(MEMORY_STEP_BYTES);
+        let mut limits = (first..).step_by(MEMORY_STEP_BYTES);
+        let is_short = self.filters_bytes_max() < needed / 2;
+        is_short
+            .then(|| limits.find(suffices))
+            .flatten()
+            .map(|it| it as u64)
     }
 
     /// Memory for the filters of all runs, in bytes: the part of the limit that memtables and

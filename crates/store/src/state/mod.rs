@@ -6,6 +6,7 @@
 pub(crate) mod checkpoint;
 pub(crate) mod committed_state;
 pub(crate) mod distinct;
+pub(crate) mod earliest;
 pub(crate) mod epoch_file;
 pub(crate) mod frames;
 pub(crate) mod growth_sample;

@@ -45,6 +45,22 @@ impl WriteBatch {
         Ok(number)
     }
 
+    /// The number of a group in `committed`, or among the new ones.
+    pub(crate) fn number(&self, group: &str, committed: &Tenants) -> Option<TenantNumber> {
+        committed
+            .number(group)
+            .or_else(|| self.numbers.get(group).copied())
+    }
+
+    /// The group with such a number.
+    pub(crate) fn name<'t>(
+        &'t self,
+        number: TenantNumber,
+        committed: &'t Tenants,
+    ) -> Option<&'t GroupName> {
+        name_of(number, committed, &self.tenants)
+    }
+
     /// Gives the tenants of `keys`, which are those of the write batch, the numbers that they have
     /// in an empty memtable. Their present numbers are those in `committed`.
     pub(crate) fn renumber(&mut self, committed: &Tenants, keys: &mut [Key]) {

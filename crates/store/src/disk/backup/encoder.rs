@@ -193,7 +193,10 @@ fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
         Err(error) if error.is_full() => return Ok(false),
         waited => waited?,
     }
-    Ok(shared.manifest.lock().commit >= shared.backup_commit.load(Ordering::Acquire))
+    let manifest = shared.manifest.lock();
+    // After an upgrade, a run may have the rows of commits that only the journal has.
+    let wanted = shared.backup_commit.load(Ordering::Acquire);
+    Ok(manifest.commit >= wanted.max(manifest.derived.unwrap_or(0)))
 }
 
 /// Takes numbers for a run and a checkpoint that only a backup has. The manifest records that: if

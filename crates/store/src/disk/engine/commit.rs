@@ -17,6 +17,7 @@ use crate::disk::files::journal::Journal;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
+use crate::state::earliest::Earliest;
 use headcount_model::{GroupName, Position};
 
 /// Number of staged keys that keep their memory between commits.
@@ -32,13 +33,12 @@ impl DiskStore {
 
     /// Makes the write batch durable and visible. If there is no space for it, drops it.
     pub(crate) fn commit_staged(&mut self) -> Result<(), StoreError> {
-        if let Err(error) = self.append_staged() {
-            self.note_if_full(&error);
+        let older = self.append_staged().inspect_err(|error| {
+            self.note_if_full(error);
             if error.is_full() {
                 self.forget_staged();
             }
-            return Err(error);
-        }
+        })?;
         self.commit += 1;
         let journal_bytes = &self.shared.journal_bytes;
         journal_bytes.store(self.journal.disk_bytes(), Ordering::Relaxed);
@@ -54,6 +54,7 @@ impl DiskStore {
             let mut memtable = version.memtable.write();
             memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
+            memtable.derive(self.staged_keys.as_slice(), &older);
             for (key, part) in self.continued.drain(..) {
                 committed.position.revive(key, part);
             }
@@ -82,7 +83,8 @@ impl DiskStore {
         }
     }
 
-    fn append_staged(&mut self) -> Result<(), StoreError> {
+    /// Returns the [older facts](Self::older_facts) in the record.
+    fn append_staged(&mut self) -> Result<Vec<Earliest>, StoreError> {
         match self.freeze_if_due().and_then(|()| self.append_record()) {
             Err(error) if error.is_full() && self.only_erases == Some(true) => {
                 self.note_if_full(&error);
@@ -99,7 +101,7 @@ impl DiskStore {
     /// Appends marks although the store is full, because only an erasure lets a purge free space.
     /// They may overfill the memtable, and leave half of the last reserve to that purge.
     #[cold]
-    fn append_marks(&mut self) -> Result<(), StoreError> {
+    fn append_marks(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let full = match self.append_record() {
             Err(error) if error.is_full() => error,
             appended => return appended,
@@ -122,9 +124,9 @@ impl DiskStore {
         let is_full = {
             let version = self.shared.version();
             let memtable = version.memtable.read();
-            let keys = memtable.keys.len();
+            let keys = memtable.entries();
             keys > 0 && keys + self.staged_keys.len() > options.memtable_keys_max()
-                || memtable.tenants.bytes() > options.tenants_bytes_max()
+                || memtable.names_bytes() > options.tenants_bytes_max()
                 || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
         };
         if is_full || self.journal.position() >= options.segment_bytes_max {
@@ -133,7 +135,7 @@ impl DiskStore {
         Ok(())
     }
 
-    fn append_record(&mut self) -> Result<(), StoreError> {
+    fn append_record(&mut self) -> Result<Vec<Earliest>, StoreError> {
         if let Some(kind) = self.staged.tenants().iter().map(GroupName::kind).min()
             && kind < self.first_kind
         {
@@ -142,12 +144,13 @@ impl DiskStore {
                 .change_manifest(|next| next.allow(kind))?
                 .first_kind();
         }
+        let older = self.older_facts()?;
         // The checks before and after the append ensure that nothing is written into a directory of
         // another process, and that no commit is acknowledged that the next start would not find.
         self.shared.check_dir_before_append()?;
-        self.journal
-            .append(self.commit + 1, &self.staged, self.staged_keys.as_slice())?;
-        self.check_dir()
+        let keys = (self.staged_keys.as_slice(), &older[..]);
+        self.journal.append(self.commit + 1, &self.staged, keys)?;
+        self.check_dir().map(|()| older)
     }
 
     fn forget_staged(&mut self) {
@@ -163,8 +166,8 @@ impl DiskStore {
         let bytes = {
             let version = self.shared.version();
             let memtable = version.memtable.read();
-            let of_keys = self.shared.flush_bytes(memtable.keys.len() as u64);
-            of_keys.saturating_add(memtable.tenants.bytes() as u64)
+            let of_keys = self.shared.flush_bytes(memtable.entries() as u64);
+            of_keys.saturating_add(memtable.names_bytes() as u64)
         };
         if self.shared.is_full() || !self.shared.has_space(bytes)? {
             let full = std::io::ErrorKind::StorageFull.into();

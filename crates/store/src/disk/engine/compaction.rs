@@ -30,6 +30,7 @@ use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
+use crate::disk::run::row_reader::RowMerge;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, filters, kinds};
 use headcount_model::{ErasedTenants, GroupName};
@@ -343,7 +344,7 @@ impl<'m> Merge<'m> {
         let number = shared.take_number()?;
         let name = run::name(number);
         let done = shared.or_discard(&name, || match self.write(number, busy)? {
-            Some(output) if output.keys > 0 => self.install(Some(output)),
+            Some(output) if output.keys > 0 || output.has_rows() => self.install(Some(output)),
             Some(_) => shared.discard(&name).and_then(|()| self.install(None)),
             // The compaction was cancelled: its output is not part of the store.
             None => shared.discard(&name),
@@ -370,7 +371,7 @@ impl<'m> Merge<'m> {
         both.is_some_and(|(reopened, tenant)| reopened.contains(tenant.as_str()))
     }
 
-    /// Writes the keys that stay as the run `number`. Returns `None` if it was cancelled.
+    /// Writes the keys and rows that stay as the run `number`. Returns `None` if it was cancelled.
     fn write(&mut self, number: u64, busy: &mut Vec<u64>) -> Result<Option<Run>, StoreError> {
         let Self { shared, inputs, .. } = *self;
         let hidden = kinds::hidden(inputs, &self.erased)?;
@@ -396,19 +397,34 @@ impl<'m> Merge<'m> {
                     *left = left.saturating_sub(unlooked as u64);
                 }
                 unlooked = 0;
-                while let Some(smaller) = self.preempted_by(busy) {
-                    merge(shared, smaller, busy)?;
-                    remove_unused(shared);
-                    if self.gives_up() {
-                        return Ok(None);
-                    }
-                }
-                if self.gives_up() {
+                if !self.gives_way(busy)? {
                     return Ok(None);
                 }
             }
         }
+        let mut rows = RowMerge::new(inputs)?;
+        while let Some((tenant, row)) = rows.next()? {
+            if self.erased.is_empty() || !self.erased.contains(&String::from_utf8_lossy(tenant)) {
+                output.push_row(tenant, row)?;
+            }
+            unlooked = (unlooked + 1) % KEYS_BETWEEN_LOOKS;
+            if unlooked == 0 && !self.gives_way(busy)? {
+                return Ok(None);
+            }
+        }
         output.finish().map(Some)
+    }
+
+    /// Runs the smaller compactions that are due. Returns whether this one goes on.
+    fn gives_way(&self, busy: &mut Vec<u64>) -> Result<bool, StoreError> {
+        while let Some(smaller) = self.preempted_by(busy) {
+            merge(self.shared, smaller, busy)?;
+            remove_unused(self.shared);
+            if self.gives_up() {
+                break;
+            }
+        }
+        Ok(!self.gives_up())
     }
 
     fn install(&self, output: Option<Run>) -> Result<(), StoreError> {

@@ -21,6 +21,7 @@
 //! [`crate::disk::engine::compaction`]).
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 use super::shared::Shared;
 use crate::StoreError;
 use crate::disk::files::file_kind::RESERVE_FAMILY;
+use crate::disk::sorter::Scratch;
 use crate::fs::vfs::{Files, TEMPORARY};
 
 /// Maximum size of the reserve in bytes.
@@ -106,6 +108,11 @@ impl Shared {
     pub(crate) fn has_space(&self, bytes: u64) -> Result<bool, StoreError> {
         let free = self.files.free_space()?;
         Ok(free.is_none_or(|free| free >= bytes))
+    }
+
+    /// Where a sorter may take space.
+    pub(crate) fn scratch(&self) -> Scratch {
+        Scratch::new(Arc::clone(&self.files), self.options.reserve_bytes())
     }
 
     /// Bytes that a flush of this number of keys needs, and the reserve.

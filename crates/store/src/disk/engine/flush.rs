@@ -127,7 +127,7 @@ fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> 
         *pauses = 1;
         return shared.try_recover_space();
     };
-    let bytes = flush.memtable.read().keys.len() as u64 * KEY_BYTES as u64;
+    let bytes = flush.memtable.read().entries() as u64 * KEY_BYTES as u64;
     if !shared.fill_last_reserve()? || !has_place(shared) || !shared.has_space(bytes)? {
         return Ok(());
     }
@@ -222,5 +222,7 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     for (tenant, hashes) in kept() {
         writer.push(tenant, hashes)?;
     }
+    drop(keys);
+    flush.memtable.read().ledger.write(&mut writer, erased)?;
     writer.finish().map(Some)
 }

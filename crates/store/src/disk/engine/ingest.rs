@@ -10,9 +10,11 @@ use std::sync::atomic::Ordering;
 use super::ingest_keys::{IngestKeys, KeyBuffer};
 use super::purge;
 use super::writer::DiskStore;
+use crate::disk::ledger::derive::Facts;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{Run, kinds};
+use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, StoreError};
 use headcount_model::{GroupName, ItemHash, Position};
@@ -128,8 +130,8 @@ impl DiskStore {
         Ok(())
     }
 
-    /// Writes the ingested keys that the store does not have as the run `number`, and counts them
-    /// in `committed`.
+    /// Writes the ingested keys that the store does not have as the run `number`, with their rows,
+    /// and counts them in `committed`.
     fn write_ingested(
         &mut self,
         ingest: &mut IngestKeys,
@@ -168,7 +170,20 @@ impl DiskStore {
                 committed.add_ingested(tenant, hashes.len() as u64);
             }
         }
-        run.map(RunWriter::finish).transpose()
+        let Some(mut run) = run else {
+            return Ok(None);
+        };
+        let facts = Facts {
+            sources: &|| ingest.sources(),
+            erased: committed.erased(),
+            progress: &|_| {},
+        };
+        let mut sorter = Sorter::new(
+            self.shared.scratch(),
+            self.shared.options.memtable_keys_max(),
+        );
+        facts.write_rows(&self.shared.version().runs, &mut sorter, &mut run)?;
+        run.finish().map(Some)
     }
 
     /// Replaces the committed state and adds the ingested run: on disk by one manifest, for readers

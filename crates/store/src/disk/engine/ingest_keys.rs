@@ -149,7 +149,12 @@ impl IngestKeys {
     /// The keys of the ingest, ascending, each once. All have been looked up before.
     pub(crate) fn stream(&mut self, shared: &Shared) -> Result<MergeIter, StoreError> {
         self.spill(shared)?;
-        MergeIter::union(self.runs.iter().cloned().map(Source::run).collect())
+        MergeIter::union(self.sources())
+    }
+
+    /// The same keys, once a [stream](Self::stream) has begun.
+    pub(crate) fn sources(&self) -> Vec<Source> {
+        self.runs.iter().cloned().map(Source::run).collect()
     }
 
     /// Upper bound for the number of keys of the ingest.

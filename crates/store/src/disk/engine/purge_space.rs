@@ -32,9 +32,10 @@ impl Cost {
         let sum = |of: fn(&Run) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
         let (keys, blocks) = (sum(|run| run.keys), sum(Run::blocks));
         let names = (blocks * BLOCK_BYTES as u64).saturating_sub(keys * ITEM_HASH_BYTES as u64);
+        let rows = sum(|run| run.rows.blocks() * BLOCK_BYTES as u64 + run.rows.bytes());
         Self {
             keys: keys.saturating_sub(hidden),
-            other_bytes: names + FLUSH_BYTES,
+            other_bytes: names + rows + FLUSH_BYTES,
             freed_bytes: sum(Run::disk_bytes),
         }
     }
@@ -48,7 +49,7 @@ impl Cost {
     }
 }
 
-/// The runs with keys that `erased` hides. The cheapest is first: it makes room for the others.
+/// The runs with keys or rows that `erased` hides. The cheapest is first: it makes room for the others.
 pub(crate) fn stale_runs(
     runs: &[Arc<Run>],
     erased: &ErasedTenants,
@@ -56,10 +57,14 @@ pub(crate) fn stale_runs(
     let mut stale = Vec::new();
     for run in runs {
         let hidden = run.hidden(erased)?.all();
-        let cost = Cost::of_runs(std::slice::from_ref(run), hidden);
-        stale.extend((hidden > 0).then(|| (cost, Arc::clone(run))));
+        let (mut cost, rows) = (
+            Cost::of_runs(std::slice::from_ref(run), hidden),
+            run.hidden_rows(erased)?,
+        );
+        cost.other_bytes -= rows.unwrap_or(0);
+        stale.extend((hidden > 0 || rows.is_some()).then(|| (cost, Arc::clone(run))));
     }
-    stale.sort_by_key(|(cost, _)| cost.keys);
+    stale.sort_by_key(|(cost, _)| cost.bytes_max());
     Ok(stale)
 }
 

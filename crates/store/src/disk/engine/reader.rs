@@ -16,6 +16,7 @@ use super::shared::{Background, Shared, Version};
 use super::usage::ScannedCommit;
 use crate::data_dir::ReadOnlyDir;
 use crate::disk::DiskOptions;
+use crate::disk::ledger::totals::NewIds;
 use crate::disk::memtable::Memtable;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::memtable::view::MemtableView;
@@ -30,8 +31,8 @@ use crate::{
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, PartitionCounts, Partitioning,
-    PurgeProgress, TenantItems, TenantName, TenantRange,
+    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, Measure, PartitionCounts,
+    Partitioning, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -170,9 +171,14 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
     ) -> Reading<Scan> {
-        let commit = ScannedCommit::of(&self.shared, committed);
         let asked = asked.clone();
-        self.read(true, move |_| commit.begin(asked, Sizes::default()))
+        match asked.measure {
+            Measure::New => self.new_ids(committed, asked).map(Scan::Done),
+            Measure::Distinct => {
+                let commit = ScannedCommit::of(&self.shared, committed);
+                self.read(true, move |_| commit.begin(asked, Sizes::default()))
+            }
+        }
     }
 
     fn read_position<T: Send + 'static>(
@@ -254,11 +260,17 @@ impl StoreReader for DiskReader {
         ];
         let others = others.iter().map(|bytes| bytes.load(Ordering::Relaxed));
         let runs = &version.runs;
-        let memory = runs.iter().map(|run| run.index.bytes()).sum::<u64>() + memtables as u64;
+        let ids = runs.iter().map(|run| run.keys - run.sightings_min()).sum();
+        let memory = runs
+            .iter()
+            .map(|run| run.index.bytes() + run.rows.bytes())
+            .sum::<u64>()
+            + memtables as u64;
         StoreStats {
             disk_bytes: runs.iter().map(|run| run.disk_bytes()).sum::<u64>() + others.sum::<u64>(),
             memory_bytes: memory + self.shared.filters.bytes(),
             runs: runs.len() as u64,
+            memory_wanted_bytes: self.shared.options.memory_wanted(ids),
         }
     }
 
@@ -273,6 +285,29 @@ impl StoreReader for DiskReader {
 }
 
 impl DiskReader {
+    /// Begins to add up totals. Those of the memtable are read now, since later commits change them.
+    fn new_ids(&self, committed: &CommittedState, asked: UsageOf) -> Reading<Vec<Usage>> {
+        if self.shared.lacks_ledger {
+            return Reading::Failed(StoreError::Foreign {
+                path: self.shared.files.dir_path().to_owned(),
+                detail: "it has no totals of events yet; start the service once".to_owned(),
+            });
+        }
+        let (version, mut sums) = (self.shared.version(), NewIds::new(asked));
+        sums.add_ledger(&version.memtable.read().ledger);
+        let (sightings, erased) = (committed.sightings(), Arc::clone(committed.erased()));
+        self.read(
+            version.frozen.is_some() || !version.runs.is_empty(),
+            move |_| {
+                if let Some(frozen) = &version.frozen {
+                    sums.add_ledger(&frozen.read().ledger);
+                }
+                version.runs.iter().try_for_each(|run| sums.add_run(run))?;
+                Ok(sums.finish(sightings, |tenant| erased.contains(tenant)))
+            },
+        )
+    }
+
     /// Whether the commit of `committed`, which must be locked, has a key that is not hidden.
     fn has_key(
         &self,

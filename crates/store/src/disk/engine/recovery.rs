@@ -4,12 +4,13 @@
 //! opening reads of it was found intact. Damage that a crash cannot explain is rejected, never
 //! repaired.
 
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
 
-use super::migrate;
 use super::shared::{Flush, Version};
+use super::{first_ledger, migrate};
 use crate::disk::DiskOptions;
 use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
 use crate::disk::files::generation;
@@ -19,6 +20,7 @@ use crate::disk::memtable::Memtable;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::{Run, kinds};
 use crate::fs::dir_lock::DirLock;
+use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
 use crate::{CommittedState, Key, StoreError, StoreShape};
@@ -90,15 +92,28 @@ pub(crate) fn recover(
     if manifest.is_former {
         migrate::upgrade(files, hold, options, &manifest)?;
     }
-    let (recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
+    let (mut recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
     // Damage in it must be found before anything is removed.
     generation::read(&**files)?;
+    if manifest.lacks_ledger() {
+        first_ledger::check_space(&**files, &recovered)?;
+    }
     // Reading may have taken long.
     DirLock::look_if_held(hold)?;
     remove_leftovers(&**files, &recovered.manifest)?;
     let commit = reader.next_commit().saturating_sub(1);
     let journal = reader.into_journal(options.journal_ahead_bytes)?;
+    if manifest.lacks_ledger() {
+        first_ledger::derive(files, hold, options, (&mut recovered, commit))?;
+    }
     Ok((recovered, journal, commit))
+}
+
+/// Whether an opening converts the store in `dir`, which takes time in proportion to its size.
+#[must_use]
+pub fn is_converted_at_start(dir: &Path) -> bool {
+    let manifest = OpenDir::open(dir, Access::ReadOnly).map(|dir| Manifest::read(&dir));
+    matches!(manifest, Ok(Ok(it)) if it.is_former || it.lacks_ledger())
 }
 
 /// Recovers the state that opening the store would show, without changing anything: the remains of
@@ -144,6 +159,9 @@ fn read(
     let erased_in_runs = committed.erased().len();
     let mut replay = Replay::new(&manifest, committed, options);
     let (reader, flush) = replay.segments(&**files)?;
+    if manifest.derived >= Some(reader.next_commit()) {
+        return Err(reader.bad_end("commits are missing: the runs have totals of later ones"));
+    }
     let mut recovered = Recovered {
         manifest,
         committed: replay.committed,
@@ -280,6 +298,8 @@ struct Replay {
     memtable_keys_max: usize,
     first_segment: u64,
     base: u64,
+    /// The last commit whose rows are not replayed.
+    derived: u64,
 }
 
 impl Replay {
@@ -292,6 +312,7 @@ impl Replay {
             memtable_keys_max,
             first_segment: manifest.first_segment,
             base: manifest.commit.saturating_add(1),
+            derived: manifest.derived.unwrap_or(u64::MAX),
         }
     }
 
@@ -338,6 +359,9 @@ impl Replay {
             if !self.insert(&keys) {
                 return Err(reader.bad_record("a commit adds a key that exists already"));
             }
+            if reader.next_commit().saturating_sub(1) > self.derived {
+                self.memtable.derive(&keys, &commit.older);
+            }
             let position = &mut self.committed.position;
             for (id, _) in staged.records() {
                 if let Some(part) = position.get((id.partition, id.epoch))? {
@@ -356,6 +380,7 @@ impl Replay {
         let Memtable {
             keys: known,
             tenants,
+            ..
         } = &mut self.memtable;
         known.touch(keys.iter().copied());
         let mut groups = keys.chunk_by(|one, next| one.tenant() == next.tenant());
@@ -380,6 +405,7 @@ impl Replay {
             self.frozen = Some(full);
             return;
         };
+        frozen.ledger.absorb(&full.ledger);
         for (tenant, hashes) in full.sorted().groups() {
             for hash in hashes {
                 frozen.insert(tenant, hash);

@@ -23,8 +23,10 @@ use super::recovery::Recovered;
 use crate::disk::DiskOptions;
 use crate::disk::files::generation;
 use crate::disk::files::manifest::Manifest;
+use crate::disk::memtable::view::MemtableView;
 use crate::disk::memtable::{Memtable, SharedMemtable};
 use crate::disk::run::filters::{self, Filters};
+use crate::disk::run::merge_iter::Source;
 use crate::disk::run::{self, Run};
 use crate::disk::scan::cache::UsageCache;
 use crate::fs::dir_lock::DirLock;
@@ -61,6 +63,14 @@ impl Version {
     /// The memtable, and the frozen one if there is one.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<SharedMemtable>> {
         std::iter::once(&self.memtable).chain(&self.frozen)
+    }
+
+    /// The keys of its runs, and those of these views of its memtables.
+    pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<Source> {
+        let in_memory = views.iter().map(|it| Source::memory(it.sorted()));
+        in_memory
+            .chain(self.runs.iter().cloned().map(Source::run))
+            .collect()
     }
 }
 
@@ -118,6 +128,8 @@ pub(crate) struct Shared {
     pub(crate) hold: Weak<DirLock>,
     pub(crate) options: DiskOptions,
     pub(crate) partitioning: Partitioning,
+    /// Only a store that is opened for reading can lack it.
+    pub(crate) lacks_ledger: bool,
     pub(crate) background: Background,
     pub(crate) committed: RwLock<CommittedState>,
     pub(crate) version: RwLock<Arc<Version>>,
@@ -179,6 +191,7 @@ impl Shared {
             hold,
             options,
             partitioning: manifest.partitioning,
+            lacks_ledger: manifest.lacks_ledger(),
             background,
             committed: RwLock::new(recovered.committed),
             version: RwLock::new(Arc::new(recovered.version)),

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::shared::Shared;
-use crate::disk::FLUSH_BYTES;
-use crate::disk::memtable::sorting::sort_keys;
+use crate::disk::memtable::ledger::Ledger;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::merge_iter::{MergeIter, Source};
 use crate::disk::run::writer::RunWriter;
+use crate::disk::{FLUSH_BYTES, RUN_KEY_BYTES_MAX};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::Image;
 use crate::{StoreError, TenantNumber};
@@ -28,9 +28,10 @@ const GROUP_BYTES_MAX: u64 = 6;
 pub(crate) struct Unflushed {
     pub(crate) image: Image,
     memtables: Vec<MemtableView>,
+    ledger: Ledger,
     /// The number of keys that no mark hides.
     pub(crate) keys: u64,
-    /// About the most bytes that the names of these keys and the checkpoint take.
+    /// About the most bytes that the names of these keys, their rows and the checkpoint take.
     pub(crate) other_bytes: u64,
 }
 
@@ -42,9 +43,11 @@ impl Unflushed {
         let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
         let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
         let mut other_bytes = checkpoint + sample + FLUSH_BYTES;
-        let mut keys = 0;
+        let (mut keys, mut ledger) = (0, Ledger::default());
         for memtable in version.memtables() {
-            let tenants = &memtable.read().tenants;
+            let memtable = memtable.read();
+            let tenants = &memtable.tenants;
+            ledger.absorb(&memtable.ledger);
             for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
                 if !committed.erased().hides(name) {
                     keys += tenants.counts_of(number).iter().sum::<u64>();
@@ -52,7 +55,12 @@ impl Unflushed {
                 }
             }
         }
+        let rows = ledger
+            .rows()
+            .filter(|(tenant, _)| !committed.erased().hides(tenant));
+        other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX;
         Self {
+            ledger,
             image: Image::of(&committed, shared.commit.load(Ordering::Acquire)),
             memtables: version.memtables().map(MemtableView::of).collect(),
             keys,
@@ -70,7 +78,7 @@ impl Unflushed {
         if self.keys == 0 {
             return Ok(None);
         }
-        let sorted = |it: &MemtableView| Source::memory(sort_keys(&it.names(), &it.keys()));
+        let sorted = |it: &MemtableView| Source::memory(it.sorted());
         let mut merged = MergeIter::new(self.memtables.iter().map(sorted).collect())?;
         let mut writer = RunWriter::create(files, number, filters.make(self.keys))?;
         let mut hashes = Vec::new();
@@ -79,6 +87,8 @@ impl Unflushed {
                 writer.push(group, &hashes)?;
             }
         }
+        self.ledger
+            .write(&mut writer, self.image.committed.erased())?;
         writer.finish().map(Some)
     }
 }

@@ -1,4 +1,4 @@
-//! Begins scans of the last commit.
+//! Begins scans of the last commit, for distinct ids.
 //!
 //! Invariant: a scan reads the runs and the memtables as they were at one commit. An error poisons
 //! the store, as that of any read does.
@@ -45,7 +45,13 @@ impl ScannedCommit {
         let shared = self.shared;
         let keys = (&self.version.runs[..], self.memtables);
         let erasures = (&*self.erased, self.reopenings);
-        let plan = Plan::new(asked, keys, erasures, &shared.usage_cache, sizes)?;
+        let plan = Plan::new(
+            asked,
+            keys,
+            erasures,
+            &shared.usage_cache,
+            (sizes, shared.scratch()),
+        )?;
         let sightings = plan.sightings();
         // Another thread would make a simulation depend on its timing.
         let is_long = sightings > SHORT_SIGHTINGS_MAX && shared.background == Background::Threads;

@@ -17,6 +17,7 @@
 
 use super::record::{self, ALIGN_BYTES, Commit, RecordHead};
 use crate::fs::vfs::{DiskFile, FileId, Files, TEMPORARY};
+use crate::state::earliest::Earliest;
 use crate::util::bytes::{Format, append_checksum, layout};
 use crate::util::hash::random;
 use crate::{Key, StoreError, WriteBatch};
@@ -158,7 +159,7 @@ impl Journal {
         &mut self,
         commit: u64,
         staged: &WriteBatch,
-        keys: &[Key],
+        keys: (&[Key], &[Earliest]),
     ) -> Result<(), StoreError> {
         if !record::encode(&mut self.record, self.salt, commit, staged, keys) {
             return Err(StoreError::CommitTooLarge {

@@ -6,7 +6,9 @@
 //! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
-//! on the file of epochs (u64; in version 3 not 0), CRC-32 (u32) of all preceding bytes.
+//! on the file of epochs (u64; in version 3 not 0), in version 6 whether there may be voids or
+//! marks (u8) and the last commit that needs no replay for the ledger (u64), CRC-32 (u32) of all
+//! preceding bytes.
 
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -36,6 +38,11 @@ const WITH_SIGHTINGS: Format = Format {
 /// Version 5: they may also have voids and marks, and the totals are read from the runs.
 const WITH_DELETIONS: Format = Format {
     version: 5,
+    ..FORMAT
+};
+/// Version 6: runs have the ledger, and records what it needs.
+const WITH_LEDGER: Format = Format {
+    version: 6,
     ..FORMAT
 };
 /// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
@@ -73,6 +80,9 @@ pub(crate) struct Manifest {
     pub(crate) is_dated: bool,
     /// The same for voids and marks. It implies the former.
     pub(crate) has_deletions: bool,
+    /// The last commit whose rows were derived [at once](crate::disk::engine::first_ledger), or 0;
+    /// `None` if the store has no ledger. It implies `is_dated`.
+    pub(crate) derived: Option<u64>,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -94,6 +104,7 @@ impl Manifest {
             is_former: false,
             is_dated: false,
             has_deletions: false,
+            derived: None,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -113,8 +124,16 @@ impl Manifest {
         }
     }
 
+    /// Whether it must get its ledger before it is changed.
+    pub(crate) fn lacks_ledger(&self) -> bool {
+        self.is_dated && self.derived.is_none()
+    }
+
     /// Raises the version to one that allows keys of this kind.
     pub(crate) fn allow(&mut self, kind: GroupKind) {
+        if !self.is_dated && kind != GroupKind::Ids {
+            self.derived = Some(0);
+        }
         match kind {
             GroupKind::Mark | GroupKind::Voids => {
                 (self.is_dated, self.has_deletions) = (true, true)
@@ -153,8 +172,11 @@ impl Manifest {
             Err(StoreError::Version { found, .. }) if found == WITH_SIGHTINGS.version => {
                 file.read_small(&WITH_SIGHTINGS, BYTES_MAX, Self::decode)
             }
-            Err(StoreError::Version { found, .. }) if found >= WITH_DELETIONS.version => {
+            Err(StoreError::Version { found, .. }) if found == WITH_DELETIONS.version => {
                 file.read_small(&WITH_DELETIONS, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_LEDGER.version => {
+                file.read_small(&WITH_LEDGER, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -176,6 +198,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.derived.is_some() => WITH_LEDGER,
             (false, _) if self.has_deletions => WITH_DELETIONS,
             (false, _) if self.is_dated => WITH_SIGHTINGS,
             (false, 0) => FORMAT,
@@ -194,17 +217,30 @@ impl Manifest {
         if self.epochs != 0 || self.is_dated {
             out.extend_from_slice(&self.epochs.to_le_bytes());
         }
+        if let Some(derived) = self.derived {
+            out.push(self.has_deletions.into());
+            out.extend_from_slice(&derived.to_le_bytes());
+        }
         append_checksum(&mut out);
         out
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut formats = [FORMAT, WITH_EPOCHS, WITH_SIGHTINGS, WITH_DELETIONS, FORMER].into_iter();
+        let mut formats = [
+            FORMAT,
+            WITH_EPOCHS,
+            WITH_SIGHTINGS,
+            WITH_DELETIONS,
+            WITH_LEDGER,
+            FORMER,
+        ]
+        .into_iter();
         let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
         let mut manifest = Self {
             is_former: version == FORMER.version,
             is_dated: version >= WITH_SIGHTINGS.version,
             has_deletions: version == WITH_DELETIONS.version,
+            derived: None,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -220,6 +256,9 @@ impl Manifest {
             manifest.epochs = cursor.u64().filter(|number| *number != 0)?;
         } else if manifest.is_dated {
             manifest.epochs = cursor.u64()?;
+        }
+        if version == WITH_LEDGER.version {
+            (manifest.has_deletions, manifest.derived) = (cursor.bool()?, Some(cursor.u64()?));
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -237,6 +276,7 @@ mod tests {
             numbers: [u64; 4],
             (is_former, is_dated, has_deletions) in any::<(bool, bool, bool)>(),
             epochs in 0_u64..3,
+            derived: Option<u64>,
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
             flip in 1_u8..=255,
@@ -249,6 +289,7 @@ mod tests {
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,
+                derived: derived.filter(|_| is_dated && !is_former),
             };
             let mut bytes = manifest.encode();
             prop_assert_eq!(Manifest::decode(&bytes), Some(manifest));

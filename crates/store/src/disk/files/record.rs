@@ -9,9 +9,12 @@
 //! preceding header bytes (u32). Payload: completeness (u8: 0 unchanged, 1 incomplete, 2 complete);
 //! tenants that are new in the segment (u32 count; each u16 length in bytes, then UTF-8); applied
 //! batches (u32 count; each partition u16, epoch u128, sequence u64, checksum u32); new keys (u32
-//! count; each 16 bytes, with the place of its tenant among those of the segment). Zeros follow up
-//! to a multiple of [`ALIGN_BYTES`].
+//! count; each 16 bytes, with the place of its tenant among those of the segment). Then, unless all
+//! would be unknown, what the store knew of the id of each sighting and void among them: a u32 each,
+//! 0 if it was voided, its earliest quarter-hour plus 1, or all ones. Zeros follow up to a multiple
+//! of [`ALIGN_BYTES`].
 
+use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::Tenants;
 use crate::util::bytes::{Cursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
@@ -78,11 +81,12 @@ pub(crate) fn encode(
     salt: u64,
     commit: u64,
     staged: &WriteBatch,
-    keys: &[Key],
+    (keys, older): (&[Key], &[Earliest]),
 ) -> bool {
     out.clear();
     out.resize(HEAD_BYTES, 0);
     encode_payload(out, staged, keys);
+    out.extend(older.iter().flat_map(|it| it.0.to_le_bytes()));
     let payload = out.get(HEAD_BYTES..).unwrap_or_default();
     if payload.len() > PAYLOAD_BYTES_MAX {
         return false;
@@ -134,6 +138,8 @@ pub(crate) struct Commit {
     pub(crate) tenants: Vec<GroupName>,
     pub(crate) records: Vec<(BatchId, u32)>,
     pub(crate) keys: Vec<Key>,
+    /// See [`Ledger::apply`](crate::disk::memtable::ledger::Ledger::apply).
+    pub(crate) older: Vec<Earliest>,
 }
 
 impl Commit {
@@ -165,11 +171,17 @@ impl Commit {
         let count = cursor.count(KEY_BYTES)?;
         let (keys, _) = cursor.take(count * KEY_BYTES)?.as_chunks::<KEY_BYTES>();
         let keys = keys.iter().copied().map(Key).collect();
-        (cursor.remaining() == 0).then_some(Self {
+        let (older, rest) = cursor.take(cursor.remaining())?.as_chunks();
+        let older = older
+            .iter()
+            .map(|it| Earliest(u32::from_le_bytes(*it)))
+            .collect();
+        rest.is_empty().then_some(Self {
             complete,
             tenants,
             records,
             keys,
+            older,
         })
     }
 
@@ -197,6 +209,10 @@ impl Commit {
             keys.push(key.with(number));
         }
         staged.count_keys(tenants, &keys);
+        if !self.older.is_empty() {
+            let facts = facts(&keys, |number| staged.name(number, tenants));
+            (facts.map(|(.., keys)| keys.len()).sum::<usize>() == self.older.len()).then_some(())?;
+        }
         for &(id, checksum) in &self.records {
             staged.record(id, checksum);
         }
@@ -254,13 +270,14 @@ mod tests {
         #[test]
         fn records_survive_the_round_trip_and_damage_is_noticed(
             (staged, keys) in staged(),
+            older in prop::collection::vec(any::<u32>().prop_map(Earliest), 0..4),
             salt: u64,
             commit: u64,
             at: prop::sample::Index,
             flip in 1_u8..=255,
         ) {
             let mut bytes = Vec::new();
-            prop_assert!(encode(&mut bytes, salt, commit, &staged, &keys));
+            prop_assert!(encode(&mut bytes, salt, commit, &staged, (&keys, &older)));
             let head = bytes.first_chunk().expect("long enough");
             let head = RecordHead::unseal(head).expect("intact");
             prop_assert_eq!((head.salt, head.commit), (salt, commit));
@@ -271,7 +288,7 @@ mod tests {
             prop_assert_eq!(decoded.tenants, staged.tenants());
             prop_assert_eq!(decoded.records, staged.records());
             prop_assert_eq!(decoded.complete, staged.complete());
-            prop_assert_eq!(decoded.keys, keys);
+            prop_assert_eq!((decoded.keys, decoded.older), (keys, older));
 
             let at = at.index(end);
             bytes[at] ^= flip;

@@ -3,6 +3,7 @@
 //! Invariant: within its capacity a set of keys never grows, so no insertion pauses to move
 //! existing keys.
 
+pub(crate) mod ledger;
 pub(crate) mod sorting;
 pub(crate) mod view;
 
@@ -10,11 +11,13 @@ use parking_lot::RwLock;
 
 use super::DiskOptions;
 use super::run::block::DecodedKeys;
+use crate::state::earliest::Earliest;
 use crate::state::tenants::Tenants;
 use crate::util::hash::{fold, random};
 use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::{KEY_BYTES, Key};
 use headcount_model::{GroupName, ItemHash, Partitioning};
+use ledger::Ledger;
 use sorting::sort_keys;
 
 /// Bytes per slot of the index, which has seven keys for eight slots.
@@ -34,6 +37,7 @@ fn mix(key: &Key, seeds: (u64, u64)) -> u64 {
 pub(crate) struct Memtable {
     pub(crate) keys: KeySet,
     pub(crate) tenants: Tenants,
+    pub(crate) ledger: Ledger,
 }
 
 impl Memtable {
@@ -42,6 +46,7 @@ impl Memtable {
         Self {
             keys: KeySet::with_capacity(keys),
             tenants: Tenants::with_capacity(tenants, partitioning),
+            ledger: Ledger::default(),
         }
     }
 
@@ -71,7 +76,17 @@ impl Memtable {
 
     /// Memory of the memtable in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.keys.bytes() + self.tenants.bytes()
+        self.keys.bytes() + self.tenants.bytes() + self.ledger.bytes()
+    }
+
+    /// The number of its keys and rows, which decides when it is full and what a flush writes.
+    pub(crate) fn entries(&self) -> usize {
+        self.keys.len() + self.ledger.len()
+    }
+
+    /// Memory of its names in bytes.
+    pub(crate) fn names_bytes(&self) -> usize {
+        self.tenants.bytes() + self.ledger.names_bytes()
     }
 
     /// Adds an item of a tenant. Returns whether it was absent.
@@ -85,6 +100,13 @@ impl Memtable {
             tenants.count(number, of_tenant.of(hash), 1);
         }
         is_new
+    }
+
+    /// Adds the rows of a commit, whose tenants it has. For `older`, see [`Ledger::apply`].
+    pub(crate) fn derive(&mut self, keys: &[Key], older: &[Earliest]) {
+        if self.tenants.has_other_kinds() {
+            self.ledger.apply(self.tenants.names(), keys, older);
+        }
     }
 
     /// Its keys, in the order of a run.

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::SharedMemtable;
+use super::sorting::sort_keys;
+use crate::disk::run::block::DecodedKeys;
 use crate::{GroupCounts, Key};
 use headcount_model::GroupName;
 
@@ -74,6 +76,11 @@ impl MemtableView {
             keys.extend_from_slice(&self.memtable.read().keys.as_slice()[slice]);
         }
         keys
+    }
+
+    /// Copies the keys, in the order of a run.
+    pub(crate) fn sorted(&self) -> DecodedKeys {
+        sort_keys(&self.names(), &self.keys())
     }
 
     /// Copies the names of the tenants, by number.

@@ -184,6 +184,14 @@ impl Examination {
     }
 
     fn examine_run(&mut self, run: &Run, part_bytes: u64, intact: &mut Intact) {
+        let mut block = Vec::new();
+        for number in run.blocks()..run.blocks() + run.rows.blocks() {
+            if let Err(error) = run.read_blocks(number, 1, &mut block) {
+                self.note(format_args!(
+                    "{error}; it had only what is derived from events"
+                ));
+            }
+        }
         let filter_bytes = match run.read_filter(0, || false) {
             Ok(_) => run.stored_share().bytes,
             Err(error) => {

@@ -1,8 +1,9 @@
 //! Examination and salvage of damaged files.
 //!
-//! Invariant: the store is stopped.
+//! Invariant: it changes only a store that is stopped.
 
 pub(crate) mod examine;
+pub(crate) mod ledger_check;
 mod loss;
 pub(crate) mod orphans;
 mod restored_ids;

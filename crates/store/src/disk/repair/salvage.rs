@@ -122,6 +122,8 @@ pub(crate) fn salvage_files(
     };
     let items_restored = unfinished.restore_ids(options)?;
     committed.totals -= kinds::hidden(&copies.runs, committed.erased())?;
+    // Rows are not copied. The first opening derives them from the keys that are left.
+    manifest.derived = None;
     let has_taken_back = manifest.has_deletions;
     manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
     let position_lost = finish(&**from, &**to, manifest, committed, &journaled.position)?;

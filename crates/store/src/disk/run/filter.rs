@@ -153,21 +153,19 @@ impl Filter {
     }
 
     /// Whether the key may have been added.
-    #[cfg(test)]
+    #[inline]
     pub(crate) fn may_contain(&self, fingerprint: Fingerprint) -> bool {
-        let mut may = Vec::new();
-        self.ask(&[fingerprint], &mut may);
-        !may.is_empty()
+        let blocks = self.blocks();
+        let block = blocks.get(Self::block_of(fingerprint, blocks.len()));
+        block.is_none_or(|block| has_all(block, fingerprint))
     }
 
     /// Appends to `may` the indexes of those keys that may have been added.
     pub(crate) fn ask(&self, fingerprints: &[Fingerprint], may: &mut Vec<usize>) {
-        let blocks = self.blocks();
         for (part, fingerprints) in fingerprints.chunks(ASKED_AT_ONCE).enumerate() {
             self.touch(fingerprints);
             for (at, fingerprint) in (part * ASKED_AT_ONCE..).zip(fingerprints) {
-                let block = blocks.get(Self::block_of(*fingerprint, blocks.len()));
-                if block.is_none_or(|block| has_all(block, *fingerprint)) {
+                if self.may_contain(*fingerprint) {
                     may.push(at);
                 }
             }

@@ -1,4 +1,4 @@
-//! The header of a run, which tells whether its filter has its sightings.
+//! The header of a run, which tells whether its filter has its sightings, and whether it has rows.
 //!
 //! Invariant: a run has no sighting that its filter lacks and that is later than its header says.
 //!
@@ -7,7 +7,8 @@
 //! is later than all of their sightings: only a late one costs a block of each.
 //!
 //! Layout, little-endian: magic `HCRN`, version (u32), run (u64), CRC-32 of these; in version 4
-//! also the latest quarter-hour of its sightings (u32), and CRC-32 of all preceding bytes.
+//! and 5 also the latest quarter-hour of its sightings (u32; all ones if the filter has them), and
+//! CRC-32 of all preceding bytes.
 
 use crate::StoreError;
 use crate::fs::vfs::DiskFile;
@@ -27,6 +28,12 @@ const IDS_ONLY: Format = Format {
     ..FORMAT
 };
 
+/// Version 5: it has rows.
+const WITH_ROWS: Format = Format {
+    version: 5,
+    ..FORMAT
+};
+
 /// Which keys the filter of a run has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filtered {
@@ -36,30 +43,59 @@ pub(crate) enum Filtered {
     Ids(Quarter),
 }
 
-impl Filtered {
+/// See the module documentation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Head {
+    pub(crate) filtered: Filtered,
+    pub(crate) has_rows: bool,
+}
+
+impl Head {
+    /// That of version 3.
+    pub(crate) const PLAIN: Self = Self {
+        filtered: Filtered::All,
+        has_rows: false,
+    };
+
     /// Encodes the header of the run `number`.
     pub(crate) fn encode(self, number: u64) -> Vec<u8> {
-        let Self::Ids(latest) = self else {
+        if self == Self::PLAIN {
             return FORMAT.numbered_head(number);
+        }
+        let mut head = if self.has_rows { WITH_ROWS } else { IDS_ONLY }.numbered_head(number);
+        let latest = match self.filtered {
+            Filtered::Ids(latest) => latest.number(),
+            Filtered::All => u32::MAX,
         };
-        let mut head = IDS_ONLY.numbered_head(number);
-        head.extend_from_slice(&latest.number().to_le_bytes());
+        head.extend_from_slice(&latest.to_le_bytes());
         append_checksum(&mut head);
         head
     }
 
     /// Reads the header of the run `number`.
     pub(crate) fn read(file: &DiskFile, number: u64) -> Result<Self, StoreError> {
-        match file.check_numbered_head(&FORMAT, number) {
-            Err(StoreError::Version { found, .. }) if found >= IDS_ONLY.version => {}
-            checked => return checked.map(|()| Self::All),
+        let has_rows = match file.check_numbered_head(&FORMAT, number) {
+            Err(StoreError::Version { found, .. }) if found >= IDS_ONLY.version => {
+                found > IDS_ONLY.version
+            }
+            checked => return checked.map(|()| Self::PLAIN),
+        };
+        file.check_numbered_head(if has_rows { &WITH_ROWS } else { &IDS_ONLY }, number)?;
+        let mut head = Self {
+            has_rows: true,
+            ..Self::PLAIN
         }
-        file.check_numbered_head(&IDS_ONLY, number)?;
-        let mut head = Self::Ids(Quarter::FIRST).encode(number);
+        .encode(number);
         file.read_at(&mut head, 0)?;
         let latest = head.as_chunks().0.iter().nth_back(1).copied();
         let latest = latest.and_then(|bytes| Quarter::new(u32::from_le_bytes(bytes)));
-        let read = latest.map(Self::Ids).filter(|it| it.encode(number) == head);
-        read.ok_or_else(|| file.damaged(0, "the header is corrupt"))
+        let read = Self {
+            filtered: latest.map_or(Filtered::All, Filtered::Ids),
+            has_rows,
+        };
+        match read.encode(number) == head {
+            true => Ok(read),
+            false => Err(file.damaged(0, "the header is corrupt")),
+        }
     }
 }

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use super::block::number;
 use super::name_heads::NameHeads;
+use super::row_index;
 use super::search::{Search, narrow};
 use crate::KEY_BYTES;
 use crate::state::tenants::long_name_bytes;
@@ -197,11 +198,13 @@ impl Index {
         out
     }
 
-    /// Decodes the entries of all blocks. Returns `None` if they are invalid.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    /// Decodes the entries of all blocks. Also returns the index of the rows, which may follow
+    /// them. `None` if they are invalid.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let mut cursor = Cursor::new(bytes);
         let mut index = Self::default();
-        while cursor.remaining() > 0 {
+        let rest = |cursor: &Cursor<'_>| &bytes[bytes.len() - cursor.remaining()..];
+        while cursor.remaining() > 0 && !rest(&cursor).starts_with(&row_index::MARK) {
             let name = usize::from(cursor.u16()?);
             let name = str::from_utf8(cursor.take(name)?).ok()?;
             let tenant = match (name, index.tenants.last()) {
@@ -216,7 +219,7 @@ impl Index {
             index.add_keys(usize::from(cursor.u16()?));
         }
         index.finish();
-        Some(index)
+        Some((index, rest(&cursor)))
     }
 }
 
@@ -261,7 +264,7 @@ mod tests {
             }
             let blocks = 0..index.blocks();
             let bytes: Vec<u8> = blocks.flat_map(|block| index.encode(block)).collect();
-            let again = Index::decode(&bytes).expect("intact");
+            let (again, _) = Index::decode(&bytes).expect("intact");
             prop_assert_eq!(again.keys(), firsts.values().sum::<usize>() as u64);
             let blocks = firsts.range(..=wanted.clone()).count() as u64;
             prop_assert_eq!(again.block_of(&wanted.0, &wanted.1), blocks.checked_sub(1));

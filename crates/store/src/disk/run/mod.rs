@@ -4,7 +4,8 @@
 //! obsolete and its last user has released it.
 //!
 //! Layout, little-endian: a header block ([`BLOCK_BYTES`]: see [`head`], then zeros);
-//! the blocks (see [`block`]); their index (see [`index`]);
+//! the blocks of keys (see [`block`]), then those of rows (see [`row_block`]); their indexes (see
+//! [`index`] and [`row_index`]), which the footer takes for one;
 //! the filter's words (see [`filter`]; none if there was no room for it); the footer,
 //! [`FOOT_BYTES`]: magic `HCRF`, run u64, blocks u64, keys u64, index bytes u64, filter bytes u64,
 //! CRC-32 of the index, CRC-32 of the filter, CRC-32 of the preceding footer bytes.
@@ -20,6 +21,10 @@ pub(crate) mod kinds;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
 pub(crate) mod name_heads;
+pub(crate) mod row;
+pub(crate) mod row_block;
+pub(crate) mod row_index;
+pub(crate) mod row_reader;
 pub(crate) mod search;
 pub(crate) mod writer;
 
@@ -33,9 +38,10 @@ use block::BLOCK_BYTES;
 use budget::Share;
 use filter::Filter;
 use filters::RunFilter;
-use head::Filtered;
+use head::{Filtered, Head};
 use headcount_model::GroupKind;
 use index::Index;
+use row_index::RowIndex;
 
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
 pub(crate) const FOOT_BYTES: u64 = (FOOT_MAGIC.len() + Foot::BYTES + 4) as u64;
@@ -59,6 +65,7 @@ pub(crate) struct Run {
     file: DiskFile,
     foot: Foot,
     pub(crate) index: Index,
+    pub(crate) rows: RowIndex,
     pub(crate) filter: Arc<RunFilter>,
     pub(crate) filtered: Filtered,
     files: Arc<dyn Files>,
@@ -117,7 +124,7 @@ impl Run {
         files: Arc<dyn Files>,
         file: DiskFile,
         foot: Foot,
-        index: Index,
+        (index, rows): (Index, RowIndex),
         (filter, filtered): (Arc<RunFilter>, Filtered),
     ) -> Self {
         Self {
@@ -126,6 +133,7 @@ impl Run {
             file,
             foot,
             index,
+            rows,
             filter,
             filtered,
             files,
@@ -140,7 +148,7 @@ impl Run {
         if len < BLOCK_BYTES as u64 + FOOT_BYTES {
             return Err(file.damaged(len, "the file is shorter than any run"));
         }
-        let filtered = Filtered::read(&file, number)?;
+        let Head { filtered, has_rows } = Head::read(&file, number)?;
         let foot_at = len - FOOT_BYTES;
         let mut bytes = [0; FOOT_BYTES as usize];
         file.read_at(&mut bytes, foot_at)?;
@@ -158,14 +166,24 @@ impl Run {
         if crc32fast::hash(&index) != foot.index_crc {
             return Err(file.damaged(index_at, "the index does not match its checksum"));
         }
-        let index = Index::decode(&index)
-            .filter(|index| (index.blocks(), index.keys()) == (foot.blocks, foot.keys))
+        let (index, rows) = Index::decode(&index)
+            .and_then(|(index, rest)| Some((index, RowIndex::decode(rest)?)))
+            .filter(|(_, rows)| has_rows == (rows.blocks() > 0))
+            .filter(|(index, rows)| {
+                (index.blocks() + rows.blocks(), index.keys()) == (foot.blocks, foot.keys)
+            })
             .ok_or_else(|| file.damaged(index_at, "the index has an invalid field"))?;
         let filter = RunFilter::new(match filtered {
             Filtered::All => keys,
             Filtered::Ids(_) => keys - sightings_min(&index),
         });
-        Ok(Self::new(files, file, foot, index, (filter, filtered)))
+        Ok(Self::new(
+            files,
+            file,
+            foot,
+            (index, rows),
+            (filter, filtered),
+        ))
     }
 
     /// The share of the filter with the size that it has in the file.
@@ -251,10 +269,10 @@ impl Run {
         self.foot.file_bytes().unwrap_or_default()
     }
 
-    /// The number of keys, or more if long names make them larger than most. Compactions compare
+    /// The number of keys, or more if it has rows or long names. Compactions compare
     /// runs by it, because they take as long as there are bytes.
     pub(crate) fn weight(&self) -> u64 {
-        let full_blocks = self.blocks().saturating_sub(1);
+        let full_blocks = self.foot.blocks.saturating_sub(1);
         self.keys
             .max(full_blocks * (BLOCK_BYTES / KEY_BYTES) as u64)
     }
@@ -269,7 +287,11 @@ impl Run {
         sightings_min(&self.index)
     }
 
-    /// The number of blocks.
+    pub(crate) fn has_rows(&self) -> bool {
+        self.rows.blocks() > 0
+    }
+
+    /// The number of its blocks of keys. Those of rows follow them.
     pub(crate) fn blocks(&self) -> u64 {
         self.index.blocks()
     }

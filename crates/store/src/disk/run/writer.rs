@@ -8,8 +8,11 @@ use std::sync::Arc;
 use super::block::{BLOCK_BYTES, BlockBuilder};
 use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
-use super::head::Filtered;
+use super::head::{Filtered, Head};
 use super::index::{Index, between};
+use super::row::Row;
+use super::row_block::RowBlockBuilder;
+use super::row_index::RowIndex;
 use super::{Foot, Run, name};
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
@@ -22,7 +25,7 @@ const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
 /// Number of keys that are added to the filter at once.
 const FINGERPRINTS_AT_ONCE: usize = 256;
 
-/// Writes ascending keys as a run. Beyond the index and the filter of the run, its memory is
+/// Writes ascending keys, then ascending rows, as a run. Beyond the indexes and the filter of the run, its memory is
 /// bounded.
 pub(crate) struct RunWriter {
     files: Arc<dyn Files>,
@@ -39,6 +42,10 @@ pub(crate) struct RunWriter {
     filtered: Filtered,
     /// The fingerprints of keys that are not in the filter yet.
     fingerprints: Vec<Fingerprint>,
+    row_block: RowBlockBuilder,
+    rows: RowIndex,
+    /// The key and the value of the present row.
+    row: (Vec<u8>, Vec<u8>),
 }
 
 impl RunWriter {
@@ -59,7 +66,7 @@ impl RunWriter {
     ) -> Result<Self, StoreError> {
         let file = files.create_file(&name(number))?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BLOCK_BYTES);
-        buffer.extend(filtered.encode(number));
+        buffer.extend(Head::PLAIN.encode(number));
         buffer.resize(BLOCK_BYTES, 0);
         Ok(Self {
             files,
@@ -74,6 +81,9 @@ impl RunWriter {
             filter,
             filtered,
             fingerprints: Vec::with_capacity(FINGERPRINTS_AT_ONCE),
+            row_block: RowBlockBuilder::default(),
+            rows: RowIndex::default(),
+            row: Default::default(),
         })
     }
 
@@ -102,16 +112,51 @@ impl RunWriter {
         Ok(())
     }
 
+    /// Appends the next row, unless it is blank. No keys may follow.
+    pub(crate) fn push_row(&mut self, tenant: &[u8], row: Row) -> Result<(), StoreError> {
+        if row.is_blank() {
+            return Ok(());
+        }
+        if !self.block.is_empty() {
+            self.end_block()?;
+        }
+        if let Row::Total(quarter, _) = row {
+            self.rows.add_total(quarter);
+        }
+        row.put_key(tenant, &mut self.row.0);
+        row.put_value(&mut self.row.1);
+        if !self.row_block.is_empty() && self.row_block.push(&self.row.0, &self.row.1) {
+            return Ok(());
+        }
+        self.end_row_block()?;
+        self.rows
+            .push_between(self.row_block.last_key(), &self.row.0);
+        self.row_block.push(&self.row.0, &self.row.1);
+        Ok(())
+    }
+
+    fn end_row_block(&mut self) -> Result<(), StoreError> {
+        if !self.row_block.is_empty() {
+            let number = self.index.blocks() + self.rows.blocks() - 1;
+            self.row_block.finish(self.number, number, &mut self.buffer);
+        }
+        self.flush_if_full()
+    }
+
     /// Writes the rest and syncs the file.
     pub(crate) fn finish(mut self) -> Result<Run, StoreError> {
         if !self.block.is_empty() {
             self.end_block()?;
         }
+        self.end_row_block()?;
         self.add_to_filter();
         let mut index_crc = crc32fast::Hasher::new();
         let mut index_bytes = 0;
-        for block in 0..self.index.blocks() {
-            let entry = self.index.encode(block);
+        for block in 0..=self.index.blocks() {
+            let entry = match block < self.index.blocks() {
+                true => self.index.encode(block),
+                false => self.rows.encode(),
+            };
             index_crc.update(&entry);
             index_bytes += entry.len() as u64;
             self.put(&entry)?;
@@ -119,7 +164,7 @@ impl RunWriter {
         let (filter_bytes, filter_crc) = self.put_filter()?;
         let foot = Foot {
             run: self.number,
-            blocks: self.index.blocks(),
+            blocks: self.index.blocks() + self.rows.blocks(),
             keys: self.index.keys(),
             index_bytes,
             filter_bytes,
@@ -129,16 +174,21 @@ impl RunWriter {
         self.put(&foot.seal())?;
         self.flush()?;
         debug_assert_eq!(Some(self.written), foot.file_bytes());
-        if self.filtered != Filtered::All {
-            self.file.write_at(&self.filtered.encode(self.number), 0)?;
+        let head = Head {
+            filtered: self.filtered,
+            has_rows: self.rows.blocks() > 0,
+        };
+        if head != Head::PLAIN {
+            self.file.write_at(&head.encode(self.number), 0)?;
         }
         self.file.sync()?;
         self.index.finish();
+        self.rows.finish();
         Ok(Run::new(
             self.files,
             self.file,
             foot,
-            self.index,
+            (self.index, self.rows),
             (self.filter, self.filtered),
         ))
     }

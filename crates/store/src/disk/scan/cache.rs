@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 
 use crate::usage::UsageOf;
-use headcount_model::{Measure, Period, TenantName, Usage};
+use headcount_model::{Period, TenantName, Usage};
 
 /// The most results, and the most buckets of all of them: about 1 MB.
 const RESULTS_MAX: usize = 256;
 const BUCKETS_MAX: usize = 80_000;
 
-type Question = (TenantName, Measure, Period);
+type Question = (TenantName, Period);
 
 /// The number of reopenings, and that of the keys that a scan reads.
 pub(super) type Stamp = (u64, u64);
@@ -40,7 +40,7 @@ impl UsageCache {
         if let Some(at) = self.place(tenant, asked) {
             self.0.remove(at);
         }
-        let question = (tenant.clone(), asked.measure, asked.period.clone());
+        let question = (tenant.clone(), asked.period.clone());
         self.0.push_front((question, usage, stamp));
         self.0.truncate(RESULTS_MAX);
         let mut buckets = 0;
@@ -51,8 +51,8 @@ impl UsageCache {
     }
 
     fn place(&self, tenant: &TenantName, asked: &UsageOf) -> Option<usize> {
-        self.0.iter().position(|((of, measure, period), ..)| {
-            (of, *measure, period) == (tenant, asked.measure, &asked.period)
-        })
+        self.0
+            .iter()
+            .position(|((of, period), ..)| (of, period) == (tenant, &asked.period))
     }
 }

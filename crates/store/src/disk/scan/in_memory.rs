@@ -36,7 +36,7 @@ pub(super) struct InMemory {
 
 impl InMemory {
     pub(super) fn new(view: MemtableView, asked: &UsageOf) -> Self {
-        let read = asked.period.read_by(asked.measure);
+        let read = asked.period.quarters();
         let names = Vec::from_iter(asked.tenants.iter().map(|it| it.as_str().as_bytes()));
         let place = |tenant: &[u8]| {
             // For a page, this spares nearly all names the search.

@@ -13,11 +13,13 @@ use super::cursor::blocks_between;
 use super::in_memory::InMemory;
 use super::slice::Slice;
 use super::table::IDS_MAX;
+use super::worker::THREADS_MAX;
 use crate::StoreError;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::counts::{LAST_HASH, LoadedBlock};
+use crate::disk::sorter::Scratch;
 use crate::usage::UsageOf;
 use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName, Usage};
 
@@ -34,6 +36,10 @@ pub(crate) struct Sizes {
     pub(crate) in_memory_max: u64,
     /// The most sightings of a job of several tenants.
     pub(crate) shared_max: u64,
+    /// How often slices may read each block, before it is faster to sort.
+    pub(crate) reads_max: u64,
+    /// The most sightings that a thread sorts in memory, 16 bytes each.
+    pub(crate) sorted_max: usize,
 }
 
 impl Default for Sizes {
@@ -44,6 +50,8 @@ impl Default for Sizes {
             ids_max: IDS_MAX,
             in_memory_max: 1 << 17,
             shared_max: 1 << 19,
+            reads_max: 8,
+            sorted_max: 1 << 19,
         }
     }
 }
@@ -68,6 +76,8 @@ pub(super) struct Extent {
     span: Range<u128>,
     /// The number of ids to expect in a slice.
     pub(super) ids: u64,
+    /// Whether its slices are too large for a table.
+    pub(super) is_sorted: bool,
 }
 
 impl Extent {
@@ -86,7 +96,15 @@ impl Extent {
         let for_speed = self.ids.div_ceil(sizes.ids_near).min(worthwhile);
         let for_table = self.ids.div_ceil(sizes.ids_max);
         let for_copies = self.in_memory.div_ceil(sizes.in_memory_max);
-        for_speed.max(for_table).max(for_copies).max(1)
+        match self.needs_sorting(sizes) {
+            true => for_copies.max(THREADS_MAX as u64),
+            false => for_speed.max(for_table).max(for_copies).max(1),
+        }
+    }
+
+    fn needs_sorting(&self, sizes: &Sizes) -> bool {
+        let reads = self.ids.div_ceil(sizes.ids_max).saturating_mul(self.groups);
+        reads > self.blocks.saturating_mul(sizes.reads_max)
     }
 }
 
@@ -94,6 +112,7 @@ impl Extent {
 pub(crate) struct Plan {
     pub(super) asked: UsageOf,
     pub(super) sizes: Sizes,
+    pub(super) scratch: Scratch,
     /// Those that may have sightings or voids.
     pub(super) runs: Vec<Arc<Run>>,
     pub(super) memtables: Vec<InMemory>,
@@ -114,11 +133,12 @@ impl Plan {
         (runs, memtables): (&[Arc<Run>], Vec<MemtableView>),
         (erased, reopenings): (&ErasedTenants, u64),
         cache: &Mutex<UsageCache>,
-        sizes: Sizes,
+        (sizes, scratch): (Sizes, Scratch),
     ) -> Result<Self, StoreError> {
         let memtables = memtables.into_iter().map(|it| InMemory::new(it, &asked));
         let mut plan = Self {
             sizes,
+            scratch,
             runs: runs
                 .iter()
                 .filter(|it| it.first_kind() != GroupKind::Ids)
@@ -168,7 +188,7 @@ impl Plan {
 
     /// The groups of a tenant that are read.
     pub(super) fn names(&self, tenant: &TenantName) -> Range<GroupName> {
-        let read = self.asked.period.read_by(self.asked.measure);
+        let read = self.asked.period.quarters();
         tenant.sightings(read.start)..tenant.sightings(read.end)
     }
 
@@ -273,6 +293,7 @@ impl Plan {
                 }));
             }
         }
+        extent.is_sorted = extent.needs_sorting(&self.sizes);
         extent.ids = extent.ids.div_ceil(slices);
         self.extents.push(Some(extent));
     }

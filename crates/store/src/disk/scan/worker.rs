@@ -9,16 +9,18 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::cursor::{Cursor, Wanted};
+use super::ids::Ids;
 use super::in_memory::{Cell, VOIDED};
 use super::plan::{Job, Plan};
 use super::slice::Slice;
-use super::table::{IdTable, Tally};
+use super::table::IdTable;
 use crate::StoreError;
 use crate::disk::run::counts::LoadedBlock;
 use crate::disk::run::merge_iter::hash_of;
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, Measure, Usage};
+use crate::disk::sorter::Sorter;
+use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 
-/// The most threads of one scan. Each has up to 14 MB: the table, copies from the memtables, and
+/// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the memtables, and
 /// some blocks of each run.
 pub(crate) const THREADS_MAX: usize = 4;
 
@@ -73,7 +75,7 @@ struct Worker<'w> {
     plan: &'w Plan,
     found: &'w Mutex<Vec<Usage>>,
     is_cancelled: &'w AtomicBool,
-    table: IdTable,
+    ids: Ids,
     cursors: Vec<Cursor>,
     /// The sightings of the present job that are in the memtables, ascending by cell.
     copies: Vec<(Cell, ItemHash)>,
@@ -85,7 +87,7 @@ impl<'w> Worker<'w> {
             plan,
             found,
             is_cancelled,
-            table: IdTable::new(),
+            ids: Ids::Table(IdTable::new()),
             cursors: plan.runs.iter().map(|_| Cursor::default()).collect(),
             copies: Vec::new(),
         }
@@ -103,11 +105,14 @@ impl<'w> Worker<'w> {
                 let Some(extent) = &self.plan.extents[at] else {
                     continue;
                 };
-                self.table.reset(if is_half {
-                    self.plan.sizes.ids_max
-                } else {
-                    extent.ids
-                });
+                let Plan { scratch, sizes, .. } = self.plan;
+                match (is_half, extent.is_sorted) {
+                    (true, _) => self.ids.reset_table(sizes.ids_max),
+                    (false, false) => self.ids.reset_table(extent.ids),
+                    (false, true) => {
+                        self.ids = Ids::Sorted(Sorter::new(scratch.clone(), sizes.sorted_max))
+                    }
+                }
                 if is_copied
                     && self.read_voids(at, &slice)?
                     && let Some(usage) = self.read(at, &slice)?
@@ -149,7 +154,7 @@ impl<'w> Worker<'w> {
     /// overflows.
     fn read_voids(&mut self, at: usize, slice: &Slice) -> Result<bool, StoreError> {
         let (_, copies) = copies_of(&self.copies, at);
-        let mut fits = copies.iter().all(|(_, hash)| self.table.void(&[hash.0]));
+        let mut fits = copies.iter().all(|(_, hash)| self.ids.void(&[hash.0]));
         let mut loaded = LoadedBlock::default();
         for run in self.plan.runs_with_voids() {
             let voids = self.plan.asked.tenants[at].voids();
@@ -157,7 +162,7 @@ impl<'w> Worker<'w> {
             let end = block_of(slice.0.end.saturating_sub(1)).map_or(0, |last| last + 1);
             for block in block_of(slice.0.start).unwrap_or(0)..end {
                 let hashes = loaded.hashes_of(run, block, &voids)?;
-                fits = fits && self.table.void(&hashes[slice.within(hashes)]);
+                fits = fits && self.ids.void(&hashes[slice.within(hashes)]);
             }
         }
         Ok(fits)
@@ -181,12 +186,13 @@ impl<'w> Worker<'w> {
                 next = next.into_iter().chain(passed).min();
             }
             let Some(passed) = next else {
-                return Ok(Some(usage));
+                return Ok(self
+                    .ids
+                    .finish(&mut usage, self.is_cancelled)
+                    .then_some(usage));
             };
-            let mut tally = Tally::default();
             let mut note = |hashes: &[[u8; ITEM_HASH_BYTES]]| {
-                usage.sightings += hashes.len() as u64;
-                self.table.note(hashes, passed, &mut tally)
+                self.ids.note(hashes, passed, &mut usage)
                     && !self.is_cancelled.load(Ordering::Relaxed)
             };
             let end = asked.period.boundaries()[passed];
@@ -205,7 +211,6 @@ impl<'w> Worker<'w> {
                 return Ok(None);
             }
             copies = &copies[now..];
-            add(&mut usage, passed, tally, asked.measure);
         }
     }
 }
@@ -217,15 +222,4 @@ fn copies_of(copies: &Copies, at: usize) -> (&Copies, &Copies) {
     let before = |end| copies.partition_point(|(cell, _)| usize::from(cell.tenant) < end);
     let own = &copies[before(at)..before(at + 1)];
     own.split_at(own.partition_point(|(cell, _)| cell.passed < VOIDED))
-}
-
-/// Adds the ids between two boundaries. Those before the first are only kept from being new.
-fn add(usage: &mut Usage, passed: usize, tally: Tally, measure: Measure) {
-    if let Some(bucket) = passed.checked_sub(1) {
-        usage.total += tally.first;
-        usage.buckets[bucket] = match measure {
-            Measure::Distinct => tally.seen,
-            Measure::New => tally.first,
-        };
-    }
 }

@@ -49,7 +49,7 @@ fn a_segment_in_the_space_of_one_whose_sync_failed_survives_a_crash() {
         // It writes zeros, then the record, then syncs.
         files.inject(Some((Fault::Error, 3)));
         let keys = vec![Key([7; 16]); 100];
-        let failed = journal.append(1, &WriteBatch::default(), &keys);
+        let failed = journal.append(1, &WriteBatch::default(), (&keys, &[]));
         assert!(failed.is_err());
         let files = files.of_new_process();
         let mut reader = SegmentReader::open(&files, 1).expect("intact");

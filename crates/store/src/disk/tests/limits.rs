@@ -6,7 +6,7 @@ use crate::disk::engine::compaction::MERGED_MAX;
 use crate::disk::engine::flush::RUNS_MAX;
 use crate::disk::files::record::PAYLOAD_BYTES_MAX;
 use crate::disk::{
-    COLD_EPOCH_BYTES, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,
+    COLD_EPOCH_BYTES, DiskOptions, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,
     SEGMENT_BYTES_MAX_DEFAULT,
 };
 use crate::state::distinct::EXACT_MAX;
@@ -37,4 +37,17 @@ store |
     for text in [include_str!("../../../../../docs/guarantees.md"), &module] {
         assert!(text.contains(&table), "it should have:\n{table}");
     }
+}
+
+#[test]
+fn more_memory_is_wanted_once_the_filters_have_less_than_half_of_theirs() {
+    let options = DiskOptions::default();
+    assert_eq!(options.memory_wanted(39_000_000), None);
+    let wanted = options.memory_wanted(84_000_000).expect("too little");
+    assert_eq!(wanted >> 20, 512);
+    let enough = DiskOptions {
+        memory_bytes_max: wanted as usize,
+        ..options
+    };
+    assert_eq!(enough.memory_wanted(2 * 84_000_000), None);
 }

@@ -17,6 +17,14 @@ use crate::fs::vfs::Files;
 use crate::verify::recount;
 use crate::{Store, StoreReader};
 
+/// The files of a salvaged store, before its first opening.
+pub(super) fn salvaged_files(from: &SimFiles) -> SimFiles {
+    let (manifest, made) = (Manifest::read(from).expect("intact"), SimFiles::new());
+    let [from, to] = [from, &made].map(|it| Arc::new(it.clone()) as Arc<dyn Files>);
+    salvage_files(&from, manifest, &to, &options()).expect("salvaged");
+    made
+}
+
 pub(super) fn salvage(damaged: &SimFiles) -> (Salvaged, DiskStore) {
     let from: Arc<dyn Files> = Arc::new(damaged.clone());
     let made = SimFiles::new();

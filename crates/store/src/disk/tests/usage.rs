@@ -102,15 +102,18 @@ impl Model {
             self.0[at].values().filter(counts).count() as u64
         };
         let (from, to) = (boundaries[0], boundaries[boundaries.len() - 1]);
-        let read = if measure == Measure::New { 0 } else { from }..to;
-        let times = self.0[at].values().flatten();
+        let times = |at: usize| self.0[at].values().flatten();
+        let sightings = match measure {
+            Measure::Distinct => times(at).filter(|time| (from..to).contains(time)).count(),
+            Measure::New => (0..TENANTS.len()).flat_map(times).count(),
+        };
         Usage {
             total: count(from, to),
             buckets: boundaries
                 .windows(2)
                 .map(|it| count(it[0], it[1]))
                 .collect(),
-            sightings: times.filter(|time| read.contains(time)).count() as u64,
+            sightings: sightings as u64,
         }
     }
 }
@@ -141,6 +144,8 @@ fn sizes() -> impl Strategy<Value = Sizes> {
         ids_max: c,
         in_memory_max: d,
         shared_max: e,
+        reads_max: a % 3,
+        sorted_max: b as usize,
     });
     prop_oneof![4 => small, 1 => Just(Sizes::default())]
 }
@@ -160,24 +165,25 @@ proptest! {
         let (files, mut model) = (SimFiles::new(), Model::default());
         let mut store = open(&files);
         for step in steps {
-            let before = [Measure::Distinct, Measure::New].map(|measure| {
+            let [distinct, new] = [Measure::Distinct, Measure::New].map(|measure| {
                 let expected = tenants.iter().map(|at| model.usage(*at, &boundaries, measure));
-                let commit = ScannedCommit::of(&store.shared, &store.shared.committed.read());
-                (commit, measure, Vec::from_iter(expected))
+                (asked(&tenants, &boundaries, measure), Vec::from_iter(expected))
             });
+            let reader = store.reader();
+            let commit = ScannedCommit::of(&store.shared, &reader.committed());
+            let totals = reader.usage(&reader.committed(), &new.0);
             match step {
                 Step::Post(events) => {
                     prop_assert_eq!(post(&mut store, events.clone(), common), model.post(events));
                 }
                 Step::Flush => store.checkpoint().expect("flushes"),
                 Step::Reopen => {
-                    drop((before, store));
+                    drop((commit, totals, reader, store));
                     store = open(&files);
                     continue;
                 }
             }
-            for (commit, measure, expected) in before {
-                let scan = commit.begin(asked(&tenants, &boundaries, measure), sizes);
+            for (scan, expected) in [(commit.begin(distinct.0, sizes), distinct.1), (totals.finish(), new.1)] {
                 prop_assert_eq!(scan.and_then(Scan::finish).expect("intact"), expected);
             }
         }

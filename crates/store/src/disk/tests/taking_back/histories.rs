@@ -5,9 +5,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::count_orphans;
 use crate::disk::engine::usage::ScannedCommit;
 use crate::disk::scan::plan::Sizes;
+use crate::disk::tests::salvage::salvaged_files;
+use crate::disk::{count_orphans, is_ledger_right};
 use crate::memory::MemoryStore;
 use crate::usage::{Scan, UsageOf};
 use headcount_model::{Measure, Period};
@@ -15,12 +16,14 @@ use headcount_model::{Measure, Period};
 const BOUNDARIES: [u32; 3] = [1, 2, 4];
 
 /// Several slices for most tenants, and a cache for nearly all.
-const SMALL: Sizes = Sizes {
+pub(super) const SMALL: Sizes = Sizes {
     cached_min: 4,
     ids_near: 60,
     ids_max: 200,
     in_memory_max: 300,
     shared_max: 100,
+    reads_max: 1,
+    sorted_max: 50,
 };
 
 #[derive(Debug, Clone)]
@@ -28,6 +31,9 @@ enum Step {
     Commit(Vec<Change>),
     /// What is ingested, and what is committed meanwhile.
     Ingest(Vec<Change>, Vec<Change>),
+    /// Another replica gets these changes, and the two ingest each other.
+    Exchange(Vec<Change>),
+    Salvage,
     Freeze,
     Settle,
     Purge,
@@ -51,6 +57,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => changes().prop_map(Step::Commit),
         1 => (changes(), changes()).prop_map(|(one, other)| Step::Ingest(one, other)),
+        1 => changes().prop_map(Step::Exchange),
+        1 => Just(Step::Salvage),
         1 => Just(Step::Freeze),
         1 => Just(Step::Settle),
         1 => Just(Step::Purge),
@@ -60,7 +68,10 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// What the suite needs beyond the contract.
-trait Subject: Store + Sized {
+pub(super) trait Subject: Store + Sized {
+    fn salvage(self, _: &mut SimFiles) -> Self {
+        self
+    }
     fn restart(self, files: &SimFiles) -> Self;
     fn rest(&self) {}
     fn scan(&self, asked: UsageOf, sizes: Sizes) -> Scan;
@@ -90,15 +101,27 @@ impl Subject for DiskStore {
     fn rest(&self) {
         self.settle().expect("settled");
         assert_eq!(count_orphans(&self.reader()).expect("read"), 0);
+        assert!(is_ledger_right(&self.reader()).expect("read"));
+    }
+
+    fn salvage(self, files: &mut SimFiles) -> Self {
+        self.rest();
+        *files = salvaged_files(files);
+        self.restart(files)
     }
 
     fn scan(&self, asked: UsageOf, sizes: Sizes) -> Scan {
+        if asked.measure == Measure::New {
+            let reader = self.reader();
+            let begun = reader.usage(&reader.committed(), &asked);
+            return begun.finish().expect("read");
+        }
         let commit = ScannedCommit::of(&self.shared, &self.shared.committed.read());
         commit.begin(asked, sizes).expect("read")
     }
 }
 
-fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
+pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
     for (measure, counted) in [(Measure::Distinct, usize::MAX), (Measure::New, 1)] {
         let asked = UsageOf {
             tenants: (0..TENANTS.len()).map(tenant).collect(),
@@ -124,7 +147,18 @@ fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
     }
 }
 
-fn run(mut store: impl Subject, files: &SimFiles, steps: &[Step], sizes: Sizes) {
+fn ingest_snapshot(store: &mut impl Store, from: &impl StoreReader) {
+    store.begin_ingest().expect("begun");
+    for group in from.snapshot().expect("read").items {
+        let group = group.expect("read");
+        store.ingest(&group.tenant, &group.hashes).expect("taken");
+    }
+    store
+        .finish_ingest(&Position::default(), true)
+        .expect("ingested");
+}
+
+fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step], sizes: Sizes) {
     let mut model = Model::default();
     for step in steps {
         match step {
@@ -134,6 +168,15 @@ fn run(mut store: impl Subject, files: &SimFiles, steps: &[Step], sizes: Sizes) 
                 model.commit(&mut store, meanwhile);
                 model.finish_ingest(&mut store, ingested);
             }
+            Step::Exchange(changes) => {
+                let mut other = open(&SimFiles::new());
+                model.commit(&mut other, changes);
+                let before = store.reader();
+                ingest_snapshot(&mut other, &before);
+                check_usage(&model, &other, sizes);
+                ingest_snapshot(&mut store, &other.reader());
+            }
+            Step::Salvage => store = store.salvage(files),
             Step::Freeze => store.checkpoint().expect("frozen"),
             Step::Settle => store.rest(),
             Step::Purge => store.purge(None).expect("begun"),
@@ -150,15 +193,15 @@ fn run(mut store: impl Subject, files: &SimFiles, steps: &[Step], sizes: Sizes) 
 }
 
 fn run_both(steps: &[Step], memory_bytes_max: usize, sizes: Sizes) {
-    let (files, options) = (
+    let (mut files, options) = (
         SimFiles::new(),
         DiskOptions {
             memory_bytes_max,
             ..sample::options()
         },
     );
-    run(MemoryStore::new(SHAPE), &files, steps, sizes);
-    run(open_with(&files, options), &files, steps, sizes);
+    run(MemoryStore::new(SHAPE), &mut files, steps, sizes);
+    run(open_with(&files, options), &mut files, steps, sizes);
 }
 
 proptest! {

@@ -4,6 +4,7 @@
 
 mod full;
 mod histories;
+mod ledger;
 mod purge;
 mod repair;
 

@@ -71,13 +71,18 @@ fn lost_voids_and_marks_are_told_and_lost_ids_come_back_from_their_voids() {
 }
 
 #[test]
-fn the_first_void_or_mark_raises_the_version_of_the_manifest() {
+fn the_first_void_or_mark_is_in_the_manifest() {
     for change in [Void(1, 0..1), Erase(1)] {
         let (files, mut model) = (SimFiles::new(), Model::default());
         let mut store = open(&files);
-        for (change, version) in [(Post(1, 0..1), 2), (Event(1, 0..1, 1), 4), (change, 5)] {
+        for (change, expected) in [
+            (Post(1, 0..1), (2, false)),
+            (Event(1, 0..1, 1), (6, false)),
+            (change, (6, true)),
+        ] {
             model.commit(&mut store, &[change]);
-            assert_eq!(Manifest::read(&files).expect("intact").encode()[4], version);
+            let manifest = Manifest::read(&files).expect("intact");
+            assert_eq!((manifest.encode()[4], manifest.has_deletions), expected);
         }
     }
 }

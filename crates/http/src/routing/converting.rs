@@ -1,0 +1,30 @@
+//! The routes of a node while it converts its store at the start.
+//!
+//! Invariant: only `/healthz` succeeds. Every other request gets 503, so that its client retries.
+
+use axum::http::Method;
+use utoipa::openapi::OpenApi;
+
+use super::fast_path::Routes;
+use crate::api::health::healthz;
+use crate::error::Problem;
+use crate::request::grant::Needed;
+use crate::route_table::RouteTable;
+
+/// Keeps a supervisor from killing a node whose start takes minutes.
+#[must_use]
+pub fn converting_routes() -> Routes {
+    let not_yet = async || {
+        Problem::not_ready(
+            "The node converts its store, once; its log shows the progress. Nothing was accepted. \
+             Resend the request later.",
+        )
+    };
+    let mut table = RouteTable::new(OpenApi::default())
+        .plain(Needed::Nothing, (Method::GET, "/healthz"), healthz)
+        .plain(Needed::Nothing, (Method::GET, "/"), not_yet);
+    for method in [Method::GET, Method::POST, Method::DELETE] {
+        table = table.plain(Needed::Nothing, (method, "/{*path}"), not_yet);
+    }
+    Routes::new(table, ())
+}

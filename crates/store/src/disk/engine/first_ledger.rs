@@ -1,0 +1,126 @@
+//! Derives the ledger of a store that has none: one of an earlier release, or a salvaged one.
+//!
+//! Invariant: the store is the former one until the manifest with the new run is in place, and a
+//! derivation that is interrupted begins again. No other file is rewritten.
+//!
+//! The run has only rows, also those of the commits in the journal. The manifest names the last of
+//! these commits, so that no replay adds them again.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use super::recovery::Recovered;
+use crate::StoreError;
+use crate::disk::files::manifest::RunEntry;
+use crate::disk::ledger::derive::Facts;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::filters::RunFilter;
+use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{self, Run};
+use crate::disk::sorter::{RECORD_BYTES, Scratch, Sorter};
+use crate::disk::{DiskOptions, FLUSH_BYTES, RUN_KEY_BYTES_MAX};
+use crate::fs::dir_lock::DirLock;
+use crate::fs::vfs::Files;
+use crate::state::key_totals::KeyTotals;
+
+/// The interval between two log lines about its progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// The space that it needs: a row for each id with a fact, and the facts while they are sorted.
+fn needed_bytes(totals: KeyTotals) -> u64 {
+    let facts = totals.sightings + totals.voids;
+    facts.min(totals.ids) * RUN_KEY_BYTES_MAX + facts * RECORD_BYTES as u64 + FLUSH_BYTES
+}
+
+fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
+    let why = format!(
+        "that needs about {needed} bytes of free disk space, and {free} are free. Nothing was \
+         changed: free {} bytes more and start again, or go on with the earlier release",
+        needed.saturating_sub(free).max(FLUSH_BYTES)
+    );
+    let full = io::Error::new(io::ErrorKind::StorageFull, why);
+    StoreError::writing("derive the totals of events in", files.dir_path())(full)
+}
+
+/// Refuses to begin without space.
+pub(crate) fn check_space(files: &dyn Files, store: &Recovered) -> Result<(), StoreError> {
+    let needed = needed_bytes(store.committed.totals);
+    match files.free_space()? {
+        Some(free) if free < needed => Err(no_space(files, needed, free)),
+        _ => Ok(()),
+    }
+}
+
+/// Gives a store its ledger. Its last commit is `commit`, and durable.
+pub(crate) fn derive(
+    files: &Arc<dyn Files>,
+    hold: &Weak<DirLock>,
+    options: &DiskOptions,
+    (store, commit): (&mut Recovered, u64),
+) -> Result<(), StoreError> {
+    let mut manifest = store.manifest.clone();
+    let name = run::name(manifest.next_number);
+    let written = write_run(files, options, store).and_then(|run| {
+        let run = Some(run).filter(Run::has_rows);
+        manifest.runs.extend(run.as_ref().map(RunEntry::from));
+        (manifest.derived, manifest.next_number) = (Some(commit), manifest.next_number + 1);
+        // It may have taken long.
+        DirLock::look_if_held(hold)?;
+        if run.is_none() {
+            files.remove_file(&name)?;
+        }
+        manifest.write(&**files).map(|()| run)
+    });
+    match written {
+        Ok(run) => store.version.runs.extend(run.map(Arc::new)),
+        Err(error) if error.is_full() => {
+            files.remove_if_there(&name)?;
+            let free = files.free_space()?.unwrap_or_default();
+            // A quota, or many totals.
+            let needed = needed_bytes(store.committed.totals);
+            return Err(no_space(
+                &**files,
+                needed.max(free.saturating_add(needed / 2)),
+                free,
+            ));
+        }
+        Err(error) => return Err(error),
+    }
+    store.manifest = manifest;
+    tracing::info!("totals of events derived");
+    Ok(())
+}
+
+fn write_run(
+    files: &Arc<dyn Files>,
+    options: &DiskOptions,
+    store: &Recovered,
+) -> Result<Run, StoreError> {
+    let events = store.committed.totals.sightings + store.committed.totals.voids;
+    tracing::info!(events, "deriving the totals of events, once");
+    let (read, told) = (Cell::new(0), Cell::new(Instant::now()));
+    let progress = |keys: usize| {
+        read.set(read.get() + keys as u64);
+        if told.get().elapsed() >= PROGRESS_EVERY {
+            told.set(Instant::now());
+            let percent = (100 * read.get() / events.max(1)).min(100);
+            tracing::info!(percent, events, "still deriving the totals of events");
+        }
+    };
+    let views = Vec::from_iter(store.version.memtables().map(MemtableView::of));
+    let facts = Facts {
+        sources: &|| store.version.sources(&views),
+        erased: store.committed.erased(),
+        progress: &progress,
+    };
+    let mut sorter = Sorter::new(
+        Scratch::new(Arc::clone(files), 0),
+        options.memtable_keys_max(),
+    );
+    let number = store.manifest.next_number;
+    let mut writer = RunWriter::create(Arc::clone(files), number, RunFilter::new(0))?;
+    facts.write_rows(&[], &mut sorter, &mut writer)?;
+    writer.finish()
+}

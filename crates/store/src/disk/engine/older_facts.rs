@@ -1,0 +1,60 @@
+//! Looks up what the store knew of the ids to which the write batch gives a time or a void.
+//!
+//! Invariant: it runs after the last freeze before the commit, so "older" means all places but the
+//! memtable that gets the commit. The journal keeps its result, so that a replay looks nothing up.
+
+use crate::disk::DiskStore;
+use crate::disk::ledger::lookup::{Sought, find};
+use crate::state::earliest::{Earliest, facts};
+use crate::{StoreError, TenantNumber};
+
+impl DiskStore {
+    /// Returns a value for each of the staged [`facts`]; none if all would be [`Earliest::NONE`].
+    pub(super) fn older_facts(&self) -> Result<Vec<Earliest>, StoreError> {
+        let version = self.shared.version();
+        let memtable = version.memtable.read();
+        if !memtable.tenants.has_other_kinds() && self.staged.tenants().iter().all(|it| it.is_ids())
+        {
+            return Ok(Vec::new());
+        }
+        let frozen = version.frozen.as_ref().map(|it| it.read());
+        let frozen = frozen.as_ref().map(|it| &it.ledger);
+        let name = |number| self.staged.name(number, &memtable.tenants);
+        let (mut older, mut places, mut sought) = (Vec::new(), Vec::new(), Vec::new());
+        for (tenant, fact, keys) in facts(self.staged_keys.as_slice(), name) {
+            let tenant = tenant.as_str();
+            let of_ids = self.staged.number(tenant, &memtable.tenants);
+            let is_new =
+                |key: &crate::Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
+            let recent = memtable.ledger.number(tenant);
+            let in_frozen = frozen.and_then(|it| Some((it, it.number(tenant)?)));
+            for key in keys {
+                let (hash, mut found) = (key.hash(), Earliest::NONE);
+                // The value of a later place is less than those of all earlier ones.
+                if of_ids.is_some_and(|of| is_new(key, of))
+                    || recent.is_some_and(|of| memtable.ledger.earliest(of, &hash).is_some())
+                {
+                } else if let Some(known) = in_frozen.and_then(|(it, of)| it.earliest(of, &hash)) {
+                    found = known;
+                } else {
+                    places.push(older.len());
+                    sought.push(Sought {
+                        tenant,
+                        hash,
+                        fact,
+                        found,
+                    });
+                }
+                older.push(found);
+            }
+        }
+        find(&version.runs, &mut sought)?;
+        for (at, id) in places.into_iter().zip(sought) {
+            older[at] = id.found;
+        }
+        if older.iter().all(|it| *it == Earliest::NONE) {
+            older.clear();
+        }
+        Ok(older)
+    }
+}

@@ -1,0 +1,139 @@
+//! Derives the rows of many keys at once: those of an ingest, or of a store that has no ledger.
+//!
+//! Invariant: a key that the store has already changes nothing, so it does not matter which of the
+//! keys are new. Memory depends only on the quarter-hours of one tenant.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::lookup::{Sought, find};
+use crate::StoreError;
+use crate::disk::run::Run;
+use crate::disk::run::block::number;
+use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::row::Row;
+use crate::disk::run::writer::RunWriter;
+use crate::disk::sorter::{Record, Sorter};
+use crate::state::earliest::Earliest;
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName};
+
+/// All hashes, as [numbers](number).
+pub(crate) const ALL_HASHES: Range<u128> = 0..1 << 96;
+
+/// Keys from which rows are derived.
+pub(crate) struct Facts<'f> {
+    /// Begins to read them. It is called twice, because voids and sightings are read side by side.
+    pub(crate) sources: &'f dyn Fn() -> Vec<Source>,
+    pub(crate) erased: &'f ErasedTenants,
+    /// Gets the number of keys that were read since its last call.
+    pub(crate) progress: &'f dyn Fn(usize),
+}
+
+/// The keys of one kind, in their order.
+struct OfKind {
+    kind: GroupKind,
+    merged: MergeIter,
+    group: Option<GroupName>,
+    hashes: Vec<ItemHash>,
+}
+
+impl OfKind {
+    fn new(kind: GroupKind, sources: Vec<Source>) -> Result<Self, StoreError> {
+        let (merged, group, hashes) = (MergeIter::union(sources)?, None, Vec::new());
+        let mut keys = Self {
+            kind,
+            merged,
+            group,
+            hashes,
+        };
+        keys.advance()?;
+        Ok(keys)
+    }
+
+    fn advance(&mut self) -> Result<(), StoreError> {
+        loop {
+            let group = self.merged.next(&mut self.hashes)?;
+            if group.is_none_or(|it| it.kind() >= self.kind) {
+                self.group = group.filter(|it| it.kind() == self.kind).cloned();
+                return Ok(());
+            }
+        }
+    }
+
+    fn tenant(&self) -> Option<TenantName> {
+        self.group.as_ref().map(|group| group.tenant().into())
+    }
+}
+
+impl Facts<'_> {
+    /// Passes the ids in `slice` to `take` with the least of their facts: ascending by tenant and
+    /// hash, in parts.
+    pub(crate) fn each_id(
+        &self,
+        slice: &Range<u128>,
+        sorter: &mut Sorter,
+        mut take: impl FnMut(&TenantName, &[Record]) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let voids = OfKind::new(GroupKind::Voids, (self.sources)())?;
+        let mut kinds = [voids, OfKind::new(GroupKind::Sightings, (self.sources)())?];
+        while let Some(tenant) = kinds.iter().filter_map(OfKind::tenant).min() {
+            let is_erased = self.erased.contains(tenant.as_str());
+            for keys in &mut kinds {
+                let is_own = |group: &&GroupName| group.tenant().as_str() == tenant.as_str();
+                while let Some(fact) = keys.group.as_ref().filter(is_own).and_then(Earliest::of) {
+                    let wanted = |hash: &ItemHash| !is_erased && slice.contains(&number(*hash));
+                    sorter.push(keys.hashes.iter().copied().filter(wanted), fact.0)?;
+                    (self.progress)(keys.hashes.len());
+                    keys.advance()?;
+                }
+            }
+            let (mut last, mut least) = (None, Vec::new());
+            sorter.drain(|records| {
+                least.clear();
+                least.extend(
+                    records
+                        .iter()
+                        .filter(|it| last.replace(it.hash()) != Some(it.hash())),
+                );
+                take(&tenant, &least).map(|()| true)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Appends to `output` the rows that these keys add to those of `runs`.
+    pub(crate) fn write_rows(
+        &self,
+        runs: &[Arc<Run>],
+        sorter: &mut Sorter,
+        output: &mut RunWriter,
+    ) -> Result<(), StoreError> {
+        let (mut present, mut totals) = (TenantName::least(), BTreeMap::new());
+        let end_tenant = |tenant: &TenantName, totals: BTreeMap<_, _>, output: &mut RunWriter| {
+            let mut rows = totals.into_iter().map(|(at, ids)| Row::Total(at, ids));
+            rows.try_for_each(|row| output.push_row(tenant.as_str().as_bytes(), row))
+        };
+        self.each_id(&ALL_HASHES, sorter, |tenant, ids| {
+            if present != *tenant {
+                end_tenant(&present, std::mem::take(&mut totals), output)?;
+                present = tenant.clone();
+            }
+            let mut ids = Vec::from_iter(ids.iter().map(|id| Sought {
+                tenant: tenant.as_str(),
+                hash: id.hash(),
+                fact: Earliest(id.tag()),
+                found: Earliest::NONE,
+            }));
+            find(runs, &mut ids)?;
+            for id in ids {
+                let add = |quarter, ids| *totals.entry(quarter).or_default() += ids;
+                if id.found.yields_to(id.fact, add) {
+                    output.push_row(id.tenant.as_bytes(), Row::Id(id.hash, id.fact))?;
+                }
+            }
+            Ok(())
+        })?;
+        end_tenant(&present, totals, output)
+    }
+}

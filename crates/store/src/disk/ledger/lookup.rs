@@ -1,0 +1,69 @@
+//! Finds what runs know of ids.
+//!
+//! Invariant: a fact that replaces the value that is found replaces the least value of all runs. So
+//! the search for an id ends early only at a value that its fact does not replace.
+//!
+//! Rows have no filter: a new id is not looked up at all. The row of a known id is nearly always in
+//! the run with its key, so the filters of keys choose which runs are read first.
+
+use std::sync::Arc;
+
+use crate::StoreError;
+use crate::disk::run::Run;
+use crate::disk::run::filter::Fingerprint;
+use crate::disk::run::row::Row;
+use crate::disk::run::row_reader::RowReader;
+use crate::state::earliest::Earliest;
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use headcount_model::ItemHash;
+
+/// An id that has got a new fact.
+pub(crate) struct Sought<'t> {
+    pub(crate) tenant: &'t str,
+    pub(crate) hash: ItemHash,
+    pub(crate) fact: Earliest,
+    /// The least value so far.
+    pub(crate) found: Earliest,
+}
+
+/// Lowers `found` of each id to what `runs` have of it.
+pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [Sought<'_>]) -> Result<(), StoreError> {
+    let runs = || runs.iter().filter(|run| run.has_rows());
+    if runs().next().is_none() {
+        return Ok(());
+    }
+    let fingerprint =
+        |id: &Sought<'_>| Fingerprint::of(name_hash(id.tenant, STORED_SEEDS), &id.hash);
+    let mut open = Vec::from_iter(ids.iter_mut().map(|id| (fingerprint(id), id)));
+    // In this order, a block is read once.
+    open.sort_unstable_by_key(|(_, id)| (id.tenant, id.hash));
+    // By run: the places in `open` of the ids that its filter lacks.
+    let (mut unlikely, mut key) = (Vec::new(), Vec::new());
+    let mut search = |run: &Run, open: &mut [(Fingerprint, &mut Sought<'_>)], places: &[usize]| {
+        let mut reader = RowReader::new(run, 1);
+        for at in places {
+            let id = &mut *open[*at].1;
+            if id.fact < id.found {
+                Row::Id(id.hash, id.fact).put_key(id.tenant.as_bytes(), &mut key);
+                reader.seek(&key)?;
+                if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| reader.key() == key)
+                {
+                    id.found = id.found.min(value);
+                }
+            }
+        }
+        Ok::<_, StoreError>(())
+    };
+    for run in runs() {
+        let filter = run.filter.read();
+        let may_have = |at: &usize| filter.as_ref().is_none_or(|it| it.may_contain(open[*at].0));
+        let unknown = (0..open.len()).filter(|at| open[*at].1.fact < open[*at].1.found);
+        let (likely, others): (Vec<_>, Vec<_>) = unknown.partition(may_have);
+        drop(filter);
+        search(run, &mut open, &likely)?;
+        unlikely.push(others);
+    }
+    runs()
+        .zip(unlikely)
+        .try_for_each(|(run, places)| search(run, &mut open, &places))
+}

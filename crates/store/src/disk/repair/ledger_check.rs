@@ -1,0 +1,117 @@
+//! Compares the ledger of a store with its keys.
+//!
+//! Invariant: it writes nothing into the store's directory. Both sides are sums of a random hash of
+//! each row, so they depend neither on the order of rows nor on how a total is divided among runs.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::StoreError;
+use crate::disk::DiskReader;
+use crate::disk::ledger::derive::{ALL_HASHES, Facts};
+use crate::disk::memtable::ledger::Ledger;
+use crate::disk::memtable::view::MemtableView;
+use crate::disk::run::row::Row;
+use crate::disk::run::row_reader::RowMerge;
+use crate::disk::sorter::{Scratch, Sorter};
+use crate::state::earliest::Earliest;
+use crate::util::hash::{fold, name_hash, random};
+
+/// A sum of rows.
+#[derive(Clone, Copy)]
+struct Digest {
+    seeds: (u64, u64),
+    sum: u64,
+}
+
+impl Digest {
+    fn add(&mut self, tenant: &str, row: Row) {
+        let of_tenant = name_hash(tenant, self.seeds);
+        let of_row = match row {
+            Row::Id(hash, earliest) => {
+                let [a, b, c, d, tail @ ..] = hash.0;
+                let head =
+                    u64::from(u32::from_le_bytes([a, b, c, d])) << 32 | u64::from(earliest.0);
+                fold(head ^ of_tenant, u64::from_le_bytes(tail) ^ self.seeds.0)
+            }
+            Row::Total(quarter, ids) => {
+                let of_one = fold(u64::from(quarter.number()) ^ of_tenant, self.seeds.1 | 1);
+                (of_one | 1).wrapping_mul(ids.cast_unsigned())
+            }
+        };
+        self.sum = self.sum.wrapping_add(of_row);
+    }
+
+    /// Adds the rows that the ids in `slice` should have. Without space to sort them, it reads
+    /// their halves one after the other.
+    fn add_facts(
+        &mut self,
+        facts: &Facts<'_>,
+        slice: &Range<u128>,
+        sorter: &dyn Fn() -> Sorter,
+    ) -> Result<(), StoreError> {
+        let (mut digest, mut sorting) = (*self, sorter());
+        let added = facts.each_id(slice, &mut sorting, |tenant, ids| {
+            for id in ids {
+                let (tenant, fact) = (tenant.as_str(), Earliest(id.tag()));
+                digest.add(tenant, Row::Id(id.hash(), fact));
+                Earliest::NONE.yields_to(fact, |at, ids| digest.add(tenant, Row::Total(at, ids)));
+            }
+            Ok(())
+        });
+        let middle = slice.start.midpoint(slice.end);
+        if sorting.has_failed() && slice.start < middle {
+            drop(sorting);
+            self.add_facts(facts, &(slice.start..middle), sorter)?;
+            return self.add_facts(facts, &(middle..slice.end), sorter);
+        }
+        *self = digest;
+        added
+    }
+}
+
+/// Whether the ledger of the last commit is what its keys say. A store of an earlier release has
+/// none, and passes. It sorts a tenant's sightings in the system's temporary directory, 16 bytes
+/// each, and is slower without that space.
+///
+/// # Errors
+/// When the disk cannot be read.
+pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
+    let shared = &reader.shared;
+    if shared.manifest.lock().derived.is_none() {
+        return Ok(true);
+    }
+    let mut recent = Ledger::default();
+    let (version, views, erased) = {
+        let (committed, version) = (shared.committed.read(), shared.version());
+        version
+            .memtables()
+            .for_each(|it| recent.absorb(&it.read().ledger));
+        let views = Vec::from_iter(version.memtables().map(MemtableView::of));
+        (version, views, Arc::clone(committed.erased()))
+    };
+    let seeds = (random(), random());
+    let [mut derived, mut stored] = [Digest { seeds, sum: 0 }; 2];
+    let facts = Facts {
+        sources: &|| version.sources(&views),
+        erased: &erased,
+        progress: &|_| {},
+    };
+    let sorter = || Sorter::new(Scratch::of_system(), shared.options.memtable_keys_max());
+    derived.add_facts(&facts, &ALL_HASHES, &sorter)?;
+    let mut merged = RowMerge::new(&version.runs)?;
+    while let Some((tenant, row)) = merged.next()? {
+        let tenant = &*String::from_utf8_lossy(tenant);
+        let later = match row {
+            Row::Id(hash, _) => recent.take(tenant, &hash).map(|it| Row::Id(hash, it)),
+            Row::Total(..) => None,
+        };
+        if !erased.contains(tenant) {
+            stored.add(tenant, later.map_or(row, |later| row.combined(later)));
+        }
+    }
+    for (tenant, row) in recent.rows().filter(|(tenant, _)| !erased.hides(tenant)) {
+        stored.add(tenant.as_str(), row);
+    }
+    Ok(derived.sum == stored.sum)
+}

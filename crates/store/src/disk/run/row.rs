@@ -1,0 +1,142 @@
+//! The rows of the ledger as bytes, and how two rows with one key become one.
+//!
+//! Invariant: keys sort by tenant, then by kind, then by hash or time, so the rows of a tenant are
+//! adjacent. Combining is commutative and associative.
+//!
+//! | row | key | value |
+//! |---|---|---|
+//! | an id | the tenant, 0x00, `e`, the hash | its earliest quarter-hour; empty if it is voided |
+//! | a total | the tenant, 0x00, `t`, the quarter-hour | a signed number of ids (zigzag LEB128) |
+//!
+//! A quarter-hour is its number in three bytes, big-endian so that it sorts.
+
+use crate::state::earliest::Earliest;
+use crate::util::bytes::{Cursor, put_varint};
+use headcount_model::{ItemHash, Quarter};
+
+/// Ends the tenant, which has no control characters.
+pub(crate) const SEPARATOR: u8 = 0;
+const ID: u8 = b'e';
+const TOTAL: u8 = b't';
+
+/// A row without its tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Row {
+    Id(ItemHash, Earliest),
+    Total(Quarter, i64),
+}
+
+impl Row {
+    /// Replaces `key` by its key.
+    #[inline]
+    pub(crate) fn put_key(self, tenant: &[u8], key: &mut Vec<u8>) {
+        key.clear();
+        key.extend_from_slice(tenant);
+        match self {
+            Self::Id(hash, _) => {
+                key.extend_from_slice(&[SEPARATOR, ID]);
+                key.extend_from_slice(&hash.0);
+            }
+            Self::Total(quarter, _) => {
+                key.extend_from_slice(&[SEPARATOR, TOTAL]);
+                key.extend_from_slice(&quarter.number().to_be_bytes()[1..]);
+            }
+        }
+    }
+
+    /// Replaces `value` by its value.
+    #[inline]
+    pub(crate) fn put_value(self, value: &mut Vec<u8>) {
+        value.clear();
+        match self {
+            Self::Id(_, earliest) => {
+                if let Some(quarter) = earliest.quarter() {
+                    value.extend_from_slice(&quarter.number().to_be_bytes()[1..]);
+                }
+            }
+            Self::Total(_, ids) => put_varint(value, (ids << 1 ^ ids >> 63).cast_unsigned()),
+        }
+    }
+
+    /// Returns the tenant and the row; `None` if the bytes are none.
+    #[inline]
+    pub(crate) fn decode<'k>(key: &'k [u8], value: &[u8]) -> Option<(&'k [u8], Self)> {
+        let (tenant, rest) = split(key);
+        let row = match rest {
+            [SEPARATOR, ID, hash @ ..] => {
+                let earliest = match value {
+                    [] => Earliest::VOID,
+                    _ => Earliest::at(quarter(value)?),
+                };
+                Self::Id(ItemHash(hash.try_into().ok()?), earliest)
+            }
+            [SEPARATOR, TOTAL, time @ ..] => {
+                let mut cursor = Cursor::new(value);
+                let zigzag = cursor.varint().filter(|_| cursor.remaining() == 0)?;
+                let ids = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+                Self::Total(quarter(time)?, ids)
+            }
+            _ => return None,
+        };
+        Some((tenant, row))
+    }
+
+    /// The one row that stands for it and another with its key.
+    pub(crate) fn combined(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Id(hash, one), Self::Id(_, other)) => Self::Id(hash, one.min(other)),
+            (Self::Total(at, one), Self::Total(_, other)) => {
+                Self::Total(at, one.wrapping_add(other))
+            }
+            (Self::Id(..), Self::Total(..)) | (Self::Total(..), Self::Id(..)) => self,
+        }
+    }
+
+    /// Whether it says nothing, and need not be kept.
+    pub(crate) fn is_blank(self) -> bool {
+        matches!(self, Self::Total(_, 0) | Self::Id(_, Earliest::NONE))
+    }
+}
+
+/// Splits a key, or the beginning of one, at the end of its tenant.
+#[inline]
+pub(crate) fn split(key: &[u8]) -> (&[u8], &[u8]) {
+    let end = key.iter().position(|byte| *byte == SEPARATOR);
+    key.split_at(end.unwrap_or(key.len()))
+}
+
+fn quarter(bytes: &[u8]) -> Option<Quarter> {
+    let [a, b, c] = bytes.try_into().ok()?;
+    Quarter::new(u32::from_be_bytes([0, a, b, c]))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    pub(crate) fn row() -> impl Strategy<Value = Row> {
+        let quarter = || {
+            let number = prop_oneof![0..600_u32, 0..=Quarter::LAST.number()];
+            number.prop_map(|it| Quarter::new(it).expect("valid"))
+        };
+        let earliest = prop_oneof![Just(Earliest::VOID), quarter().prop_map(Earliest::at)];
+        let ids = prop_oneof![1..200_i64, any::<i64>().prop_map(|it| it | 1)];
+        prop_oneof![
+            (any::<[u8; 12]>(), earliest).prop_map(|(hash, it)| Row::Id(ItemHash(hash), it)),
+            (quarter(), ids).prop_map(|(at, ids)| Row::Total(at, ids)),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn rows_survive_the_round_trip(tenant in "[a é]{1,9}", row in row()) {
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            row.put_key(tenant.as_bytes(), &mut key);
+            row.put_value(&mut value);
+            prop_assert_eq!(Row::decode(&key, &value), Some((tenant.as_bytes(), row)));
+            prop_assert_eq!(Row::decode(&key[..key.len() - 1], &value), None);
+        }
+    }
+}

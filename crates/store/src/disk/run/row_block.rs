@@ -1,0 +1,174 @@
+//! A block of a run with [rows](super::row) in ascending order.
+//!
+//! Invariant: it is also a valid [block of keys](super::block), without any. So what checks or
+//! salvages blocks need not know about rows.
+//!
+//! Layout: the header of a block of keys, with 0 groups and then the number of rows (u16); the
+//! rows; zeros. A row whose key and value are as long as those before begins with one byte: its
+//! high four bits (not 0) tell how many of the key's last bytes follow, its low four bits the same
+//! for the value. The other bytes are those of the row before. Any other row is a zero byte, the
+//! number of bytes that its key shares with the one before, the number of its other bytes, these,
+//! the length of its value, and the value; numbers in LEB128. So an id takes about 13 bytes.
+
+use super::block::{BLOCK_BYTES, checksum, common};
+use crate::util::bytes::{Cursor, put_varint};
+
+const HEAD_BYTES: usize = 8;
+/// The offset of the number of rows.
+const ROWS_AT: usize = 6;
+/// The most bytes of a key or a value that the short form has.
+const SHORT_BYTES_MAX: usize = 15;
+
+/// Builds a block from ascending rows.
+#[derive(Default)]
+pub(crate) struct RowBlockBuilder {
+    bytes: Vec<u8>,
+    rows: u16,
+    /// Of the last row, also if that is in the block before.
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl RowBlockBuilder {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
+    pub(crate) fn last_key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Appends the next row, unless it has no room. A row has room in an empty block.
+    pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
+        if self.is_empty() {
+            self.bytes.resize(HEAD_BYTES, 0);
+        }
+        let begin = self.bytes.len();
+        let shared = if self.is_empty() {
+            0
+        } else {
+            common(&self.key, key)
+        };
+        let (key_end, value_end) = (&key[shared..], &value[common(&self.value, value)..]);
+        let is_alike =
+            !self.is_empty() && (key.len(), value.len()) == (self.key.len(), self.value.len());
+        if is_alike
+            && (1..=SHORT_BYTES_MAX).contains(&key_end.len())
+            && value_end.len() <= SHORT_BYTES_MAX
+        {
+            self.bytes
+                .push((key_end.len() << 4 | value_end.len()) as u8);
+            self.bytes.extend_from_slice(key_end);
+            self.bytes.extend_from_slice(value_end);
+        } else {
+            self.bytes.push(0);
+            put_varint(&mut self.bytes, shared as u64);
+            for part in [key_end, value] {
+                put_varint(&mut self.bytes, part.len() as u64);
+                self.bytes.extend_from_slice(part);
+            }
+        }
+        if self.bytes.len() > BLOCK_BYTES {
+            self.bytes.truncate(begin);
+            return false;
+        }
+        self.rows += 1;
+        key.clone_into(&mut self.key);
+        value.clone_into(&mut self.value);
+        true
+    }
+
+    /// Appends the finished block to `out` and starts the next one.
+    pub(crate) fn finish(&mut self, run: u64, block: u64, out: &mut Vec<u8>) {
+        self.bytes.resize(BLOCK_BYTES, 0);
+        self.bytes[ROWS_AT..HEAD_BYTES].copy_from_slice(&self.rows.to_le_bytes());
+        let crc = checksum(run, block, &self.bytes[4..]);
+        self.bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        out.append(&mut self.bytes);
+        self.rows = 0;
+    }
+}
+
+/// A place in a block, with the row before it.
+#[derive(Default)]
+pub(crate) struct RowCursor {
+    at: usize,
+    left: u16,
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+}
+
+impl RowCursor {
+    /// Moves before the first row of a block.
+    pub(crate) fn rewind(&mut self, block: &[u8]) {
+        let rows = block.get(ROWS_AT..).and_then(<[u8]>::first_chunk);
+        (self.at, self.left) = (HEAD_BYTES, rows.map_or(0, |it| u16::from_le_bytes(*it)));
+        self.key.clear();
+        self.value.clear();
+    }
+
+    /// Reads the next row of the same block. Returns whether there is one; `None` if the bytes
+    /// cannot be decoded.
+    #[inline]
+    pub(crate) fn next(&mut self, block: &[u8]) -> Option<bool> {
+        let Some(left) = self.left.checked_sub(1) else {
+            return Some(false);
+        };
+        let mut cursor = Cursor::new(block.get(self.at..)?);
+        match usize::from(cursor.u8()?) {
+            0 => {
+                let shared = usize::try_from(cursor.varint()?).ok();
+                self.key
+                    .truncate(shared.filter(|it| *it <= self.key.len())?);
+                self.value.clear();
+                for part in [&mut self.key, &mut self.value] {
+                    let bytes = usize::try_from(cursor.varint()?).ok()?;
+                    part.extend_from_slice(cursor.take(bytes)?);
+                }
+            }
+            head => {
+                for (part, bytes) in [(&mut self.key, head >> 4), (&mut self.value, head & 0xf)] {
+                    let kept = part.len().checked_sub(bytes)?;
+                    part[kept..].copy_from_slice(cursor.take(bytes)?);
+                }
+            }
+        }
+        (self.at, self.left) = (block.len() - cursor.remaining(), left);
+        Some(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::disk::run::block::{DecodedKeys, is_intact};
+
+    proptest! {
+        #[test]
+        fn rows_survive_the_round_trip_and_other_bytes_cause_no_panic(
+            rows in prop::collection::btree_map("[ab]{3}|[ab]{17,19}|a{300}", "[xy]{0,2}|x{16}", 1..400),
+            at in HEAD_BYTES..64,
+            byte: u8,
+        ) {
+            let (mut builder, mut block) = (RowBlockBuilder::default(), Vec::new());
+            let rows = rows.into_iter().map(|(key, value)| (key.into_bytes(), value.into_bytes()));
+            let rows = Vec::from_iter(rows.take_while(|(key, value)| builder.push(key, value)));
+            builder.finish(7, 3, &mut block);
+            prop_assert!(is_intact(&block, 7, 3));
+            prop_assert_eq!(DecodedKeys::default().append(&block), Some(()));
+            let read = |block: &[u8]| {
+                let (mut cursor, mut read) = (RowCursor::default(), Vec::new());
+                cursor.rewind(block);
+                while cursor.next(block)? {
+                    read.push((cursor.key.clone(), cursor.value.clone()));
+                }
+                Some(read)
+            };
+            prop_assert_eq!(read(&block), Some(rows));
+            block[at] = byte;
+            read(&block);
+        }
+    }
+}

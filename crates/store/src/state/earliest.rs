@@ -1,0 +1,58 @@
+//! The rule of `measure=new`: where an id counts.
+//!
+//! Invariant: commits, ingests and `verify` change totals through [`Earliest::yields_to`] alone.
+
+use crate::{Key, TenantNumber};
+use headcount_model::{CheckedTenant, GroupKind, GroupName, Quarter};
+
+/// Where an id counts as new. Of all that its keys say, the least holds: a void, then the earliest
+/// time. A minimum knows neither order nor repetition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Earliest(pub(crate) u32);
+
+impl Earliest {
+    /// The id is voided.
+    pub(crate) const VOID: Self = Self(0);
+    /// The id has neither a time nor a void.
+    pub(crate) const NONE: Self = Self(u32::MAX);
+
+    pub(crate) fn at(quarter: Quarter) -> Self {
+        Self(quarter.number() + 1)
+    }
+
+    /// What the keys of a group say of their ids, if anything.
+    pub(crate) fn of(group: &GroupName) -> Option<Self> {
+        match group.kind() {
+            GroupKind::Voids => Some(Self::VOID),
+            GroupKind::Sightings => group.quarter().map(Self::at),
+            GroupKind::Ids | GroupKind::Mark => None,
+        }
+    }
+
+    pub(crate) fn quarter(self) -> Option<Quarter> {
+        Quarter::new(self.0.checked_sub(1)?)
+    }
+
+    /// If `fact` replaces it, passes what that adds to totals to `add`, and returns `true`.
+    #[inline]
+    pub(crate) fn yields_to(self, fact: Self, mut add: impl FnMut(Quarter, i64)) -> bool {
+        if fact < self {
+            self.quarter().into_iter().for_each(|it| add(it, -1));
+            fact.quarter().into_iter().for_each(|it| add(it, 1));
+        }
+        fact < self
+    }
+}
+
+/// The keys of a commit that have a time or void their id, by group, with what they say. `name`
+/// tells the group of a number.
+pub(crate) fn facts<'k>(
+    keys: &'k [Key],
+    name: impl Fn(TenantNumber) -> Option<&'k GroupName>,
+) -> impl Iterator<Item = (CheckedTenant<'k>, Earliest, &'k [Key])> {
+    let groups = keys.chunk_by(|one, next| one.tenant() == next.tenant());
+    groups.filter_map(move |keys| {
+        let group = name(keys.first()?.tenant())?;
+        Earliest::of(group).map(|fact| (group.tenant(), fact, keys))
+    })
+}
