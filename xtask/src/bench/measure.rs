@@ -84,7 +84,7 @@ impl Tools {
         remove(&dir)?;
         create(&dir)?;
         let measured = match (&work.usage, run.cluster) {
-            (Some(options), _) => self.usage(run.contender, options, &dir),
+            (Some(options), _) => self.usage(run, options, &dir),
             (_, Some(size)) => self.fill_cluster(run, size, &dir),
             _ if work.files => self.script("benchmarks/files.sh", run, &dir),
             _ if work.connections == 0 => self.engine(run),
@@ -129,10 +129,16 @@ impl Tools {
     }
 
     /// Runs the script that posts events and asks for usage.
-    fn usage(&self, contender: &str, options: &str, dir: &Path) -> Result<Value, String> {
+    fn usage(&self, run: Run<'_>, options: &str, dir: &Path) -> Result<Value, String> {
         let mut command = process::command(self.workspace.target.join("tools/chdb/bin/python"));
-        command.arg(self.workspace.root.join("benchmarks/usage/usage.py"));
-        command.arg(contender).arg("--program").arg(&self.headcount);
+        let script = run.work.script.as_deref().unwrap_or("usage.py");
+        command
+            .arg("-B")
+            .arg(self.workspace.root.join("benchmarks/usage").join(script));
+        command
+            .arg(run.contender)
+            .arg("--program")
+            .arg(&self.headcount);
         command.args(options.split_whitespace()).current_dir(dir);
         self.result(command)
     }

@@ -94,6 +94,8 @@ pub struct Work {
     pub files: bool,
     pub half: Option<String>,
     pub usage: Option<String>,
+    /// The script there, if it is not `usage.py`.
+    pub script: Option<String>,
     pub contenders: BTreeMap<String, Vec<u8>>,
 }
 
