@@ -73,11 +73,12 @@ pub fn parse_unix(text: &str) -> Result<i64, TimeError> {
     let add = |sum, digit: &u8| sum * 10 + i64::from(digit - b'0');
     match is_usual {
         true => Ok(digits[..10].iter().fold(0, add)),
-        false => parse_any_number(text),
+        false => parse_any_number(text, 0),
     }
 }
 
-fn parse_any_number(text: &str) -> Result<i64, TimeError> {
+/// Returns the seconds with so many `decimals`, without the point.
+fn parse_any_number(text: &str, decimals: i64) -> Result<i64, TimeError> {
     let unsigned = text.strip_prefix('-');
     let number = unsigned.unwrap_or(text);
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
@@ -95,7 +96,7 @@ fn parse_any_number(text: &str) -> Result<i64, TimeError> {
     }
     let mut lengths = [0, 3, 6, 9].into_iter().map(|finer| length - finer);
     let of_seconds = lengths.find(|length| *length <= SECONDS_DIGITS_MAX);
-    let of_seconds = of_seconds.ok_or(TimeError::Late)?.max(0) as usize;
+    let of_seconds = (of_seconds.ok_or(TimeError::Late)? + decimals).max(0) as usize;
     let digits = digits().skip(zeros).chain(std::iter::repeat(b'0'));
     let add = |sum, digit| sum * 10 + i64::from(digit - b'0');
     Ok(digits.take(of_seconds).fold(0, add))
@@ -169,6 +170,29 @@ pub fn parse_instant_in(
         }
         (parsed, _) => parsed,
     }
+}
+
+/// Reads what [`parse_instant_in`] reads. Returns Unix milliseconds.
+///
+/// # Errors
+/// Those of `parse_instant_in`.
+pub fn parse_instant_ms(
+    text: &str,
+    numbers: Numbers,
+    zone: Option<&TimeZone>,
+) -> Result<i64, TimeError> {
+    let seconds = parse_instant_in(text, numbers, zone)?;
+    if Written::read(text).is_err() {
+        return parse_any_number(text, 3);
+    }
+    let fraction = text.split_once(['.', ',']).map_or("", |(_, rest)| rest);
+    let digits = fraction
+        .bytes()
+        .take_while(u8::is_ascii_digit)
+        .chain([b'0'; 3]);
+    Ok(digits
+        .take(3)
+        .fold(seconds, |sum, digit| sum * 10 + i64::from(digit - b'0')))
 }
 
 /// A date as it is written, with its time of day and offset if it has them.
@@ -379,7 +403,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_shortcut_for_numbers_changes_no_time(text in "-?0{0,4}[0-9]{6,19}([.e][0-9])?") {
-            prop_assert_eq!(parse_unix(&text), parse_any_number(&text));
+            prop_assert_eq!(parse_unix(&text), parse_any_number(&text, 0));
         }
 
         #[test]
@@ -397,6 +421,24 @@ mod tests {
         fn no_text_causes_a_panic(text in "[-+0-9:. eTZé]{0,30}") {
             let _ = (parse_time(&text), parse_unix(&text));
             let _ = parse_time(&format!("9999-12-31T23:59{text}"));
+        }
+    }
+
+    #[test]
+    fn times_are_cut_to_milliseconds() {
+        for (text, ms) in [
+            ("2025-05-01T12:00:00Z", 0),
+            ("2025-05-01 14:00:00,5+02", 500),
+            ("2025-05-01T12:00:00.123999Z", 123),
+            ("2025-05-01T12:00:00.07", 70),
+            ("1746100800", 0),
+            ("1746100800.0019", 1),
+            ("1746100800002", 2),
+            ("1746100800999999999", 999),
+            ("1.746100800004e12", 4),
+        ] {
+            let read = parse_instant_ms(text, Numbers::Json, Some(&TimeZone::UTC));
+            assert_eq!(read, Ok(1_746_100_800_000 + ms), "{text}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The name of a group of keys: a tenant's ids, its sightings in one quarter-hour, its voids, or
-//! the mark that erases it.
+//! The name of a group of keys: a tenant's ids, its sightings in one quarter-hour, its voids, the
+//! mark that erases it, the ids of its readings, or those that were reported with one version.
 //!
 //! Invariant: a group has one name, and no tenant has the name of another kind of group. Groups
 //! sort by [kind](GroupKind), then by tenant, then by time.
@@ -9,6 +9,8 @@
 //! | mark | byte 0x0E, the tenant's name |
 //! | voids | byte 0x0F, the tenant's name |
 //! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
+//! | ids of readings | byte 0x11, the tenant's name |
+//! | readings | byte 0x12, the tenant's name, byte 0x01, the text of the [`Version`] |
 //! | ids | the tenant's name, which has no control characters |
 //!
 //! The number has four digits of base 64, the most significant first; a digit is its value plus
@@ -22,7 +24,7 @@ use std::fmt;
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use super::{CheckedTenant, NameError, Quarter, TenantName};
+use super::{CheckedTenant, NameError, Quarter, TenantName, Version};
 
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
@@ -39,6 +41,10 @@ pub enum GroupKind {
     Voids,
     /// Ids that were seen in a quarter-hour.
     Sightings,
+    /// Ids that were posted or voided as readings. They are in no count.
+    ReadingIds,
+    /// Ids of readings that have a version. A store keeps them as rows, not as keys.
+    Readings,
     /// Ids that were posted or voided.
     Ids,
 }
@@ -56,6 +62,8 @@ impl GroupKind {
             Self::Mark => Some(0x0e),
             Self::Voids => Some(0x0f),
             Self::Sightings => Some(0x10),
+            Self::ReadingIds => Some(0x11),
+            Self::Readings => Some(0x12),
             Self::Ids => None,
         }
     }
@@ -83,27 +91,29 @@ impl GroupKind {
     pub fn takes_back(self) -> bool {
         match self {
             Self::Mark | Self::Voids => true,
-            Self::Sightings | Self::Ids => false,
+            Self::Sightings | Self::ReadingIds | Self::Readings | Self::Ids => false,
         }
     }
 
-    /// Whether each of its keys needs a key of the same hash among the tenant's ids.
+    /// Whether each of its keys needs a key of the same hash among its [ids](GroupName::ids).
     #[inline]
     #[must_use]
     pub fn needs_id(self) -> bool {
         match self {
-            Self::Voids | Self::Sightings => true,
-            Self::Mark | Self::Ids => false,
+            Self::Voids | Self::Sightings | Self::Readings => true,
+            Self::Mark | Self::ReadingIds | Self::Ids => false,
         }
     }
 
-    /// The first and the last of a tenant's groups of this kind.
+    /// The first and the last of a tenant's groups of this kind that a store has keys in.
     #[must_use]
     pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
         [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
             Self::Mark => GroupName::of_mark(tenant),
             Self::Voids => GroupName::of_voids(tenant),
             Self::Sightings => GroupName::of_sightings(tenant, quarter),
+            Self::ReadingIds => GroupName::of_reading_ids(tenant),
+            Self::Readings => GroupName::of_readings(tenant, &Version::void()),
             Self::Ids => tenant.into(),
         })
     }
@@ -131,6 +141,9 @@ impl GroupName {
     /// # Errors
     /// The first rule that `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
+        if version_of(text).is_some_and(|it| Version::read(it).is_none()) {
+            return Err(NameError::Control);
+        }
         CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
     }
 
@@ -156,6 +169,38 @@ impl GroupName {
     #[must_use]
     pub fn of_mark(tenant: CheckedTenant<'_>) -> Self {
         Self(GroupKind::Mark.name(tenant).finish())
+    }
+
+    /// The group of the ids of a tenant's readings.
+    #[must_use]
+    pub fn of_reading_ids(tenant: CheckedTenant<'_>) -> Self {
+        Self(GroupKind::ReadingIds.name(tenant).finish())
+    }
+
+    /// The group of a tenant's readings with one version.
+    #[must_use]
+    pub fn of_readings(tenant: CheckedTenant<'_>, version: &Version) -> Self {
+        let mut name = GroupKind::Readings.name(tenant);
+        name.push(SEPARATOR);
+        name.push_str(version.as_str());
+        Self(name.finish())
+    }
+
+    /// The version of a group of readings.
+    #[must_use]
+    pub fn version(&self) -> Option<Version> {
+        version_of(&self.0).map(Version::trusted)
+    }
+
+    /// The group that has the ids of its keys.
+    #[must_use]
+    pub fn ids(&self) -> Self {
+        match self.kind() {
+            GroupKind::ReadingIds | GroupKind::Readings => Self::of_reading_ids(self.tenant()),
+            GroupKind::Mark | GroupKind::Voids | GroupKind::Sightings | GroupKind::Ids => {
+                self.tenant().into()
+            }
+        }
     }
 
     /// What its keys are.
@@ -226,10 +271,18 @@ pub fn is_sightings(name: &str) -> bool {
 #[inline]
 pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
-        Some(GroupKind::Mark | GroupKind::Voids) => &name[1..],
+        Some(GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds) => &name[1..],
+        Some(GroupKind::Readings) => name[1..].split_once(SEPARATOR).map_or(name, |it| it.0),
         Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
         Some(GroupKind::Ids) | None => name,
     }
+}
+
+/// The text of the version in the name of a group of readings.
+#[inline]
+fn version_of(name: &str) -> Option<&str> {
+    let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
+    Some(rest.split_once(SEPARATOR)?.1)
 }
 
 #[inline]
@@ -299,6 +352,7 @@ impl fmt::Display for GroupName {
         match (self.kind(), self.quarter()) {
             (GroupKind::Mark, _) => f.write_str(" (mark of its erasure)"),
             (GroupKind::Voids, _) => f.write_str(" (voids)"),
+            (GroupKind::ReadingIds | GroupKind::Readings, _) => f.write_str(" (readings)"),
             (GroupKind::Sightings, Some(quarter)) => {
                 write!(f, " (events at Unix time {})", quarter.start_seconds())
             }
@@ -351,7 +405,7 @@ mod tests {
             }
         }
         assert!(names.is_sorted() && GroupKind::ALL.is_sorted());
-        assert_eq!(GroupKind::try_of("\x11a"), None);
+        assert_eq!(GroupKind::try_of("\x13a"), None);
     }
 
     #[test]
@@ -386,6 +440,9 @@ mod tests {
             "\x10a\x01b\x010000",
             "\x10.\x010000",
             "\x11a\x010000",
+            "\x12a",
+            "\x12a\x01m///0,1,1.0",
+            "\x13a",
         ];
         for name in names {
             assert!(GroupName::new(name).is_err(), "{name:?}");

@@ -10,7 +10,7 @@ use std::ops::Deref;
 use smallvec::{SmallVec, smallvec};
 
 use super::name_order::each_ascending;
-use super::{GroupKind, GroupName, ItemHash, Partition, Partitioning};
+use super::{GroupKind, GroupName, ItemHash, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -30,8 +30,8 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
     hashes
 }
 
-/// The keys of one group, as hashes: a tenant's ids, its events of one quarter-hour, its voids, or
-/// its mark.
+/// The keys of one group, as hashes: a tenant's ids, its events of one quarter-hour, its voids, its
+/// mark, or its readings with one version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantItems {
     /// The group. [`Self::kind`] says what its keys are; the field keeps the name of its release.
@@ -67,6 +67,17 @@ pub fn item_count(groups: &[TenantItems]) -> usize {
 #[must_use]
 pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
     groups.first().map_or(GroupKind::Ids, TenantItems::kind)
+}
+
+/// Whether any of ascending groups is of readings.
+#[inline]
+#[must_use]
+pub fn has_readings(groups: &[TenantItems]) -> bool {
+    let mut others = groups
+        .iter()
+        .map(TenantItems::kind)
+        .take_while(|it| *it != GroupKind::Ids);
+    others.any(|kind| kind > GroupKind::Sightings)
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.
@@ -112,6 +123,15 @@ impl GroupedItems {
     pub fn into_voids(mut self) -> Self {
         for group in &mut self.0 {
             group.tenant = GroupName::of_voids(group.tenant.tenant());
+        }
+        self.0.into()
+    }
+
+    /// The voids of the readings with the ids of these items.
+    #[must_use]
+    pub fn into_reading_voids(mut self) -> Self {
+        for group in &mut self.0 {
+            group.tenant = GroupName::of_readings(group.tenant.tenant(), &Version::void());
         }
         self.0.into()
     }

@@ -10,7 +10,8 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    CounterName, Epoch, ItemHash, LossId, Partition, Requirement, Sequence, Sequences, TenantName,
+    CounterName, Decimal, Epoch, ItemHash, LossId, Partition, Requirement, Sequence, Sequences,
+    TenantName, Version,
 };
 
 /// Parses a string, without a copy of it, by a function. The other field describes its form.
@@ -57,6 +58,9 @@ strings! {
     TenantName, "a tenant's name", |name, to| to.serialize_str(name.as_str()),
         |text: &str| TenantName::new(text).ok();
     CounterName, "a counter's name", |name, to| to.serialize_str(name.as_str()), CounterName::new;
+    Decimal, "a decimal number", |amount, to| to.collect_str(amount),
+        |text: &str| Decimal::sum(text).ok();
+    Version, "a version of a reading", |it, to| to.serialize_str(it.as_str()), Version::read;
 }
 
 fn hex<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {

@@ -41,8 +41,9 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, Partition, PartitionCounts,
-    Partitioning, Position, PurgeProgress, TenantItems, TenantName, TenantRange, Verdict,
+    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, MeterQuestion, Metered, Partition,
+    PartitionCounts, Partitioning, Position, PurgeProgress, TenantItems, TenantName, TenantRange,
+    Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -56,6 +57,9 @@ pub struct StoreStats {
     pub runs: u64,
     /// The memory limit that would keep posts fast, if the store has outgrown its own.
     pub memory_wanted_bytes: Option<u64>,
+    /// Readings since the opening that had the revision and a meter of a known version, but other
+    /// values or dimensions.
+    pub conflicts: u64,
 }
 
 /// A counter's store. One task owns it; any number of [`StoreReader`]s read its last commit.
@@ -70,6 +74,9 @@ pub struct StoreStats {
 /// - Sightings are keys like ids, in groups of their own. They are in no count, list, total or
 ///   growth. Whoever inserts one inserts its id before the same commit.
 /// - So are voids. A voided id is in no count and no usage.
+/// - The ids of readings are keys, in no count. A reading is a version of one, and is absent if it
+///   changes [what counts](headcount_model::Versions). Whoever inserts or ingests one does the same
+///   with its id. An insert with readings marks nothing.
 /// - A mark erases its tenant: readers and snapshots see none of its other keys, and inserts and
 ///   ingests drop them.
 /// - A snapshot of another store is ingested by [`begin_ingest`](Self::begin_ingest), any number of
@@ -245,6 +252,9 @@ pub struct Snapshot {
     pub committed: CommittedState,
     /// The items that `committed` includes: exactly these, without duplicates.
     pub items: AllItems,
+    /// The versions of its readings that count, and their voids: ascending by tenant, then by hash.
+    /// They are no keys of `committed`.
+    pub readings: AllItems,
     /// Begins to read the counts, to compare them with the items.
     pub counts: Box<dyn FnOnce() -> Result<AllCounts, StoreError> + Send>,
 }
@@ -253,11 +263,16 @@ impl Snapshot {
     /// Makes a snapshot of those keys and counts that no mark of `committed` hides.
     fn of_visible(
         committed: CommittedState,
-        items: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+        (items, readings): (
+            impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+            impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+        ),
         counts: impl FnOnce() -> Result<AllCounts, StoreError> + Send + 'static,
     ) -> Self {
         let erased = Arc::clone(committed.erased());
-        let items = items.filter(move |it| !it.as_ref().is_ok_and(|it| erased.hides(&it.tenant)));
+        let is_shown = move |it: &Result<TenantItems, _>| {
+            !it.as_ref().is_ok_and(|it| erased.hides(&it.tenant))
+        };
         let erased = Arc::clone(committed.erased());
         let counts = move || {
             let all = counts()?;
@@ -266,7 +281,8 @@ impl Snapshot {
         };
         Self {
             committed,
-            items: Box::new(items),
+            items: Box::new(items.filter(is_shown.clone())),
+            readings: Box::new(readings.filter(is_shown)),
             counts: Box::new(counts),
         }
     }
@@ -381,7 +397,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     ) -> Reading<Vec<PartitionCounts>>;
 
     /// Begins to list the tenants of `range` in the commit of `committed`, a guard that this reader
-    /// returned.
+    /// returned. One that has only readings has zeros.
     fn list(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
@@ -389,12 +405,23 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     ) -> Reading<Vec<TenantCounts>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
-    /// returned. The reading itself is short; it leaves a long scan to its caller. New ids need none.
+    /// returned. The reading itself is short; it leaves a long scan to its caller. New ids need
+    /// none.
     fn usage(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
     ) -> Reading<Scan>;
+
+    /// Begins to answer a question about readings, as [`usage`](Self::usage) does. A reader that
+    /// knows no readings has none.
+    fn meters(
+        &self,
+        _committed: &RwLockReadGuard<'_, CommittedState>,
+        _question: &MeterQuestion,
+    ) -> Reading<Scan<Metered>> {
+        Reading::Known(Scan::Done(Metered::default()))
+    }
 
     /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
     /// called while a [`committed`](Self::committed) is held.

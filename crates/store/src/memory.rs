@@ -15,10 +15,14 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, Partition,
-    PartitionCounts, Position, TenantItems, TenantName, TenantRange, Usage, Verdict,
+    BatchId, GroupKind, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, MeterQuestion,
+    Metered, Partition, PartitionCounts, Position, TenantItems, TenantName, TenantRange, Usage,
+    Verdict, Versions,
 };
 
+use crate::disk::memtable::meters::{Fact, Meters};
+use crate::disk::meters::answer::Begun;
+use crate::disk::meters::records::Records;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{Tenants, TenantsCopy, take_off};
@@ -62,6 +66,7 @@ struct Shared {
 struct Items {
     tenants: Tenants,
     keys: HashSet<Key>,
+    readings: BTreeMap<(TenantName, ItemHash), Versions>,
 }
 
 impl Items {
@@ -86,10 +91,34 @@ impl Items {
         let kept = self.sorted().into_iter().filter(|it| !is_gone(&it.tenant));
         self.tenants = Tenants::with_capacity(0, self.tenants.partitioning());
         self.keys.clear();
+        self.readings.retain(|(tenant, _), _| !is_gone(tenant));
         for group in kept {
             self.insert(&group.tenant, &group.hashes);
         }
         self.tenants.totals(|_| true)
+    }
+
+    fn add_reading(&mut self, group: &GroupName, hash: ItemHash) {
+        let known = self.readings.entry((group.tenant().into(), hash));
+        known.or_default().extend(group.version());
+    }
+
+    /// The meters of all readings, derived anew.
+    fn meters(&self) -> Meters {
+        let mut meters = Meters::default();
+        for ((tenant, hash), versions) in &self.readings {
+            for version in versions.as_slice().iter().cloned() {
+                meters.keep(&Fact {
+                    tenant: tenant.clone(),
+                    hash: *hash,
+                    version,
+                });
+            }
+            versions
+                .counting()
+                .for_each(|(meter, it)| meters.count(tenant, meter, it, 1));
+        }
+        meters
     }
 
     /// Adds keys of a group. Returns how many were absent.
@@ -98,7 +127,7 @@ impl Items {
         group: &GroupName,
         hashes: impl IntoIterator<Item = &'h ItemHash>,
     ) -> u64 {
-        let Self { tenants, keys } = self;
+        let Self { tenants, keys, .. } = self;
         let number = tenants.number(group.as_str());
         let number = number.unwrap_or_else(|| tenants.add(group.clone()));
         let (of_tenant, before) = (tenants.partitioning().of_tenant(group.as_str()), keys.len());
@@ -174,6 +203,7 @@ impl MemoryStore {
                 items: RwLock::new(Items {
                     tenants: Tenants::with_capacity(0, shape.partitioning),
                     keys: HashSet::new(),
+                    readings: BTreeMap::new(),
                 }),
                 generation: Mutex::default(),
                 growth: Mutex::new(GrowthSample::new(Instant::now())),
@@ -200,6 +230,7 @@ impl MemoryStore {
         *store.shared.items.write() = Items {
             tenants: items.tenants.copy().into(),
             keys: items.keys.clone(),
+            readings: items.readings.clone(),
         };
         drop(items);
         *store.shared.generation.lock() = reader.generation();
@@ -240,6 +271,21 @@ impl Store for MemoryStore {
         for items in items {
             if self.staged.drops(&erased, &items.tenant) {
                 place += items.hashes.len();
+                continue;
+            }
+            if let Some(version) = items.tenant.version() {
+                for hash in &items.hashes {
+                    let id = (items.tenant.tenant().into(), *hash);
+                    let mut before = known.readings.get(&id).cloned().unwrap_or_default();
+                    let staged = self.staged.readings().iter();
+                    let staged =
+                        staged.filter(|it| (it.0.ids(), it.1) == (items.tenant.ids(), *hash));
+                    before.extend(staged.filter_map(|(group, _)| group.version()));
+                    if before.yields_to(&version) {
+                        self.staged.add_reading(items.tenant.clone(), *hash);
+                        added += 1;
+                    }
+                }
                 continue;
             }
             let committed = known.tenants.number(items.tenant.as_str());
@@ -291,6 +337,9 @@ impl Store for MemoryStore {
         let mut items = self.shared.items.write();
         items.keys.extend(self.staged_keys.drain());
         items.tenants.apply(&self.staged);
+        for (group, hash) in self.staged.readings() {
+            items.add_reading(group, *hash);
+        }
         committed.apply(&self.staged, &items.tenants);
         let added = self.staged.added_by_name(&items.tenants);
         self.shared.growth.lock().add(added, Instant::now());
@@ -332,7 +381,10 @@ impl Store for MemoryStore {
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
         for (tenant, hashes) in &ingest {
-            committed.add_ingested(tenant, items.insert(tenant, hashes));
+            match tenant.kind() {
+                GroupKind::Readings => hashes.iter().for_each(|it| items.add_reading(tenant, *it)),
+                _ => committed.add_ingested(tenant, items.insert(tenant, hashes)),
+            }
         }
         if !committed.erased().is_empty() {
             committed.totals = items.remove(|group| committed.erased().hides(group));
@@ -425,7 +477,23 @@ impl StoreReader for MemoryReader {
             .filter_map(|(name, _)| name.into_tenant());
         let tenants = tenants.map(|name| (name.clone(), items.counts(&name)));
         let shown = tenants.filter(|(_, counts)| counts.iter().any(|count| *count > 0));
-        Reading::Known(shown.take(range.limit).collect())
+        let metered = items.readings.keys().map(|(tenant, _)| tenant);
+        let metered =
+            metered.filter(|it| !is_before(it.as_str()) && it.as_str().starts_with(&range.prefix));
+        let all =
+            BTreeMap::from_iter(shown.chain(metered.map(|it| (it.clone(), items.counts(it)))));
+        Reading::Known(all.into_iter().take(range.limit).collect())
+    }
+
+    fn meters(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        question: &MeterQuestion,
+    ) -> Reading<Scan<Metered>> {
+        let mut begun = Begun::new(question.clone(), Arc::default(), committed.reading_ids());
+        begun.add(&self.shared.items.read().meters());
+        let found = begun.finish(&[], &|_| false);
+        found.map(|it| Scan::Done(it.unwrap_or_default())).into()
     }
 
     fn usage(
@@ -456,6 +524,11 @@ impl StoreReader for MemoryReader {
         Ok(Snapshot {
             committed: committed.clone(),
             items: Box::new(items.sorted().into_iter().map(Ok)),
+            readings: Records::new(
+                Vec::new(),
+                vec![items.meters().excerpt(committed.erased(), false)],
+            )
+            .into_groups(),
             counts: Box::new(counts),
         })
     }
@@ -470,6 +543,7 @@ impl StoreReader for MemoryReader {
             memory_bytes: (self.shared.items.read().keys.len() * KEY_BYTES) as u64,
             runs: 0,
             memory_wanted_bytes: None,
+            conflicts: 0,
         }
     }
 

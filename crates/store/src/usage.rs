@@ -22,28 +22,29 @@ pub struct UsageOf {
 }
 
 /// Reads sightings. It ends early, without a result, once its flag is set.
-pub type RunScan = Box<dyn FnOnce(&AtomicBool) -> Result<Option<Vec<Usage>>, StoreError> + Send>;
+pub type RunScan<T = Vec<Usage>> =
+    Box<dyn FnOnce(&AtomicBool) -> Result<Option<T>, StoreError> + Send>;
 
-/// The usage of each tenant in order, or the work that it takes.
-pub enum Scan {
+/// An answer, by default the usage of each tenant in order, or the work that it takes.
+pub enum Scan<T = Vec<Usage>> {
     /// There was little to read, or the answer was known.
-    Done(Vec<Usage>),
+    Done(T),
     /// There is much to read. Until it is run or dropped, the scan keeps the memtables and the
     /// files of its commit.
     Long {
         /// About how many sightings it reads.
         sightings: u64,
         /// The scan.
-        run: RunScan,
+        run: RunScan<T>,
     },
 }
 
-impl Scan {
+impl<T: Default> Scan<T> {
     /// Returns the usage, however long that takes.
     ///
     /// # Errors
     /// When the disk cannot be read.
-    pub fn finish(self) -> Result<Vec<Usage>, StoreError> {
+    pub fn finish(self) -> Result<T, StoreError> {
         match self {
             Self::Done(usage) => Ok(usage),
             Self::Long { run, .. } => Ok(run(&AtomicBool::new(false))?.unwrap_or_default()),

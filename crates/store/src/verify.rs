@@ -34,15 +34,18 @@ pub struct Recount {
     pub marks: u64,
     /// Number of sightings read, which are not items.
     pub sightings: u64,
-    /// A checksum of all keys, to compare stores: the sum of a hash of each. It depends neither on
-    /// their order nor on how they are divided among partitions, so it leaves out marks.
+    /// Number of ids of readings, voided or not.
+    pub reading_ids: u64,
+    /// A checksum of all keys and readings, to compare stores: the sum of a hash of each. It
+    /// depends neither on their order nor on how they are divided among partitions, so it leaves
+    /// out marks.
     pub checksum: u64,
     /// Number of items that belong to another partition than the store's.
     pub misplaced: u64,
     /// Number of keys that lack their id. A recount leaves it to
     /// [`count_orphans`](crate::disk::count_orphans), which reads them once more.
     pub orphans: u64,
-    /// Whether the totals of new ids differ from what the keys say. A recount leaves that to
+    /// Whether the totals of new ids or meters differ from the facts. A recount leaves that to
     /// [`is_ledger_right`](crate::disk::is_ledger_right).
     pub is_ledger_wrong: bool,
     /// All tenants with a difference, ascending.
@@ -62,7 +65,7 @@ impl Recount {
     /// Number of keys of all kinds that were read.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.ids + self.sightings + self.voids + self.marks
+        self.ids + self.reading_ids + self.sightings + self.voids + self.marks
     }
 
     /// Adds items that were read from the store of `partition`.
@@ -81,6 +84,8 @@ impl Recount {
             GroupKind::Mark => self.marks += keys,
             GroupKind::Voids => self.voids += keys,
             GroupKind::Sightings => self.sightings += keys,
+            GroupKind::ReadingIds => self.reading_ids += keys,
+            GroupKind::Readings => {}
             GroupKind::Ids => self.ids += keys,
         }
         self.items = self.ids.saturating_sub(self.voids);
@@ -117,6 +122,7 @@ pub fn recount_part(
     let Snapshot {
         committed,
         mut items,
+        readings,
         counts,
     } = reader.snapshot()?;
     let mut counts = counts()?;
@@ -152,6 +158,9 @@ pub fn recount_part(
                 recounted: recounted.iter().sum(),
             });
         }
+    }
+    for group in readings {
+        report.add(&group?, part);
     }
     Ok(report)
 }
@@ -190,7 +199,7 @@ pub fn finer_part(
             .iter()
             .step_by(group.hashes.len() / SAMPLED_MAX + 1);
         // The other keys of an id are in its partition by rule, not by chance.
-        if group.tenant.is_ids() {
+        if matches!(group.kind(), GroupKind::Ids | GroupKind::ReadingIds) {
             sampled += sample.len();
         }
         candidates.retain_mut(|(partition, finer)| {

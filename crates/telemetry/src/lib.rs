@@ -99,6 +99,8 @@ metrics! {
         "Duplicates: items that this counter had counted before";
     ITEMS_ERASED: Counter "headcount_items_erased_total" [],
         "Items that this counter dropped because they arrived after the erasure of their tenant";
+    READINGS_CONFLICTING: Counter "headcount_readings_conflicting_total" [],
+        "Readings that repeated an id, a revision and a meter with other values or dimensions";
     COMMIT_SECONDS: Histogram "headcount_commit_duration_seconds" [],
         "Seconds that a commit took";
     DELIVERY_WAIT_SECONDS: Histogram "headcount_delivery_wait_duration_seconds" [],

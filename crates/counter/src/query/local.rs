@@ -271,6 +271,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             disk_bytes: stats.disk_bytes,
             memory_bytes: stats.memory_bytes,
             memory_wanted_bytes: stats.memory_wanted_bytes.unwrap_or(0),
+            conflicts: stats.conflicts,
             runs: stats.runs,
             doubt: not_restored(&committed).or(doubt),
             doubt_ms_ago: doubted_at.map(ms_since),

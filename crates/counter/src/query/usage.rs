@@ -1,4 +1,4 @@
-//! How a counter answers about usage: short scans at once, long ones a few at a time.
+//! How a counter answers about usage and meters: short scans at once, long ones a few at a time.
 //!
 //! Invariant: a scan ends when its query is dropped. A query that waits for its turn keeps no
 //! memtable and no file of the store.
@@ -13,10 +13,11 @@ use super::answer::CommittedGuard;
 use super::turns::{Place, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
-    Answer, Answering, Answers, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned, UsageQuery,
+    Answer, Answering, Answers, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned,
+    Share, UsageQuery,
 };
-use headcount_store::StoreReader;
 use headcount_store::usage::{RunScan, Scan, UsageOf};
+use headcount_store::{Reading, StoreReader};
 
 /// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors,
 /// if they are of few ids (docs/performance/profiles.md).
@@ -40,44 +41,75 @@ impl<R: StoreReader> Answers<UsageQuery> for LocalCounter<R> {
         requirement: &'a ReadRequirement,
     ) -> Answering<'a, UsageQuery> {
         async move {
-            let scanned = timeout(
-                requirement.wait + SCAN_TIME_MAX,
-                self.usage(query, requirement),
-            );
-            let mut answer = scanned.await.map_err(|_| QueryError::Busy)??;
-            // The value is a sum over all partitions, so it covers all of them or none.
-            let covers = answer.coverage.has_batches();
-            let partitions = answer.coverage.partitions.iter_mut();
-            partitions.for_each(|(_, is_covered)| *is_covered = covers);
-            Ok(answer)
+            let asked = UsageOf {
+                tenants: query.tenants().to_vec(),
+                period: query.period().clone(),
+                measure: query.measure(),
+            };
+            let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
+            let Answer { coverage, value } =
+                self.scanned(requirement, query.share(), begin).await?;
+            let too_large = |sightings| Scanned::TooLarge {
+                sightings,
+                sightings_max: SIGHTINGS_MAX,
+            };
+            let value = value.map_or_else(too_large, Scanned::Usage);
+            Ok(Answer { coverage, value })
+        }
+        .boxed()
+    }
+}
+
+impl<R: StoreReader> Answers<MeterQuery> for LocalCounter<R> {
+    fn read<'a>(
+        &'a self,
+        query: &'a MeterQuery,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, MeterQuery> {
+        async move {
+            let begin =
+                |committed: &CommittedGuard<'_>| self.reader.meters(committed, &query.question);
+            let Answer { coverage, value } =
+                self.scanned(requirement, query.share(), begin).await?;
+            let value = value.map_err(|_| QueryError::Busy)?;
+            Ok(Answer { coverage, value })
         }
         .boxed()
     }
 }
 
 impl<R: StoreReader> LocalCounter<R> {
-    async fn usage(
+    /// Answers with the result of a scan, or with the number of its sightings if that is too large.
+    async fn scanned<T: Send + 'static>(
         &self,
-        query: &UsageQuery,
         requirement: &ReadRequirement,
-    ) -> Result<Answer<Scanned>, QueryError> {
-        let asked = UsageOf {
-            tenants: query.tenants().to_vec(),
-            period: query.period().clone(),
-            measure: query.measure(),
-        };
-        let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
+        share: Share,
+        begin: impl Fn(&CommittedGuard<'_>) -> Reading<Scan<T>>,
+    ) -> Result<Answer<Result<T, u64>>, QueryError> {
+        let scanned = self.scan_in_turn(requirement, share, begin);
+        let scanned = timeout(requirement.wait + SCAN_TIME_MAX, scanned);
+        let mut answer = scanned.await.map_err(|_| QueryError::Busy)??;
+        // The value is a sum over all partitions, so it covers all of them or none.
+        let covers = answer.coverage.has_batches();
+        let partitions = answer.coverage.partitions.iter_mut();
+        partitions.for_each(|(_, is_covered)| *is_covered = covers);
+        Ok(answer)
+    }
+
+    async fn scan_in_turn<T: Send + 'static>(
+        &self,
+        requirement: &ReadRequirement,
+        share: Share,
+        begin: impl Fn(&CommittedGuard<'_>) -> Reading<Scan<T>>,
+    ) -> Result<Answer<Result<T, u64>>, QueryError> {
         let mut with_turn = None;
         loop {
-            let Answer { coverage, value } = self.answer(requirement, begin).await?;
+            let Answer { coverage, value } = self.answer(requirement, &begin).await?;
             let value = match value {
-                Scan::Done(usage) => Scanned::Usage(usage),
-                Scan::Long { sightings, .. } if sightings > SIGHTINGS_MAX => Scanned::TooLarge {
-                    sightings,
-                    sightings_max: SIGHTINGS_MAX,
-                },
+                Scan::Done(found) => Ok(found),
+                Scan::Long { sightings, .. } if sightings > SIGHTINGS_MAX => Err(sightings),
                 Scan::Long { run, .. } => {
-                    let enter = || TURNS.enter(self.scans, query.share());
+                    let enter = || TURNS.enter(self.scans, share.clone());
                     let mut place = with_turn.take().map_or_else(enter, Ok)?;
                     if !place.has_turn() {
                         drop(run);
@@ -86,7 +118,7 @@ impl<R: StoreReader> LocalCounter<R> {
                         // An equal scan may have left its result meanwhile.
                         continue;
                     }
-                    scan(run, place).await?
+                    Ok(scan(run, place).await?)
                 }
             };
             return Ok(Answer { coverage, value });
@@ -95,7 +127,7 @@ impl<R: StoreReader> LocalCounter<R> {
 }
 
 /// Runs a scan, which keeps its turn until its threads have ended.
-async fn scan(run: RunScan, turn: Place<'static>) -> Result<Scanned, QueryError> {
+async fn scan<T: Send + 'static>(run: RunScan<T>, turn: Place<'static>) -> Result<T, QueryError> {
     let cancellation = Cancellation(Arc::default());
     let is_cancelled = Arc::clone(&cancellation.0);
     #[expect(
@@ -110,5 +142,5 @@ async fn scan(run: RunScan, turn: Place<'static>) -> Result<Scanned, QueryError>
         .await
         .map_err(|error| QueryError::Store(error.to_string()))?;
     let found = found.map_err(|error| QueryError::Store(error.to_string()))?;
-    found.map(Scanned::Usage).ok_or(QueryError::Busy)
+    found.ok_or(QueryError::Busy)
 }

@@ -35,6 +35,8 @@ pub enum Harm {
     RevivesItems,
     /// The same for events.
     RevivesEvents,
+    /// The same for readings.
+    RevivesReadings,
 }
 
 /// How many keys of which tenants each kind of harm concerns. As text, what the merge "would" do.
@@ -106,7 +108,9 @@ impl MergeHarm {
     async fn of_hidden(restored: &dyn Peer, erased: &ErasedTenants) -> Result<Self, QueryError> {
         let (mut found, mut own) = (Self::default(), Keys::open(restored).await?.1);
         while let Some((group, hashes)) = own.next().await?.filter(|_| !erased.is_empty()) {
-            if group.is_ids() && erased.hides(&group) {
+            if matches!(group.kind(), GroupKind::Ids | GroupKind::ReadingIds)
+                && erased.hides(&group)
+            {
                 found.add(Harm::Erases, group.tenant().into(), hashes.len() as u64);
             }
         }
@@ -123,6 +127,7 @@ impl MergeHarm {
                 GroupKind::Mark => (Harm::Erases, 0),
                 GroupKind::Voids => (Harm::Voids, gone),
                 GroupKind::Sightings => (Harm::RevivesEvents, gone),
+                GroupKind::ReadingIds | GroupKind::Readings => (Harm::RevivesReadings, gone),
                 GroupKind::Ids => (Harm::RevivesItems, gone),
             };
             if gone > 0 && !later.erased.contains(group.tenant().as_str()) {
@@ -139,7 +144,10 @@ impl MergeHarm {
             match group.kind() {
                 GroupKind::Mark => continue,
                 GroupKind::Voids => {}
-                GroupKind::Sightings | GroupKind::Ids => break,
+                GroupKind::Sightings
+                | GroupKind::ReadingIds
+                | GroupKind::Readings
+                | GroupKind::Ids => break,
             }
             let (tenant, lacking) = (group.tenant(), live.lacking(&group, hashes).await?);
             if new.len() + lacking.len() > VOIDS_MAX {
@@ -168,6 +176,7 @@ impl fmt::Display for MergeHarm {
                 Harm::MayVoid => ("void, if they count,", "more items"),
                 Harm::RevivesItems => ("bring back from before a reopening", "items"),
                 Harm::RevivesEvents => ("bring back from before a reopening", "events"),
+                Harm::RevivesReadings => ("bring back from before a reopening", "readings"),
             };
             let named = tally.named.iter();
             let named = named.map(|(it, keys)| format!("{keys} {unit} of {:?}", it.as_str()));
@@ -234,9 +243,15 @@ impl Keys {
         if self.rest.is_some() || self.has_ended {
             return Ok(self.rest.take());
         }
-        let Part::Keys { tenant, hashes } = self.part().await? else {
-            self.has_ended = true;
-            return Ok(None);
+        let (tenant, hashes) = match self.part().await? {
+            // Readings come last, and not in the order of their groups. Their ids stand for them.
+            Part::Keys { tenant, hashes } if tenant.kind() != GroupKind::Readings => {
+                (tenant, hashes)
+            }
+            _ => {
+                self.has_ended = true;
+                return Ok(None);
+            }
         };
         self.erased.extend(tenant.erased());
         Ok(Some((tenant, hashes.into())))

@@ -10,7 +10,7 @@ use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
-    VERSION_DELETIONS,
+    VERSION_DELETIONS, VERSION_READINGS,
 };
 use headcount_model::{
     Epoch, EpochPosition, Fields, GroupKind, GroupName, ItemHash, Partition, Partitioning,
@@ -32,10 +32,7 @@ pub struct SnapshotDecoder {
     frame: u64,
     all: crc32fast::Hasher,
     preamble_read: bool,
-    /// Whether the version allows sightings.
-    is_dated: bool,
-    /// Whether it allows voids and marks.
-    has_deletions: bool,
+    version: u32,
     stage: Stage,
     tenants: u64,
     items: u64,
@@ -171,11 +168,9 @@ impl SnapshotDecoder {
             return Ok(false);
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
-        match u32::from_le_bytes(fields.take()?) {
-            VERSION => {}
-            VERSION_DATED => self.is_dated = true,
-            VERSION_DELETIONS => (self.is_dated, self.has_deletions) = (true, true),
-            version => return Err(SnapshotError::Version(version)),
+        self.version = u32::from_le_bytes(fields.take()?);
+        if !(VERSION..=VERSION_READINGS).contains(&self.version) {
+            return Err(SnapshotError::Version(self.version));
         }
         self.all.update(preamble);
         self.taken = PREAMBLE_BYTES;
@@ -235,14 +230,17 @@ impl SnapshotDecoder {
     fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
         loop {
             let (tenant, hashes) = fields.take_tenant()?;
-            let (is_allowed, rule) = match tenant.kind() {
+            let (needed, rule) = match tenant.kind() {
                 GroupKind::Mark | GroupKind::Voids => {
-                    (self.has_deletions, "only version 3 has voids and marks")
+                    (VERSION_DELETIONS, "only version 3 has voids and marks")
                 }
-                GroupKind::Sightings => (self.is_dated, "version 1 has no sightings"),
-                GroupKind::Ids => (true, ""),
+                GroupKind::Sightings => (VERSION_DATED, "version 1 has no sightings"),
+                GroupKind::ReadingIds | GroupKind::Readings => {
+                    (VERSION_READINGS, "only version 4 has readings")
+                }
+                GroupKind::Ids => (VERSION, ""),
             };
-            if !is_allowed {
+            if self.version < needed {
                 return Err(SnapshotError::Malformed(rule));
             }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();

@@ -7,10 +7,10 @@ use std::iter::Peekable;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    RANGES_MAX, VERSION, VERSION_DATED, VERSION_DELETIONS,
+    RANGES_MAX, VERSION, VERSION_DATED, VERSION_DELETIONS, VERSION_READINGS,
 };
 use headcount_model::{
-    EpochKey, EpochPosition, GroupName, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems,
+    EpochKey, EpochPosition, GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems,
 };
 use headcount_store::{AllItems, CommittedState, ReadEpoch, Snapshot, StoreError, StoredPosition};
 
@@ -35,6 +35,8 @@ pub struct SnapshotEncoder {
     /// Tenants and items so far.
     tenants: u64,
     items: u64,
+    /// Those of the items that are readings, and so no keys of the store.
+    readings: u64,
     stage: Stage,
 }
 
@@ -52,19 +54,23 @@ impl SnapshotEncoder {
     #[must_use]
     pub fn new(snapshot: Snapshot) -> Self {
         let Snapshot {
-            committed, items, ..
+            committed,
+            items,
+            readings,
+            ..
         } = snapshot;
         let epochs: Box<dyn Iterator<Item = _> + Send> = Box::new(committed.position().epochs());
         Self {
             epochs: epochs.peekable(),
             ranges_done: 0,
             committed,
-            groups: items,
+            groups: Box::new(items.chain(readings)),
             held: None,
             frames: Frames::default(),
             tenant: None,
             tenants: 0,
             items: 0,
+            readings: 0,
             stage: Stage::Head,
         }
     }
@@ -75,6 +81,7 @@ impl SnapshotEncoder {
         content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
         let version = match self.committed.sightings() {
+            _ if self.committed.reading_ids() > 0 => VERSION_READINGS,
             _ if self.committed.has_deletions() => VERSION_DELETIONS,
             0 => VERSION,
             _ => VERSION_DATED,
@@ -133,6 +140,9 @@ impl SnapshotEncoder {
             let (fitting, rest) = hashes.split_at(room.min(hashes.len()));
             ItemHash::append_all(fitting, &mut content);
             self.items += fitting.len() as u64;
+            if tenant.kind() == GroupKind::Readings {
+                self.readings += fitting.len() as u64;
+            }
             if let Some((at, count)) = &mut open {
                 *count += fitting.len() as u32;
                 content[*at..*at + 4].copy_from_slice(&count.to_le_bytes());
@@ -147,7 +157,7 @@ impl SnapshotEncoder {
     }
 
     fn end(&mut self) -> Result<Vec<u8>, StoreError> {
-        if self.items != self.committed.keys() {
+        if self.items - self.readings != self.committed.keys() {
             // Counts and keys that differ must not spread. Verifying this store shows where they
             // differ.
             return Err(StoreError::Poisoned);

@@ -76,8 +76,8 @@ fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
 
 /// Inserts the keys of a batch. Returns the numbers of new items and of other new keys.
 ///
-/// The id of an event or a void is derived here. As an entry of its own it could come in another
-/// batch, or not at all.
+/// The id of an event, a reading or a void is derived here. As an entry of its own it could come in
+/// another batch, or not at all.
 fn insert(
     store: &mut impl Store,
     batch: &Batch,
@@ -100,7 +100,7 @@ fn insert(
     ids.extend(ids_of(added));
     let new = store.insert_all(partition, &ids, marks)?;
     let dated = added.partition_point(|group| match group.kind() {
-        GroupKind::Sightings => true,
+        GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => true,
         GroupKind::Ids | GroupKind::Voids | GroupKind::Mark => false,
     });
     Ok((
@@ -113,13 +113,13 @@ fn insert(
 fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantItems> {
     let mut ids: Vec<TenantItems> = Vec::new();
     for group in groups {
-        let tenant = group.tenant.tenant();
+        let tenant = group.tenant.ids();
         match ids.last_mut() {
-            Some(last) if last.tenant.as_str() == tenant.as_str() => {
+            Some(last) if last.tenant == tenant => {
                 last.hashes.extend_from_slice(&group.hashes);
             }
             _ => ids.push(TenantItems {
-                tenant: tenant.into(),
+                tenant,
                 hashes: group.hashes.clone(),
             }),
         }

@@ -142,6 +142,7 @@ pub(crate) struct SnapshotCollector {
     waiting: usize,
     pub items: u64,
     sightings: u64,
+    readings: u64,
     /// Voids that are still to be taken off the ids, which come later.
     voids: u64,
 }
@@ -150,6 +151,9 @@ impl SnapshotCollector {
     /// What has arrived, for operators. Sightings come first, so items alone would stand still.
     pub(crate) fn progress(&self) -> String {
         match self.sightings {
+            _ if self.readings > 0 => {
+                format!("{} items and {} readings", self.items, self.readings)
+            }
             0 => format!("{} items", self.items),
             events => format!("{events} events and {} items", self.items),
         }
@@ -169,7 +173,8 @@ impl SnapshotCollector {
                     }
                     GroupKind::Sightings => self.sightings += hashes.len() as u64,
                     GroupKind::Voids => self.voids += hashes.len() as u64,
-                    GroupKind::Mark => {}
+                    GroupKind::Readings => self.readings += hashes.len() as u64,
+                    GroupKind::Mark | GroupKind::ReadingIds => {}
                 }
                 self.keys.push((tenant, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {

@@ -17,8 +17,8 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Generation, ItemHash, KeptGeneration, Measure, Partition, Partitioning, Period, Position,
-    Quarter, TenantItems,
+    Aggregate, Generation, GroupName, ItemHash, KeptGeneration, Measure, MeterQuestion, PageOf,
+    Partition, Partitioning, Period, Position, Quarter, TenantItems, TenantSpan, Version,
 };
 
 /// Names and contents of a store's files.
@@ -33,8 +33,8 @@ fn renew(store: &mut DiskStore, byte: u8) -> Result<(), StoreError> {
 }
 
 /// Returns the files of a killed store, by name: a run, a checkpoint, some commits in the journal.
-/// If it `is_dated`, runs and journal have the ledger of events too. Generation and cold epochs come
-/// last, so that the indexes of the other files do not change.
+/// If it `is_dated`, runs and journal have the ledger of events too. Generation and cold epochs
+/// come last, so that the indexes of the other files do not change.
 ///
 /// # Errors
 /// Only errors of the simulated disk, which reports none.
@@ -46,6 +46,7 @@ pub fn sample(is_dated: bool) -> Result<StoreFiles, StoreError> {
         date_and_scan(&mut store)?;
         let earlier = tenant.sightings(Quarter::FIRST);
         store.insert(Partition(0), &earlier, &[ItemHash::of_id("0")])?;
+        insert_readings(&mut store, 1)?;
         store.commit()?;
     }
     let files: &dyn Files = &sim;
@@ -197,10 +198,52 @@ fn seal_blocks(bytes: &mut [u8], run: u64, end: usize) {
     }
 }
 
-/// Adds sightings, and scans them together with what the runs have.
+/// Stages readings of this revision.
+fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreError> {
+    let version = Version::new(
+        (revision, 900_000),
+        &mut [("m", 7.into())],
+        &mut [("d", "x")],
+    );
+    let Some((tenant, version)) = tenant(0).zip(version.ok()) else {
+        return Ok(());
+    };
+    let (group, hashes) = (
+        GroupName::of_readings(tenant.tenant(), &version),
+        ["0", "1"].map(ItemHash::of_id),
+    );
+    store.insert(Partition(0), &group.ids(), &hashes)?;
+    store.insert(Partition(0), &group, &hashes).map(drop)
+}
+
+/// Reads their meter in every way.
+fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreError> {
+    for (aggregate, by) in [
+        (Aggregate::Sum, 0),
+        (Aggregate::Count, 1),
+        (Aggregate::Latest, 1),
+    ] {
+        let question = MeterQuestion::Page(Box::new(PageOf {
+            tenants: vec![TenantSpan::Prefix(String::new())],
+            meter: "m".to_owned(),
+            aggregate,
+            period: period.clone(),
+            by: vec!["d".to_owned(); by],
+            filter: Default::default(),
+            after: None,
+            limits: (2, 2),
+        }));
+        let begun = reader.meters(&reader.committed(), &question);
+        begun.finish()?.finish()?;
+    }
+    Ok(())
+}
+
+/// Adds sightings and readings, and scans them together with what the runs have.
 fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     let boundaries = Vec::from_iter((1..4).filter_map(Quarter::new));
     let tenants = Vec::from_iter((0..3).filter_map(tenant));
+    insert_readings(store, 0)?;
     for (tenant, quarter) in tenants.iter().zip(&boundaries) {
         let hashes = Vec::from_iter((0..ITEMS / 4).map(|item| ItemHash::of_id(&item.to_string())));
         store.insert(Partition(0), tenant, &hashes)?;
@@ -212,6 +255,7 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
         return Ok(());
     };
     let reader = store.reader();
+    read_meter(&reader, &period)?;
     Measure::ALL.iter().try_for_each(|&measure| {
         let (tenants, period) = (tenants.clone(), period.clone());
         let scan = reader.usage(

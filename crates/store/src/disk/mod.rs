@@ -7,10 +7,11 @@
 //!
 //! # Overview
 //!
-//! A log-structured merge tree (O'Neil et al., 1996) without values or updates. Therefore a key is
-//! in exactly one place, and places have no order among them. A key is the name of a tenant and the
-//! hash of an item. Sightings, voids and the marks of erased tenants are keys too, under
-//! [names of their own](headcount_model::GroupName). Only the keys of erased tenants ever go.
+//! A log-structured merge tree (O'Neil et al., 1996) without updates. A key is in exactly one
+//! place, rows (`ledger`, `meters`) combine in any order, and so places have none among them. A key
+//! is the name of a tenant and the hash of an item. Sightings, voids and the marks of erased
+//! tenants are keys too, under [names of their own](headcount_model::GroupName). Only the keys of
+//! erased tenants ever go.
 //!
 //! No list of tenants exists besides the keys, so neither memory nor the work of a flush grows with
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
@@ -211,7 +212,8 @@ mod files;
 pub mod fuzzing;
 mod ledger;
 mod legacy;
-mod memtable;
+pub(crate) mod memtable;
+pub(crate) mod meters;
 mod repair;
 mod run;
 #[cfg(any(test, feature = "test-util"))]
@@ -295,7 +297,8 @@ const FLUSH_BYTES: u64 = 32 * 1024;
 
 /// Upper limit for the number of files that a store has open: its runs, those of an open ingest,
 /// the outputs of compactions, the journal, the manifest and others.
-pub const FILES_MAX: usize = engine::flush::RUNS_MAX + engine::ingest_keys::RUNS_MAX + 32;
+pub const FILES_MAX: usize =
+    engine::flush::RUNS_MAX + engine::ingest_keys::RUNS_MAX + 2 * meters::spill::RUNS_MAX + 32;
 
 /// Minimum number of slots of a memtable.
 const MEMTABLE_SLOTS_MIN: usize = 16;
@@ -314,8 +317,8 @@ const MEMORY_STEP_BYTES: usize = 16 << 20;
 const MEMTABLES_SLOT_BYTES: usize = 2 * memtable::SLOT_BYTES + headcount_model::ITEM_HASH_BYTES;
 
 impl DiskOptions {
-    /// Number of keys and rows of a full memtable. A single commit with more keys gets its own memtable that
-    /// exceeds the limit: the caller must bound the size of a commit.
+    /// Number of keys and rows of a full memtable. A single commit with more gets its own memtable
+    /// that exceeds the limit: the caller must bound the size of a commit.
     fn memtable_keys_max(&self) -> usize {
         self.memtable_slots() / 8 * 7
     }
@@ -334,6 +337,12 @@ impl DiskOptions {
     fn tenants_bytes_max(&self) -> usize {
         let keys_bytes = self.memtable_keys_max() * super::KEY_BYTES;
         keys_bytes.max(TENANTS_BYTES_MIN)
+    }
+
+    /// Memory of the readings of a memtable while it is flushed, in bytes, in addition to the
+    /// limit.
+    fn meters_bytes_max(&self) -> usize {
+        2 * self.memtable_keys_max() * super::KEY_BYTES
     }
 
     /// Size of the reserve in bytes: the size of a flush of a full memtable and of a new segment,

@@ -131,6 +131,12 @@ impl CommittedState {
         self.totals.sightings
     }
 
+    /// The number of ids of the readings of all tenants, voided or not.
+    #[must_use]
+    pub fn reading_ids(&self) -> u64 {
+        self.totals.reading_ids
+    }
+
     /// The number of keys of all kinds.
     #[must_use]
     pub fn keys(&self) -> u64 {

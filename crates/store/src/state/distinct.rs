@@ -39,9 +39,12 @@ impl DistinctNames {
     pub(crate) fn add(&mut self, names: &[GroupName]) {
         let kept = &mut self.0;
         let greatest = kept.get(KEPT - 1).copied().unwrap_or(u64::MAX);
-        let tenants = names
-            .iter()
-            .filter(|it| matches!(it.kind(), GroupKind::Ids | GroupKind::Mark));
+        let tenants = names.iter().filter(|it| {
+            matches!(
+                it.kind(),
+                GroupKind::Ids | GroupKind::ReadingIds | GroupKind::Mark
+            )
+        });
         let hashes = tenants.map(|it| name_hash(it.tenant().as_str(), STORED_SEEDS));
         let is_new = |hash: &u64| *hash <= greatest && kept.binary_search(hash).is_err();
         let mut new: Vec<u64> = hashes.filter(is_new).collect();

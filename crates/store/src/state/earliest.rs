@@ -25,7 +25,7 @@ impl Earliest {
         match group.kind() {
             GroupKind::Voids => Some(Self::VOID),
             GroupKind::Sightings => group.quarter().map(Self::at),
-            GroupKind::Ids | GroupKind::Mark => None,
+            GroupKind::Ids | GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => None,
         }
     }
 

@@ -77,7 +77,10 @@ impl GrowthSample {
                     }
                     self.present.add(name, count, &mut self.random);
                 }
-                GroupKind::Mark | GroupKind::Sightings => {}
+                GroupKind::Mark
+                | GroupKind::Sightings
+                | GroupKind::ReadingIds
+                | GroupKind::Readings => {}
             }
         }
     }

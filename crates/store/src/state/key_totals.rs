@@ -12,6 +12,7 @@ pub(crate) struct KeyTotals {
     pub(crate) marks: u64,
     pub(crate) voids: u64,
     pub(crate) sightings: u64,
+    pub(crate) reading_ids: u64,
     pub(crate) ids: u64,
 }
 
@@ -30,6 +31,7 @@ impl KeyTotals {
             GroupKind::Mark => &mut self.marks,
             GroupKind::Voids => &mut self.voids,
             GroupKind::Sightings => &mut self.sightings,
+            GroupKind::ReadingIds | GroupKind::Readings => &mut self.reading_ids,
             GroupKind::Ids => &mut self.ids,
         }
     }
@@ -43,13 +45,14 @@ impl KeyTotals {
     }
 
     pub(crate) fn all(self) -> u64 {
-        self.marks + self.voids + self.sightings + self.ids
+        self.marks + self.voids + self.sightings + self.reading_ids + self.ids
     }
 
     fn combine(&mut self, other: Self, with: fn(u64, u64) -> u64) {
         self.marks = with(self.marks, other.marks);
         self.voids = with(self.voids, other.voids);
         self.sightings = with(self.sightings, other.sightings);
+        self.reading_ids = with(self.reading_ids, other.reading_ids);
         self.ids = with(self.ids, other.ids);
     }
 }

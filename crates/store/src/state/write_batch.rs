@@ -5,7 +5,7 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{BatchId, ErasedTenants, GroupName, Partition};
+use headcount_model::{BatchId, ErasedTenants, GroupName, ItemHash, Partition};
 
 use super::key_totals::KeyTotals;
 use super::tenants::Tenants;
@@ -18,6 +18,7 @@ pub(crate) struct WriteBatch {
     tenants: Vec<GroupName>,
     numbers: HashMap<GroupName, TenantNumber>,
     added: Vec<(TenantNumber, Partition, u64)>,
+    readings: Vec<(GroupName, ItemHash)>,
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
     erased: ErasedTenants,
@@ -120,6 +121,16 @@ impl WriteBatch {
         }
     }
 
+    /// Adds a reading that changes something.
+    pub(crate) fn add_reading(&mut self, group: GroupName, hash: ItemHash) {
+        self.readings.push((group, hash));
+    }
+
+    /// Those readings, in their order.
+    pub(crate) fn readings(&self) -> &[(GroupName, ItemHash)] {
+        &self.readings
+    }
+
     /// Records an applied batch.
     pub(crate) fn record(&mut self, id: BatchId, checksum: u32) {
         self.records.push((id, checksum));
@@ -184,7 +195,10 @@ impl WriteBatch {
 
     /// Whether the write batch is empty.
     pub(crate) fn is_empty(&self) -> bool {
-        self.added.is_empty() && self.records.is_empty() && self.complete.is_none()
+        self.added.is_empty()
+            && self.readings.is_empty()
+            && self.records.is_empty()
+            && self.complete.is_none()
     }
 
     /// Empties the write batch. Its memory is kept for the next one.
@@ -192,6 +206,7 @@ impl WriteBatch {
         self.tenants.clear();
         self.numbers.clear();
         self.added.clear();
+        self.readings.clear();
         self.records.clear();
         self.complete = None;
         self.erased = ErasedTenants::default();

@@ -168,6 +168,20 @@ impl<'a> Cursor<'a> {
         self.long_varint()
     }
 
+    /// Decodes what [`put_signed`] appends.
+    #[inline]
+    pub(crate) fn signed(&mut self) -> Option<i128> {
+        let mut zigzag = 0_u128;
+        for shift in (0..128).step_by(7) {
+            let byte = self.u8()?;
+            zigzag |= u128::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                return Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
+            }
+        }
+        None
+    }
+
     fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -183,6 +197,17 @@ impl<'a> Cursor<'a> {
         }
         None
     }
+}
+
+/// Appends a signed integer in LEB128, with its sign as the lowest bit (zigzag).
+#[inline]
+pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
+    let mut zigzag = (value << 1 ^ value >> 127).cast_unsigned();
+    while zigzag >= 0x80 {
+        out.push((zigzag as u8 & 0x7f) | 0x80);
+        zigzag >>= 7;
+    }
+    out.push(zigzag as u8);
 }
 
 /// Appends `value` in the encoding that [`Cursor::varint`] decodes.

@@ -14,7 +14,9 @@ use super::shared::{Flush, Stop};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::journal::Journal;
+use crate::disk::files::manifest::Manifest;
 use crate::disk::memtable::Memtable;
+use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
 use crate::state::earliest::Earliest;
@@ -55,6 +57,7 @@ impl DiskStore {
             memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
             memtable.derive(self.staged_keys.as_slice(), &older);
+            std::mem::take(&mut self.staged_readings).apply_to(&mut memtable.meters);
             for (key, part) in self.continued.drain(..) {
                 committed.position.revive(key, part);
             }
@@ -127,6 +130,7 @@ impl DiskStore {
             let keys = memtable.entries();
             keys > 0 && keys + self.staged_keys.len() > options.memtable_keys_max()
                 || memtable.names_bytes() > options.tenants_bytes_max()
+                || memtable.meters.bytes() > options.meters_bytes_max()
                 || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
         };
         if is_full || self.journal.position() >= options.segment_bytes_max {
@@ -136,13 +140,11 @@ impl DiskStore {
     }
 
     fn append_record(&mut self) -> Result<Vec<Earliest>, StoreError> {
-        if let Some(kind) = self.staged.tenants().iter().map(GroupName::kind).min()
-            && kind < self.first_kind
-        {
-            self.first_kind = self
-                .shared
-                .change_manifest(|next| next.allow(kind))?
-                .first_kind();
+        let kinds = self.staged.tenants().iter().map(GroupName::kind);
+        let mut kinds = kinds.chain(self.staged.readings().first().map(|(it, _)| it.kind()));
+        if !kinds.clone().all(|kind| self.allowed.contains(&kind)) {
+            let allow = |next: &mut Manifest| kinds.by_ref().for_each(|kind| next.allow(kind));
+            self.allowed = self.shared.change_manifest(allow)?.allowed();
         }
         let older = self.older_facts()?;
         // The checks before and after the append ensure that nothing is written into a directory of
@@ -155,6 +157,7 @@ impl DiskStore {
 
     fn forget_staged(&mut self) {
         self.staged.clear();
+        self.staged_readings = StagedReadings::default();
         self.staged_position = Position::default();
         self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
@@ -167,7 +170,7 @@ impl DiskStore {
             let version = self.shared.version();
             let memtable = version.memtable.read();
             let of_keys = self.shared.flush_bytes(memtable.entries() as u64);
-            of_keys.saturating_add(memtable.names_bytes() as u64)
+            of_keys.saturating_add((memtable.names_bytes() + memtable.meters.run_bytes()) as u64)
         };
         if self.shared.is_full() || !self.shared.has_space(bytes)? {
             let full = std::io::ErrorKind::StorageFull.into();

@@ -30,7 +30,8 @@ use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
-use crate::disk::run::row_reader::RowMerge;
+use crate::disk::run::meter_row::tenant_of;
+use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, filters, kinds};
 use headcount_model::{ErasedTenants, GroupName};
@@ -402,11 +403,16 @@ impl<'m> Merge<'m> {
                 }
             }
         }
-        let mut rows = RowMerge::new(inputs)?;
-        while let Some((tenant, row)) = rows.next()? {
-            if self.erased.is_empty() || !self.erased.contains(&String::from_utf8_lossy(tenant)) {
-                output.push_row(tenant, row)?;
+        let mut rows = RowMerge::from(&[], inputs, &[])?;
+        while let Some((key, value)) = rows.row() {
+            let is_erased = || {
+                self.erased
+                    .contains(&String::from_utf8_lossy(tenant_of(key)))
+            };
+            if self.erased.is_empty() || !is_erased() {
+                output.push_bytes(key, value)?;
             }
+            rows.advance()?;
             unlooked = (unlooked + 1) % KEYS_BETWEEN_LOOKS;
             if unlooked == 0 && !self.gives_way(busy)? {
                 return Ok(None);

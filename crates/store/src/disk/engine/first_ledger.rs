@@ -16,6 +16,8 @@ use crate::StoreError;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::ledger::derive::Facts;
 use crate::disk::memtable::view::MemtableView;
+use crate::disk::meters::records::Record;
+use crate::disk::meters::spill::{Room, Spill};
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
@@ -28,10 +30,16 @@ use crate::state::key_totals::KeyTotals;
 /// The interval between two log lines about its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
+/// About the bytes of the tallies of a reading with one value, in a spill and then in the run.
+const TALLIES_BYTES: u64 = 60;
+
 /// The space that it needs: a row for each id with a fact, and the facts while they are sorted.
 fn needed_bytes(totals: KeyTotals) -> u64 {
     let facts = totals.sightings + totals.voids;
-    facts.min(totals.ids) * RUN_KEY_BYTES_MAX + facts * RECORD_BYTES as u64 + FLUSH_BYTES
+    facts.min(totals.ids) * RUN_KEY_BYTES_MAX
+        + facts * RECORD_BYTES as u64
+        + totals.reading_ids * TALLIES_BYTES
+        + FLUSH_BYTES
 }
 
 fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
@@ -62,10 +70,16 @@ pub(crate) fn derive(
 ) -> Result<(), StoreError> {
     let mut manifest = store.manifest.clone();
     let name = run::name(manifest.next_number);
-    let written = write_run(files, options, store).and_then(|run| {
+    let next_number = Cell::new(manifest.next_number + 1);
+    let room = Room {
+        files,
+        take_number: &|| Ok(next_number.replace(next_number.get() + 1)),
+        bytes_max: options.meters_bytes_max(),
+    };
+    let written = write_run(&room, options, store).and_then(|run| {
         let run = Some(run).filter(Run::has_rows);
         manifest.runs.extend(run.as_ref().map(RunEntry::from));
-        (manifest.derived, manifest.next_number) = (Some(commit), manifest.next_number + 1);
+        (manifest.derived, manifest.next_number) = (Some(commit), next_number.get());
         // It may have taken long.
         DirLock::look_if_held(hold)?;
         if run.is_none() {
@@ -93,11 +107,25 @@ pub(crate) fn derive(
     Ok(())
 }
 
-fn write_run(
-    files: &Arc<dyn Files>,
-    options: &DiskOptions,
-    store: &Recovered,
-) -> Result<Run, StoreError> {
+/// The tallies of all readings.
+fn tallies(room: &Room<'_>, store: &Recovered) -> Result<Spill, StoreError> {
+    let (erased, mut tallies) = (store.committed.erased(), Spill::default());
+    for records in store.version.records(erased) {
+        for Record {
+            tenant, versions, ..
+        } in records?.iter().filter(|it| !erased.hides(&it.tenant))
+        {
+            for (meter, version) in versions.counting() {
+                tallies.memory.count(tenant, meter, version, 1);
+            }
+        }
+        tallies.make_room(room)?;
+    }
+    Ok(tallies)
+}
+
+fn write_run(room: &Room<'_>, options: &DiskOptions, store: &Recovered) -> Result<Run, StoreError> {
+    let files = room.files;
     let events = store.committed.totals.sightings + store.committed.totals.voids;
     tracing::info!(events, "deriving the totals of events, once");
     let (read, told) = (Cell::new(0), Cell::new(Instant::now()));
@@ -122,5 +150,6 @@ fn write_run(
     let number = store.manifest.next_number;
     let mut writer = RunWriter::create(Arc::clone(files), number, RunFilter::new(0))?;
     facts.write_rows(&[], &mut sorter, &mut writer)?;
+    tallies(room, store)?.write(&mut writer)?;
     writer.finish()
 }

@@ -127,7 +127,10 @@ fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> 
         *pauses = 1;
         return shared.try_recover_space();
     };
-    let bytes = flush.memtable.read().entries() as u64 * KEY_BYTES as u64;
+    let bytes = {
+        let memtable = flush.memtable.read();
+        (memtable.entries() * KEY_BYTES + memtable.meters.run_bytes()) as u64
+    };
     if !shared.fill_last_reserve()? || !has_place(shared) || !shared.has_space(bytes)? {
         return Ok(());
     }
@@ -214,7 +217,8 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     let erased = flush.image.committed.erased();
     let kept = || keys.groups().filter(|(group, _)| !erased.hides(group));
     let count: usize = kept().map(|(_, hashes)| hashes.len()).sum();
-    if count == 0 {
+    let meters = flush.memtable.read().meters.excerpt(erased, true);
+    if count == 0 && meters.is_empty() {
         return Ok(None);
     }
     let filter = shared.filters.make(count as u64);
@@ -224,5 +228,6 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     }
     drop(keys);
     flush.memtable.read().ledger.write(&mut writer, erased)?;
+    meters.write(&mut writer)?;
     writer.finish().map(Some)
 }

@@ -11,13 +11,14 @@ use super::ingest_keys::{IngestKeys, KeyBuffer};
 use super::purge;
 use super::writer::DiskStore;
 use crate::disk::ledger::derive::Facts;
+use crate::disk::run::filters::RunFilter;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, StoreError};
-use headcount_model::{GroupName, ItemHash, Position};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Position};
 
 impl DiskStore {
     /// Starts an ingest, and ends any other.
@@ -48,6 +49,9 @@ impl DiskStore {
         let hashes = if is_hidden { &[] } else { hashes };
         let mut chunks = hashes.chunks(KEYS_AT_ONCE);
         let done = chunks.try_for_each(|some| {
+            if group.kind() == GroupKind::Readings {
+                return ingest.readings.push(&self.shared, group, some);
+            }
             ingest.arrived.push(group, some);
             match ingest.is_look_up_due() {
                 true => self.look_up_arrived(&mut ingest),
@@ -170,12 +174,25 @@ impl DiskStore {
                 committed.add_ingested(tenant, hashes.len() as u64);
             }
         }
-        let Some(mut run) = run else {
-            return Ok(None);
+        self.write_rows(ingest, (run, number), committed.erased())
+    }
+
+    /// Appends the rows of an ingest to the run `number`, which exists if it has keys.
+    fn write_rows(
+        &self,
+        ingest: &mut IngestKeys,
+        (run, number): (Option<RunWriter>, u64),
+        erased: &ErasedTenants,
+    ) -> Result<Option<Run>, StoreError> {
+        let readings = std::mem::take(&mut ingest.readings).changes(&self.shared, erased)?;
+        let mut run = match run {
+            Some(run) => run,
+            None if readings.is_empty() => return Ok(None),
+            None => RunWriter::create(Arc::clone(&self.shared.files), number, RunFilter::new(0))?,
         };
         let facts = Facts {
             sources: &|| ingest.sources(),
-            erased: committed.erased(),
+            erased,
             progress: &|_| {},
         };
         let mut sorter = Sorter::new(
@@ -183,6 +200,7 @@ impl DiskStore {
             self.shared.options.memtable_keys_max(),
         );
         facts.write_rows(&self.shared.version().runs, &mut sorter, &mut run)?;
+        readings.write(&mut run)?;
         run.finish().map(Some)
     }
 
@@ -213,6 +231,9 @@ impl DiskStore {
             if let Some(run) = run.as_deref() {
                 next.runs.push(run.into());
                 next.allow(run.first_kind());
+            }
+            if committed.reading_ids() > 0 {
+                next.allow(GroupKind::Readings);
             }
         })?;
         self.check_dir()?;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::purge;
+use super::readings::IngestReadings;
 use super::shared::Shared;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::run::filters::RunFilter;
@@ -76,6 +77,7 @@ impl KeyBuffer {
 pub(crate) struct IngestKeys {
     /// Keys that were not looked up yet. Those that the store has need no space on disk.
     pub(crate) arrived: KeyBuffer,
+    pub(super) readings: IngestReadings,
     absent: KeyBuffer,
     runs: Vec<Arc<Run>>,
 }

@@ -10,7 +10,7 @@ use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::counts::TenantsIter;
 use crate::state::tenants::take_off;
 use crate::{CommittedState, GroupCounts, StoreError, TenantCounts};
-use headcount_model::{ErasedTenants, GroupName, Partitioning, TenantRange};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, Partitioning, TenantName, TenantRange};
 
 /// The least number of groups that are read at once if some may not be shown. Each time costs a
 /// pass over the names of the memtables.
@@ -23,6 +23,7 @@ pub(crate) struct ListedCommit {
     partitioning: Partitioning,
     erased: Arc<ErasedTenants>,
     has_voids: bool,
+    has_readings: bool,
 }
 
 impl ListedCommit {
@@ -34,6 +35,7 @@ impl ListedCommit {
             partitioning: committed.partitioning(),
             erased: Arc::clone(committed.erased()),
             has_voids: committed.voids() > 0,
+            has_readings: committed.reading_ids() > 0,
         }
     }
 
@@ -42,8 +44,46 @@ impl ListedCommit {
         !self.version.runs.is_empty() || self.views.iter().any(MemtableView::has_many_tenants)
     }
 
-    /// The tenants of `range` that have items.
+    /// The tenants of `range` that have items or readings.
     pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<TenantCounts>, StoreError> {
+        let mut listed = self.with_items(range)?;
+        if self.has_readings {
+            let zeros = |tenant| (tenant, self.partitioning.zeros());
+            listed.extend(self.with_readings(range)?.into_iter().map(zeros));
+            // It is stable, so the counts of a tenant are kept.
+            listed.sort_by(|(one, _), (other, _)| one.cmp(other));
+            listed.dedup_by(|(one, _), (other, _)| one == other);
+            listed.truncate(range.limit);
+        }
+        Ok(listed)
+    }
+
+    fn with_readings(&self, range: &TenantRange) -> Result<Vec<TenantName>, StoreError> {
+        let (mut listed, mut rest) = (Vec::new(), range.clone());
+        while listed.len() < range.limit {
+            let is_before = |name: &str| match GroupKind::try_of(name) {
+                Some(GroupKind::ReadingIds) => rest.begins_after(&name[1..]),
+                kind => kind < Some(GroupKind::ReadingIds),
+            };
+            let is_in = |name: &GroupName| {
+                name.kind() == GroupKind::ReadingIds
+                    && name.tenant().as_str().starts_with(&range.prefix)
+            };
+            let page = self.groups(is_before, is_in, rest.limit)?;
+            let shown = page.iter().filter(|(name, _)| !self.erased.hides(name));
+            listed.extend(shown.map(|(name, _)| name.tenant().into()));
+            if page.len() < rest.limit {
+                break;
+            }
+            rest.after = page
+                .last()
+                .map(|(name, _)| name.tenant().as_str().to_owned());
+            rest.limit = rest.limit.max(GROUPS_AT_ONCE_MIN);
+        }
+        Ok(listed)
+    }
+
+    fn with_items(&self, range: &TenantRange) -> Result<Vec<TenantCounts>, StoreError> {
         let (mut listed, mut rest) = (Vec::new(), range.clone());
         while listed.len() < range.limit {
             let is_in = |name: &GroupName| name.as_str().starts_with(&range.prefix);

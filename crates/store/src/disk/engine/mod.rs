@@ -20,6 +20,7 @@ pub(crate) mod purge;
 pub(crate) mod purge_journal;
 pub(crate) mod purge_space;
 pub(crate) mod reader;
+mod readings;
 pub(crate) mod recovery;
 pub(crate) mod shared;
 pub(crate) mod staging;

@@ -49,7 +49,8 @@ impl Cost {
     }
 }
 
-/// The runs with keys or rows that `erased` hides. The cheapest is first: it makes room for the others.
+/// The runs with keys or rows that `erased` hides. The cheapest is first: it makes room for the
+/// others.
 pub(crate) fn stale_runs(
     runs: &[Arc<Run>],
     erased: &ErasedTenants,

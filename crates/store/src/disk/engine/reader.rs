@@ -20,6 +20,7 @@ use crate::disk::ledger::totals::NewIds;
 use crate::disk::memtable::Memtable;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::memtable::view::MemtableView;
+use crate::disk::meters::answer::Begun;
 use crate::disk::run::counts::{LoadedBlock, TenantsIter};
 use crate::disk::run::lookup::{AskedTenant, Lookups};
 use crate::disk::run::merge_iter::{MergeIter, Source};
@@ -31,8 +32,8 @@ use crate::{
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, Measure, PartitionCounts,
-    Partitioning, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
+    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, Measure, MeterQuestion, Metered,
+    PartitionCounts, Partitioning, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -181,6 +182,23 @@ impl StoreReader for DiskReader {
         }
     }
 
+    fn meters(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        question: &MeterQuestion,
+    ) -> Reading<Scan<Metered>> {
+        let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
+        match committed.reading_ids() {
+            0 => return Reading::Known(Scan::Done(Metered::default())),
+            _ if shared.lacks_ledger => return self.lacks_ledger(),
+            _ => {}
+        }
+        let erased = Arc::clone(committed.erased());
+        let mut begun = Begun::new(question.clone(), erased, committed.reading_ids());
+        begun.add(&version.memtable.read().meters);
+        self.read(true, move |_| shared.answer(begun, version))
+    }
+
     fn read_position<T: Send + 'static>(
         &self,
         position: StoredPosition,
@@ -190,13 +208,14 @@ impl StoreReader for DiskReader {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        let (committed, version, view, counts) = {
+        let (committed, version, view, counts, records) = {
             let committed = self.shared.committed.read();
             let version = self.shared.version();
             // Commits change the counts of the memtable, so they wait for this copy.
             let view = MemtableView::of(&version.memtable);
             let counts = version.memtable.read().tenants.counts().to_vec();
-            (committed.clone(), version, view, counts)
+            let records = version.records(committed.erased());
+            (committed.clone(), version, view, counts, records)
         };
         let tenants = TenantsCopy::new(self.shared.partitioning, view.names(), counts);
         let memtable = sort_keys(tenants.names(), &view.keys());
@@ -212,6 +231,9 @@ impl StoreReader for DiskReader {
             hashes: Vec::new(),
             shared: Arc::clone(&shared),
         };
+        let failing = Arc::clone(&shared);
+        let readings = records.into_groups();
+        let readings = readings.map(move |it| it.inspect_err(|error| failing.fail(error.clone())));
         let counts = move || {
             let frozen = version
                 .frozen
@@ -225,7 +247,7 @@ impl StoreReader for DiskReader {
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
         };
-        Ok(Snapshot::of_visible(committed, keys, counts))
+        Ok(Snapshot::of_visible(committed, (keys, readings), counts))
     }
 
     fn generation(&self) -> Option<KeptGeneration> {
@@ -271,6 +293,7 @@ impl StoreReader for DiskReader {
             memory_bytes: memory + self.shared.filters.bytes(),
             runs: runs.len() as u64,
             memory_wanted_bytes: self.shared.options.memory_wanted(ids),
+            conflicts: self.shared.conflicts.load(Ordering::Relaxed),
         }
     }
 
@@ -285,13 +308,11 @@ impl StoreReader for DiskReader {
 }
 
 impl DiskReader {
-    /// Begins to add up totals. Those of the memtable are read now, since later commits change them.
+    /// Begins to add up totals. Those of the memtable are read now, since later commits change
+    /// them.
     fn new_ids(&self, committed: &CommittedState, asked: UsageOf) -> Reading<Vec<Usage>> {
         if self.shared.lacks_ledger {
-            return Reading::Failed(StoreError::Foreign {
-                path: self.shared.files.dir_path().to_owned(),
-                detail: "it has no totals of events yet; start the service once".to_owned(),
-            });
+            return self.lacks_ledger();
         }
         let (version, mut sums) = (self.shared.version(), NewIds::new(asked));
         sums.add_ledger(&version.memtable.read().ledger);
@@ -306,6 +327,13 @@ impl DiskReader {
                 Ok(sums.finish(sightings, |tenant| erased.contains(tenant)))
             },
         )
+    }
+
+    fn lacks_ledger<T>(&self) -> Reading<T> {
+        Reading::Failed(StoreError::Foreign {
+            path: self.shared.files.dir_path().to_owned(),
+            detail: "it has no totals yet; start the service once".to_owned(),
+        })
     }
 
     /// Whether the commit of `committed`, which must be locked, has a key that is not hidden.

@@ -5,6 +5,7 @@
 //! repaired.
 
 use std::path::Path;
+use std::slice;
 use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
@@ -17,6 +18,8 @@ use crate::disk::files::generation;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
+use crate::disk::memtable::meters::Fact;
+use crate::disk::meters::staged::{Places, StagedReadings, facts_of};
 use crate::disk::run::filters::Filters;
 use crate::disk::run::{Run, kinds};
 use crate::fs::dir_lock::DirLock;
@@ -24,6 +27,7 @@ use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
 use crate::{CommittedState, Key, StoreError, StoreShape};
+use headcount_model::ErasedTenants;
 
 /// The state of an opened store: all that its manifest and its journal contain.
 pub(crate) struct Recovered {
@@ -157,17 +161,22 @@ fn read(
     }
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
     let erased_in_runs = committed.erased().len();
-    let mut replay = Replay::new(&manifest, committed, options);
+    let mut replay = Replay::new(&manifest, (committed, &runs), options);
     let (reader, flush) = replay.segments(&**files)?;
     if manifest.derived >= Some(reader.next_commit()) {
         return Err(reader.bad_end("commits are missing: the runs have totals of later ones"));
     }
+    let Replay {
+        committed,
+        memtable,
+        ..
+    } = replay;
     let mut recovered = Recovered {
         manifest,
-        committed: replay.committed,
+        committed,
         version: Version {
             frozen: flush.as_ref().map(|flush| Arc::clone(&flush.memtable)),
-            ..Version::of_runs(runs, replay.memtable)
+            ..Version::of_runs(runs, memtable)
         },
         filters,
         flush,
@@ -291,7 +300,8 @@ fn read_committed_state(
 }
 
 /// Replays the commits of the journal into a committed state and memtables.
-struct Replay {
+struct Replay<'r> {
+    runs: &'r [Arc<Run>],
     committed: CommittedState,
     memtable: Memtable,
     frozen: Option<Memtable>,
@@ -302,10 +312,15 @@ struct Replay {
     derived: u64,
 }
 
-impl Replay {
-    fn new(manifest: &Manifest, committed: CommittedState, options: &DiskOptions) -> Self {
+impl<'r> Replay<'r> {
+    fn new(
+        manifest: &Manifest,
+        (committed, runs): (CommittedState, &'r [Arc<Run>]),
+        options: &DiskOptions,
+    ) -> Self {
         let memtable_keys_max = options.memtable_keys_max();
         Self {
+            runs,
             committed,
             memtable: Memtable::with_capacity(memtable_keys_max, 0, manifest.partitioning),
             frozen: None,
@@ -359,8 +374,14 @@ impl Replay {
             if !self.insert(&keys) {
                 return Err(reader.bad_record("a commit adds a key that exists already"));
             }
+            let readings = commit.readings.iter();
+            let readings =
+                readings.flat_map(|(group, hash)| facts_of(group, slice::from_ref(hash)));
             if reader.next_commit().saturating_sub(1) > self.derived {
                 self.memtable.derive(&keys, &commit.older);
+                self.apply_readings(readings.collect())?;
+            } else {
+                readings.for_each(|fact| self.memtable.meters.keep(&fact));
             }
             let position = &mut self.committed.position;
             for (id, _) in staged.records() {
@@ -373,6 +394,20 @@ impl Replay {
         reader.check_tail()?;
         self.base = reader.next_commit();
         Ok(reader)
+    }
+
+    /// Decides again what readings change. What they displace may be far longer than they are, so
+    /// the journal lacks it. Only corrections of flushed ids read runs.
+    fn apply_readings(&mut self, facts: Vec<Fact>) -> Result<(), StoreError> {
+        let mut staged = StagedReadings::default();
+        let places = Places {
+            is_new: &|_, _| false,
+            memtables: &Vec::from_iter([&self.memtable].into_iter().chain(&self.frozen)),
+            runs: self.runs,
+        };
+        staged.add(facts, &places)?;
+        staged.apply_to(&mut self.memtable.meters);
+        Ok(())
     }
 
     /// Adds keys to the memtable. Returns whether all were absent.
@@ -406,6 +441,9 @@ impl Replay {
             return;
         };
         frozen.ledger.absorb(&full.ledger);
+        frozen
+            .meters
+            .absorb(&full.meters, &ErasedTenants::default());
         for (tenant, hashes) in full.sorted().groups() {
             for hash in hashes {
                 frozen.insert(tenant, hash);

@@ -169,6 +169,8 @@ pub(crate) struct Shared {
     pub(crate) backup_commit: AtomicU64,
     /// The number of keys that compactions have written.
     pub(crate) rewritten_keys: AtomicU64,
+    /// The number of readings since the opening that contradicted a known version.
+    pub(crate) conflicts: AtomicU64,
 }
 
 impl Shared {
@@ -187,6 +189,7 @@ impl Shared {
         let epochs = recovered.committed.position.file.as_ref();
         let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
         Ok(Self {
+            conflicts: AtomicU64::new(0),
             epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
             options,

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use super::shared::Shared;
 use crate::disk::memtable::ledger::Ledger;
+use crate::disk::memtable::meters::Meters;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
@@ -29,6 +30,7 @@ pub(crate) struct Unflushed {
     pub(crate) image: Image,
     memtables: Vec<MemtableView>,
     ledger: Ledger,
+    meters: Meters,
     /// The number of keys that no mark hides.
     pub(crate) keys: u64,
     /// About the most bytes that the names of these keys, their rows and the checkpoint take.
@@ -43,11 +45,12 @@ impl Unflushed {
         let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
         let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
         let mut other_bytes = checkpoint + sample + FLUSH_BYTES;
-        let (mut keys, mut ledger) = (0, Ledger::default());
+        let (mut keys, mut ledger, mut meters) = (0, Ledger::default(), Meters::default());
         for memtable in version.memtables() {
             let memtable = memtable.read();
             let tenants = &memtable.tenants;
             ledger.absorb(&memtable.ledger);
+            meters.absorb(&memtable.meters, committed.erased());
             for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
                 if !committed.erased().hides(name) {
                     keys += tenants.counts_of(number).iter().sum::<u64>();
@@ -58,9 +61,10 @@ impl Unflushed {
         let rows = ledger
             .rows()
             .filter(|(tenant, _)| !committed.erased().hides(tenant));
-        other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX;
+        other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX + meters.run_bytes() as u64;
         Self {
             ledger,
+            meters,
             image: Image::of(&committed, shared.commit.load(Ordering::Acquire)),
             memtables: version.memtables().map(MemtableView::of).collect(),
             keys,
@@ -75,7 +79,7 @@ impl Unflushed {
         number: u64,
         filters: &Filters,
     ) -> Result<Option<Run>, StoreError> {
-        if self.keys == 0 {
+        if self.keys == 0 && self.meters.is_empty() {
             return Ok(None);
         }
         let sorted = |it: &MemtableView| Source::memory(it.sorted());
@@ -89,6 +93,9 @@ impl Unflushed {
         }
         self.ledger
             .write(&mut writer, self.image.committed.erased())?;
+        self.meters
+            .excerpt(self.image.committed.erased(), true)
+            .write(&mut writer)?;
         writer.finish().map(Some)
     }
 }

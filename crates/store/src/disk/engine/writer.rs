@@ -14,6 +14,7 @@ use crate::data_dir::DataDir;
 use crate::disk::files::generation;
 use crate::disk::files::journal::Journal;
 use crate::disk::memtable::KeySet;
+use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::lookup::Lookups;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
@@ -40,10 +41,11 @@ pub struct DiskStore {
     pub(crate) journal: Journal,
     /// The number of the last commit.
     pub(crate) commit: u64,
-    /// The first kind of keys that the manifest is known to allow. A flush may hold its lock.
-    pub(crate) first_kind: GroupKind,
+    /// The kinds of keys that the manifest is known to allow. A flush may hold its lock.
+    pub(crate) allowed: Vec<GroupKind>,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
+    pub(crate) staged_readings: StagedReadings,
     /// Whether all that was inserted since the last commit is marks; `None` if nothing was.
     pub(crate) only_erases: Option<bool>,
     /// The erased tenants when the present batch began. A reopening between two of its inserts
@@ -117,14 +119,15 @@ impl DiskStore {
             }
         }
         let epochs_added = shared.committed.read().position().live().len();
-        let first_kind = shared.manifest.lock().first_kind();
+        let allowed = shared.manifest.lock().allowed();
         Ok(Self {
-            first_kind,
+            allowed,
             shared: Arc::new(shared),
             journal,
             commit,
             staged: WriteBatch::default(),
             staged_keys: KeySet::with_capacity(0),
+            staged_readings: StagedReadings::default(),
             only_erases: None,
             erased_before: None,
             staged_position: Position::default(),
@@ -210,6 +213,13 @@ impl Store for DiskStore {
         items: &[TenantItems],
         marks: Option<&mut Marks>,
     ) -> Result<u64, StoreError> {
+        let is_readings = |group: &TenantItems| group.kind() == GroupKind::Readings;
+        if items.iter().any(is_readings) {
+            let (readings, keys): (Vec<_>, Vec<_>) = items.iter().partition(|it| is_readings(it));
+            let keys = Vec::from_iter(keys.into_iter().cloned());
+            return self
+                .guarded(|store| Ok(store.stage(&keys)? + store.stage_readings(&readings)?));
+        }
         let added = self.guarded(|store| store.stage(items))?;
         if let Some(marks) = marks {
             let count = item_count(items);

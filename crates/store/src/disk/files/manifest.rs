@@ -6,9 +6,9 @@
 //! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
-//! on the file of epochs (u64; in version 3 not 0), in version 6 whether there may be voids or
-//! marks (u8) and the last commit that needs no replay for the ledger (u64), CRC-32 (u32) of all
-//! preceding bytes.
+//! on the file of epochs (u64; in version 3 not 0), in version 6 whether there may be voids,
+//! marks or readings (u8) and the last commit that needs no replay for the ledger (u64), CRC-32
+//! (u32) of all preceding bytes.
 
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -78,7 +78,8 @@ pub(crate) struct Manifest {
     pub(crate) is_former: bool,
     /// Whether the store may have sightings. It is set before the first one is written.
     pub(crate) is_dated: bool,
-    /// The same for voids and marks. It implies the former.
+    /// The same for voids, marks and readings, which may all take something back. It implies the
+    /// former.
     pub(crate) has_deletions: bool,
     /// The last commit whose rows were derived [at once](crate::disk::engine::first_ledger), or 0;
     /// `None` if the store has no ledger. It implies `is_dated`.
@@ -115,13 +116,18 @@ impl Manifest {
         }
     }
 
-    /// The first of the kinds of keys that the store may have.
-    pub(crate) fn first_kind(&self) -> GroupKind {
-        match (self.has_deletions, self.is_dated) {
-            (true, _) => GroupKind::Mark,
-            (false, true) => GroupKind::Sightings,
-            (false, false) => GroupKind::Ids,
-        }
+    /// The kinds of keys that the store may have.
+    pub(crate) fn allowed(&self) -> Vec<GroupKind> {
+        let changes_nothing = |kind: &GroupKind| {
+            let mut raised = self.clone();
+            raised.allow(*kind);
+            raised == *self
+        };
+        GroupKind::ALL
+            .iter()
+            .copied()
+            .filter(changes_nothing)
+            .collect()
     }
 
     /// Whether it must get its ledger before it is changed.
@@ -135,7 +141,7 @@ impl Manifest {
             self.derived = Some(0);
         }
         match kind {
-            GroupKind::Mark | GroupKind::Voids => {
+            GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds | GroupKind::Readings => {
                 (self.is_dated, self.has_deletions) = (true, true)
             }
             GroupKind::Sightings => self.is_dated = true,

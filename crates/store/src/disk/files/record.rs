@@ -9,16 +9,17 @@
 //! preceding header bytes (u32). Payload: completeness (u8: 0 unchanged, 1 incomplete, 2 complete);
 //! tenants that are new in the segment (u32 count; each u16 length in bytes, then UTF-8); applied
 //! batches (u32 count; each partition u16, epoch u128, sequence u64, checksum u32); new keys (u32
-//! count; each 16 bytes, with the place of its tenant among those of the segment). Then, unless all
-//! would be unknown, what the store knew of the id of each sighting and void among them: a u32 each,
-//! 0 if it was voided, its earliest quarter-hour plus 1, or all ones. Zeros follow up to a multiple
-//! of [`ALIGN_BYTES`].
+//! count; each 16 bytes, with the place of its tenant among those of the segment). Then, unless
+//! both are empty: what the store knew of the id of each sighting and void among them (u32 count, 0
+//! if it knew nothing; each a u32: 0 if it was voided, its earliest quarter-hour plus 1, or all
+//! ones); readings (u32 count; each the name of its group as above, and its hash). Zeros follow up
+//! to a multiple of [`ALIGN_BYTES`].
 
 use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::Tenants;
 use crate::util::bytes::{Cursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
-use headcount_model::{BatchId, Epoch, GroupName, Partition};
+use headcount_model::{BatchId, Epoch, GroupName, ItemHash, Partition};
 
 /// Alignment of records in bytes.
 pub(crate) const ALIGN_BYTES: usize = 16;
@@ -86,7 +87,15 @@ pub(crate) fn encode(
     out.clear();
     out.resize(HEAD_BYTES, 0);
     encode_payload(out, staged, keys);
-    out.extend(older.iter().flat_map(|it| it.0.to_le_bytes()));
+    if !older.is_empty() || !staged.readings().is_empty() {
+        out.extend_from_slice(&(older.len() as u32).to_le_bytes());
+        out.extend(older.iter().flat_map(|it| it.0.to_le_bytes()));
+        out.extend_from_slice(&(staged.readings().len() as u32).to_le_bytes());
+        for (group, hash) in staged.readings() {
+            encode_name(out, group);
+            out.extend_from_slice(&hash.0);
+        }
+    }
     let payload = out.get(HEAD_BYTES..).unwrap_or_default();
     if payload.len() > PAYLOAD_BYTES_MAX {
         return false;
@@ -110,9 +119,7 @@ fn encode_payload(out: &mut Vec<u8>, staged: &WriteBatch, keys: &[Key]) {
     });
     out.extend_from_slice(&(staged.tenants().len() as u32).to_le_bytes());
     for tenant in staged.tenants() {
-        let name = tenant.as_str().as_bytes();
-        out.extend_from_slice(&(name.len() as u16).to_le_bytes());
-        out.extend_from_slice(name);
+        encode_name(out, tenant);
     }
     out.extend_from_slice(&(staged.records().len() as u32).to_le_bytes());
     for &(id, checksum) in staged.records() {
@@ -140,6 +147,7 @@ pub(crate) struct Commit {
     pub(crate) keys: Vec<Key>,
     /// See [`Ledger::apply`](crate::disk::memtable::ledger::Ledger::apply).
     pub(crate) older: Vec<Earliest>,
+    pub(crate) readings: Vec<(GroupName, ItemHash)>,
 }
 
 impl Commit {
@@ -171,17 +179,22 @@ impl Commit {
         let count = cursor.count(KEY_BYTES)?;
         let (keys, _) = cursor.take(count * KEY_BYTES)?.as_chunks::<KEY_BYTES>();
         let keys = keys.iter().copied().map(Key).collect();
-        let (older, rest) = cursor.take(cursor.remaining())?.as_chunks();
-        let older = older
-            .iter()
-            .map(|it| Earliest(u32::from_le_bytes(*it)))
-            .collect();
-        rest.is_empty().then_some(Self {
+        let (mut older, mut readings) = (Vec::new(), Vec::new());
+        if cursor.remaining() > 0 {
+            for _ in 0..cursor.count(size_of::<Earliest>())? {
+                older.push(Earliest(cursor.u32()?));
+            }
+            for _ in 0..cursor.count(TENANT_BYTES_MIN)? {
+                readings.push((decode_name(&mut cursor)?, ItemHash(cursor.array()?)));
+            }
+        }
+        (cursor.remaining() == 0).then_some(Self {
             complete,
             tenants,
             records,
             keys,
             older,
+            readings,
         })
     }
 
@@ -221,6 +234,12 @@ impl Commit {
         }
         Some((staged, keys))
     }
+}
+
+fn encode_name(out: &mut Vec<u8>, group: &GroupName) {
+    let name = group.as_str().as_bytes();
+    out.extend_from_slice(&(name.len() as u16).to_le_bytes());
+    out.extend_from_slice(name);
 }
 
 /// Decodes a tenant name with its length before it.

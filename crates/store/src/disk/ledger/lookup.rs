@@ -46,8 +46,8 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [Sought<'_>]) -> Result<(), Stor
             if id.fact < id.found {
                 Row::Id(id.hash, id.fact).put_key(id.tenant.as_bytes(), &mut key);
                 reader.seek(&key)?;
-                if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| reader.key() == key)
-                {
+                let is_found = reader.bytes().is_some_and(|(found, _)| found == key);
+                if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| is_found) {
                     id.found = id.found.min(value);
                 }
             }

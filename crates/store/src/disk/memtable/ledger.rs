@@ -36,7 +36,8 @@ impl Ledger {
     pub(crate) fn apply(&mut self, groups: &[GroupName], keys: &[Key], older: &[Earliest]) {
         let mut older = older.iter().copied();
         for (tenant, fact, keys) in facts(keys, |number| groups.get(number.0 as usize)) {
-            // A group whose ids are all known earlier, as those of active users are, leaves nothing.
+            // A group whose ids are all known earlier, as those of active users are, leaves
+            // nothing.
             let (mut number, mut added) = (self.number(tenant.as_str()), 0);
             for key in keys {
                 let known = older.next().unwrap_or(Earliest::NONE);

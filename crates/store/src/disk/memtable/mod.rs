@@ -4,6 +4,7 @@
 //! existing keys.
 
 pub(crate) mod ledger;
+pub(crate) mod meters;
 pub(crate) mod sorting;
 pub(crate) mod view;
 
@@ -18,6 +19,7 @@ use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::{KEY_BYTES, Key};
 use headcount_model::{GroupName, ItemHash, Partitioning};
 use ledger::Ledger;
+use meters::Meters;
 use sorting::sort_keys;
 
 /// Bytes per slot of the index, which has seven keys for eight slots.
@@ -38,6 +40,7 @@ pub(crate) struct Memtable {
     pub(crate) keys: KeySet,
     pub(crate) tenants: Tenants,
     pub(crate) ledger: Ledger,
+    pub(crate) meters: Meters,
 }
 
 impl Memtable {
@@ -47,6 +50,7 @@ impl Memtable {
             keys: KeySet::with_capacity(keys),
             tenants: Tenants::with_capacity(tenants, partitioning),
             ledger: Ledger::default(),
+            meters: Meters::default(),
         }
     }
 
@@ -76,7 +80,7 @@ impl Memtable {
 
     /// Memory of the memtable in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.keys.bytes() + self.tenants.bytes() + self.ledger.bytes()
+        self.keys.bytes() + self.tenants.bytes() + self.ledger.bytes() + self.meters.bytes()
     }
 
     /// The number of its keys and rows, which decides when it is full and what a flush writes.

@@ -187,9 +187,11 @@ impl Examination {
         let mut block = Vec::new();
         for number in run.blocks()..run.blocks() + run.rows.blocks() {
             if let Err(error) = run.read_blocks(number, 1, &mut block) {
-                self.note(format_args!(
-                    "{error}; it had only what is derived from events"
-                ));
+                let what = match run.rows.may_have_records(number - run.blocks()) {
+                    true => "readings",
+                    false => "only totals, which salvage derives again",
+                };
+                self.note(format_args!("{error}; it had {what}"));
             }
         }
         let filter_bytes = match run.read_filter(0, || false) {
@@ -293,8 +295,12 @@ fn describe_lost(run: &Run, number: u64) -> String {
         [None | Some(GroupKind::Ids), _] => "items",
         [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => "events",
         [Some(GroupKind::Voids), Some(GroupKind::Voids)] => "voids",
+        [Some(GroupKind::ReadingIds), Some(GroupKind::ReadingIds)] => "ids of readings",
         // The names begin anew with each kind, so they have no range.
         [Some(GroupKind::Sightings), _] => return format!("it had {keys} items or events"),
+        [Some(GroupKind::ReadingIds | GroupKind::Readings), _] => {
+            return format!("it had {keys} items or ids of readings");
+        }
         [Some(GroupKind::Voids), _] => return format!("it had {keys} keys, voids among them"),
         [Some(GroupKind::Mark), _] => return format!("it had {keys} keys, erasures among them"),
     };

@@ -1,8 +1,9 @@
-//! Compares the ledger of a store with its keys.
+//! Compares the ledger of a store with its keys, and its meters with its readings.
 //!
 //! Invariant: it writes nothing into the store's directory. Both sides are sums of a random hash of
 //! each row, so they depend neither on the order of rows nor on how a total is divided among runs.
 
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,12 +11,17 @@ use crate::StoreError;
 use crate::disk::DiskReader;
 use crate::disk::ledger::derive::{ALL_HASHES, Facts};
 use crate::disk::memtable::ledger::Ledger;
+use crate::disk::memtable::meters::Excerpt;
 use crate::disk::memtable::view::MemtableView;
+use crate::disk::meters::records::Record;
+use crate::disk::run::Run;
+use crate::disk::run::meter_row::{Section, Share, Tally, tenant_of};
 use crate::disk::run::row::Row;
-use crate::disk::run::row_reader::RowMerge;
+use crate::disk::run::row_merge::RowMerge;
 use crate::disk::sorter::{Scratch, Sorter};
 use crate::state::earliest::Earliest;
 use crate::util::hash::{fold, name_hash, random};
+use headcount_model::{DECIMALS, ErasedTenants};
 
 /// A sum of rows.
 #[derive(Clone, Copy)]
@@ -70,9 +76,9 @@ impl Digest {
     }
 }
 
-/// Whether the ledger of the last commit is what its keys say. A store of an earlier release has
-/// none, and passes. It sorts a tenant's sightings in the system's temporary directory, 16 bytes
-/// each, and is slower without that space.
+/// Whether ledger and meters of the last commit are what its facts say. A store of an earlier
+/// release has none, and passes. It sorts a tenant's sightings in the system's temporary directory,
+/// 16 bytes each, and is slower without that space.
 ///
 /// # Errors
 /// When the disk cannot be read.
@@ -82,13 +88,17 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         return Ok(true);
     }
     let mut recent = Ledger::default();
-    let (version, views, erased) = {
+    let (version, views, meters, erased) = {
         let (committed, version) = (shared.committed.read(), shared.version());
         version
             .memtables()
             .for_each(|it| recent.absorb(&it.read().ledger));
         let views = Vec::from_iter(version.memtables().map(MemtableView::of));
-        (version, views, Arc::clone(committed.erased()))
+        let meters = version
+            .memtables()
+            .map(|it| it.read().meters.excerpt(committed.erased(), true));
+        let meters = Vec::from_iter(meters);
+        (version, views, meters, Arc::clone(committed.erased()))
     };
     let seeds = (random(), random());
     let [mut derived, mut stored] = [Digest { seeds, sum: 0 }; 2];
@@ -99,8 +109,9 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     };
     let sorter = || Sorter::new(Scratch::of_system(), shared.options.memtable_keys_max());
     derived.add_facts(&facts, &ALL_HASHES, &sorter)?;
-    let mut merged = RowMerge::new(&version.runs)?;
-    while let Some((tenant, row)) = merged.next()? {
+    let mut merged = RowMerge::from(&[], &version.runs, &[])?;
+    while let Some((key, value)) = merged.row().filter(|(key, _)| Section::of(key).is_none()) {
+        let (tenant, row) = Row::decode(key, value).ok_or_else(|| merged.bad_row())?;
         let tenant = &*String::from_utf8_lossy(tenant);
         let later = match row {
             Row::Id(hash, _) => recent.take(tenant, &hash).map(|it| Row::Id(hash, it)),
@@ -109,9 +120,50 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         if !erased.contains(tenant) {
             stored.add(tenant, later.map_or(row, |later| row.combined(later)));
         }
+        merged.advance()?;
     }
     for (tenant, row) in recent.rows().filter(|(tenant, _)| !erased.hides(tenant)) {
         stored.add(tenant.as_str(), row);
     }
-    Ok(derived.sum == stored.sum)
+    Ok(derived.sum == stored.sum && are_meters_right(&version.runs, meters, &erased)?)
+}
+
+/// Whether the shares of all records, less all tallies, are nothing.
+fn are_meters_right(
+    runs: &[Arc<Run>],
+    memtables: Vec<Excerpt>,
+    erased: &ErasedTenants,
+) -> Result<bool, StoreError> {
+    let (hasher, factors) = (RandomState::new(), (random() | 1, random() | 1));
+    // Linear in the tally, so a sum weighs as much as its parts.
+    let weight = |key: &[u8], Tally { count, sum }| {
+        let (whole, fraction) = sum.parts();
+        let units = (whole as u64)
+            .wrapping_mul(10_u64.pow(DECIMALS as u32))
+            .wrapping_add(fraction);
+        let tally = units
+            .wrapping_mul(factors.0)
+            .wrapping_add(count.cast_unsigned().wrapping_mul(factors.1));
+        (hasher.hash_one(key) | 1).wrapping_mul(tally)
+    };
+    let memory = Vec::from_iter(memtables.into_iter().flat_map(Excerpt::into_rows));
+    let mut rows = RowMerge::from(&Section::Record.prefix(&[]), runs, &memory)?;
+    let (mut balance, mut derived) = (0_u64, Vec::new());
+    while let Some((key, value)) = rows.row() {
+        if erased.contains(&String::from_utf8_lossy(tenant_of(key))) {
+        } else if let Some(record) = Record::decode(key, value) {
+            for (meter, version) in record.versions.counting() {
+                let share = Share::new(record.tenant.as_str(), meter, version, 1);
+                for section in &Section::ALL[1..] {
+                    let tally = share.row(*section, &mut derived);
+                    balance = balance.wrapping_add(weight(&derived, tally));
+                }
+            }
+        } else {
+            let tally = Tally::decode(value).ok_or_else(|| rows.bad_row())?;
+            balance = balance.wrapping_sub(weight(key, tally));
+        }
+        rows.advance()?;
+    }
+    Ok(balance == 0)
 }

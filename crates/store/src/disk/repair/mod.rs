@@ -3,6 +3,7 @@
 //! Invariant: it changes only a store that is stopped.
 
 pub(crate) mod examine;
+mod intact_records;
 pub(crate) mod ledger_check;
 mod loss;
 pub(crate) mod orphans;

@@ -1,4 +1,4 @@
-//! Orphans: sightings and voids whose id the store lacks.
+//! Orphans: sightings, voids and readings whose id the store lacks.
 //!
 //! Invariant: it holds about as many keys as a memtable, however many the store has.
 //!
@@ -11,7 +11,7 @@ use crate::disk::run::Run;
 use crate::disk::run::lookup::Lookups;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::{DiskOptions, DiskReader};
-use crate::{StoreError, StoreReader};
+use crate::{Snapshot, StoreError, StoreReader};
 use headcount_model::{GroupName, ItemHash};
 
 /// A batch of ids that other keys need, once for each such key.
@@ -21,7 +21,7 @@ pub(super) struct NeededIds(KeyBuffer);
 impl NeededIds {
     pub(super) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
         if group.kind().needs_id() {
-            self.0.push(&group.tenant().into(), hashes);
+            self.0.push(&group.ids(), hashes);
         }
     }
 
@@ -59,7 +59,11 @@ impl NeededIds {
 /// # Errors
 /// When the disk cannot be read.
 pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
-    let groups = reader.snapshot()?.items;
+    let Snapshot {
+        items, readings, ..
+    } = reader.snapshot()?;
+    // Ids sort after all other kinds.
+    let groups = items.take_while(|it| !it.as_ref().is_ok_and(|it| it.tenant.is_ids()));
     // After the snapshot, so that it has all ids of that commit.
     let version = reader.shared.version();
     let is_in_memory = |tenant: &GroupName, hash: &ItemHash| {
@@ -71,12 +75,8 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
         missing.map(|missing| missing.keys.len() as u64)
     };
     let (mut needed, mut orphans) = (NeededIds::default(), 0);
-    for group in groups {
+    for group in groups.chain(readings) {
         let group = group?;
-        // Ids sort after all other kinds.
-        if group.tenant.is_ids() {
-            break;
-        }
         needed.push(&group.tenant, &group.hashes);
         if needed.is_full(&reader.shared.options) {
             orphans += count(&mut needed)?;

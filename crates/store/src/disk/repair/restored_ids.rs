@@ -10,6 +10,7 @@ use super::orphans::NeededIds;
 use crate::disk::DiskOptions;
 use crate::disk::engine::ingest_keys::copy;
 use crate::disk::memtable::sorting::sort_keys;
+use crate::disk::meters::records::Records;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::merge_iter::{MergeIter, Source};
@@ -37,6 +38,7 @@ impl Unfinished<'_> {
         let mut erased = ErasedTenants::clone(self.committed.erased());
         erased.extend(self.journaled.keys().filter_map(GroupName::erased));
         let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
+        let readings = Records::new(self.runs.clone(), Vec::new()).into_groups();
         let (journaled, mut needed) = (self.journaled, NeededIds::default());
         let mut need = |group: &GroupName, hashes: &[ItemHash]| {
             // A compaction may have dropped the ids of hidden keys.
@@ -55,6 +57,9 @@ impl Unfinished<'_> {
         }
         for (group, hashes) in journaled.iter().filter(|(it, _)| !it.is_ids()) {
             need(group, hashes)?;
+        }
+        for group in readings {
+            group.and_then(|it| need(&it.tenant, &it.hashes))?;
         }
         self.write_missing(&mut needed, copied)?;
         Ok(self.committed.totals.ids - ids)

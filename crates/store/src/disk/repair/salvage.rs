@@ -15,6 +15,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::intact_records;
 use super::loss::Intact;
 use super::restored_ids::Unfinished;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
@@ -50,6 +51,8 @@ pub struct Salvaged {
     pub is_loss_mixed: bool,
     /// Whether the store has ever had a void or a mark. A loss may then bring items back.
     pub has_taken_back: bool,
+    /// Whether damaged blocks may have had readings, corrections or their voids.
+    pub may_lack_readings: bool,
     /// The number of lost items that were restored from their other keys.
     pub items_restored: u64,
     /// The number of keys that were dropped because the store had their item twice.
@@ -105,9 +108,9 @@ pub(crate) fn salvage_files(
         let filter = filters.make(entry.keys);
         let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
         let run = copies.copy(&**from, entry.number, writer)?;
-        match run.keys {
-            0 => to.remove_file(&run::name(entry.number))?,
-            _ => copies.runs.push(Arc::new(run)),
+        match run.keys == 0 && !run.has_rows() {
+            true => to.remove_file(&run::name(entry.number))?,
+            false => copies.runs.push(Arc::new(run)),
         }
     }
     let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
@@ -122,7 +125,12 @@ pub(crate) fn salvage_files(
     };
     let items_restored = unfinished.restore_ids(options)?;
     committed.totals -= kinds::hidden(&copies.runs, committed.erased())?;
-    // Rows are not copied. The first opening derives them from the keys that are left.
+    let may_lack_readings = committed.reading_ids() > 0
+        && !manifest
+            .runs
+            .iter()
+            .all(|it| intact_records::has_all(from, it));
+    // Totals are not copied. The first opening derives them from what is left.
     manifest.derived = None;
     let has_taken_back = manifest.has_deletions;
     manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
@@ -132,6 +140,7 @@ pub(crate) fn salvage_files(
         sightings_lost: loss.sightings,
         is_loss_mixed: loss.is_mixed,
         has_taken_back,
+        may_lack_readings,
         items_restored,
         items_doubled,
         position_lost,
@@ -217,6 +226,7 @@ impl Copies {
             }
         })?;
         self.write_absent(&mut buffer, &mut writer)?;
+        intact_records::copy(from, number, &mut writer)?;
         writer.finish()
     }
 
@@ -317,6 +327,9 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result
                     .or_default()
                     .push(key.hash());
             }
+        }
+        for (group, hash) in commit.readings {
+            journaled.keys.entry(group).or_default().push(hash);
         }
         for (id, last_checksum) in commit.records {
             let sequences = Sequences::up_to(id.sequence);

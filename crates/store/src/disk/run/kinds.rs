@@ -23,7 +23,7 @@ impl Run {
                 }
                 None => self.keys,
             };
-            *totals.of_kind(kind) = end.saturating_sub(start);
+            *totals.of_kind(kind) += end.saturating_sub(start);
             start = end;
         }
         Ok(totals)

@@ -20,10 +20,12 @@ pub(crate) mod index;
 pub(crate) mod kinds;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
+pub(crate) mod meter_row;
 pub(crate) mod name_heads;
 pub(crate) mod row;
 pub(crate) mod row_block;
 pub(crate) mod row_index;
+pub(crate) mod row_merge;
 pub(crate) mod row_reader;
 pub(crate) mod search;
 pub(crate) mod writer;
@@ -371,10 +373,10 @@ fn sightings_min(index: &Index) -> u64 {
     let last_before = |kind| index.last_before(|name| GroupKind::try_of(name) < Some(kind));
     let start = match first_kind(index) {
         GroupKind::Mark | GroupKind::Voids => index.before(last_before(GroupKind::Sightings) + 1),
-        GroupKind::Sightings | GroupKind::Ids => 0,
+        GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings | GroupKind::Ids => 0,
     };
     index
-        .before(last_before(GroupKind::Ids))
+        .before(last_before(GroupKind::ReadingIds))
         .saturating_sub(start)
 }
 

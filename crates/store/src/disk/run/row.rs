@@ -10,8 +10,9 @@
 //!
 //! A quarter-hour is its number in three bytes, big-endian so that it sorts.
 
+use super::meter_row::{self, Section, Tally};
 use crate::state::earliest::Earliest;
-use crate::util::bytes::{Cursor, put_varint};
+use crate::util::bytes::{Cursor, put_signed};
 use headcount_model::{ItemHash, Quarter};
 
 /// Ends the tenant, which has no control characters.
@@ -39,22 +40,21 @@ impl Row {
             }
             Self::Total(quarter, _) => {
                 key.extend_from_slice(&[SEPARATOR, TOTAL]);
-                key.extend_from_slice(&quarter.number().to_be_bytes()[1..]);
+                put_quarter(key, quarter);
             }
         }
     }
 
-    /// Replaces `value` by its value.
+    /// Appends its value.
     #[inline]
     pub(crate) fn put_value(self, value: &mut Vec<u8>) {
-        value.clear();
         match self {
             Self::Id(_, earliest) => {
                 if let Some(quarter) = earliest.quarter() {
-                    value.extend_from_slice(&quarter.number().to_be_bytes()[1..]);
+                    put_quarter(value, quarter);
                 }
             }
-            Self::Total(_, ids) => put_varint(value, (ids << 1 ^ ids >> 63).cast_unsigned()),
+            Self::Total(_, ids) => put_signed(value, ids.into()),
         }
     }
 
@@ -72,8 +72,11 @@ impl Row {
             }
             [SEPARATOR, TOTAL, time @ ..] => {
                 let mut cursor = Cursor::new(value);
-                let zigzag = cursor.varint().filter(|_| cursor.remaining() == 0)?;
-                let ids = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+                let ids = cursor
+                    .signed()
+                    .filter(|_| cursor.remaining() == 0)?
+                    .try_into()
+                    .ok()?;
                 Self::Total(quarter(time)?, ids)
             }
             _ => return None,
@@ -91,10 +94,36 @@ impl Row {
             (Self::Id(..), Self::Total(..)) | (Self::Total(..), Self::Id(..)) => self,
         }
     }
+}
 
-    /// Whether it says nothing, and need not be kept.
-    pub(crate) fn is_blank(self) -> bool {
-        matches!(self, Self::Total(_, 0) | Self::Id(_, Earliest::NONE))
+/// Makes `value` stand for itself and another one of a row of any kind; `None` if one is invalid.
+#[inline]
+pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<()> {
+    if let Some(section) = Section::of(key) {
+        return meter_row::combine(section, value, other);
+    }
+    let both = Row::decode(key, value)?
+        .1
+        .combined(Row::decode(key, other)?.1);
+    value.clear();
+    both.put_value(value);
+    Some(())
+}
+
+/// Whether a row of any kind says nothing, and need not be kept: a total or a tally of 0. No other
+/// row has that value.
+#[inline]
+pub(crate) fn is_blank(value: &[u8]) -> bool {
+    value == Tally::BLANK
+}
+
+/// The quarter-hour of a total or a tally.
+#[inline]
+pub(crate) fn quarter_of(key: &[u8]) -> Option<Quarter> {
+    match (Section::of(key), split(key).1) {
+        (Some(_), _) => meter_row::quarter_of(key),
+        (None, [SEPARATOR, TOTAL, time @ ..]) => quarter(time),
+        (None, _) => None,
     }
 }
 
@@ -105,7 +134,13 @@ pub(crate) fn split(key: &[u8]) -> (&[u8], &[u8]) {
     key.split_at(end.unwrap_or(key.len()))
 }
 
-fn quarter(bytes: &[u8]) -> Option<Quarter> {
+#[inline]
+pub(crate) fn put_quarter(out: &mut Vec<u8>, quarter: Quarter) {
+    out.extend_from_slice(&quarter.number().to_be_bytes()[1..]);
+}
+
+#[inline]
+pub(crate) fn quarter(bytes: &[u8]) -> Option<Quarter> {
     let [a, b, c] = bytes.try_into().ok()?;
     Quarter::new(u32::from_be_bytes([0, a, b, c]))
 }

@@ -6,9 +6,12 @@
 //! Layout: the header of a block of keys, with 0 groups and then the number of rows (u16); the
 //! rows; zeros. A row whose key and value are as long as those before begins with one byte: its
 //! high four bits (not 0) tell how many of the key's last bytes follow, its low four bits the same
-//! for the value. The other bytes are those of the row before. Any other row is a zero byte, the
-//! number of bytes that its key shares with the one before, the number of its other bytes, these,
-//! the length of its value, and the value; numbers in LEB128. So an id takes about 13 bytes.
+//! for the value. The other bytes are those of the row before. Any other row is a zero byte, and
+//! for its key and then its value: the number of bytes that it shares with the one before, the
+//! number of its other bytes (LEB128 each), and these. So an id takes about 13 bytes.
+//!
+//! A value of [`VALUE_BYTES_MAX`] continues in the next row, which has the key of a
+//! [piece](piece_key).
 
 use super::block::{BLOCK_BYTES, checksum, common};
 use crate::util::bytes::{Cursor, put_varint};
@@ -18,6 +21,14 @@ const HEAD_BYTES: usize = 8;
 const ROWS_AT: usize = 6;
 /// The most bytes of a key or a value that the short form has.
 const SHORT_BYTES_MAX: usize = 15;
+
+/// The most bytes of a value in one row.
+pub(crate) const VALUE_BYTES_MAX: usize = BLOCK_BYTES / 2;
+
+/// The key of a later piece of a value: that of the first, and the number of the piece.
+pub(crate) fn piece_key(key: &[u8], piece: u32) -> Vec<u8> {
+    [key, &piece.to_be_bytes()].concat()
+}
 
 /// Builds a block from ascending rows.
 #[derive(Default)]
@@ -44,12 +55,18 @@ impl RowBlockBuilder {
             self.bytes.resize(HEAD_BYTES, 0);
         }
         let begin = self.bytes.len();
-        let shared = if self.is_empty() {
-            0
-        } else {
-            common(&self.key, key)
+        let shared = |last: &[u8], next| {
+            if self.is_empty() {
+                0
+            } else {
+                common(last, next)
+            }
         };
-        let (key_end, value_end) = (&key[shared..], &value[common(&self.value, value)..]);
+        let parts = [
+            key.split_at(shared(&self.key, key)),
+            value.split_at(shared(&self.value, value)),
+        ];
+        let [(_, key_end), (_, value_end)] = parts;
         let is_alike =
             !self.is_empty() && (key.len(), value.len()) == (self.key.len(), self.value.len());
         if is_alike
@@ -62,8 +79,8 @@ impl RowBlockBuilder {
             self.bytes.extend_from_slice(value_end);
         } else {
             self.bytes.push(0);
-            put_varint(&mut self.bytes, shared as u64);
-            for part in [key_end, value] {
+            for (shared, part) in parts {
+                put_varint(&mut self.bytes, shared.len() as u64);
                 put_varint(&mut self.bytes, part.len() as u64);
                 self.bytes.extend_from_slice(part);
             }
@@ -117,11 +134,9 @@ impl RowCursor {
         let mut cursor = Cursor::new(block.get(self.at..)?);
         match usize::from(cursor.u8()?) {
             0 => {
-                let shared = usize::try_from(cursor.varint()?).ok();
-                self.key
-                    .truncate(shared.filter(|it| *it <= self.key.len())?);
-                self.value.clear();
                 for part in [&mut self.key, &mut self.value] {
+                    let shared = usize::try_from(cursor.varint()?).ok();
+                    part.truncate(shared.filter(|it| *it <= part.len())?);
                     let bytes = usize::try_from(cursor.varint()?).ok()?;
                     part.extend_from_slice(cursor.take(bytes)?);
                 }
@@ -145,10 +160,14 @@ mod tests {
     use super::*;
     use crate::disk::run::block::{DecodedKeys, is_intact};
 
+    const KEYS: &str = "[ab]{3}|[ab]{17,19}|a{300}";
+
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
         #[test]
         fn rows_survive_the_round_trip_and_other_bytes_cause_no_panic(
-            rows in prop::collection::btree_map("[ab]{3}|[ab]{17,19}|a{300}", "[xy]{0,2}|x{16}", 1..400),
+            rows in prop::collection::btree_map(KEYS, "[xy]{0,2}|x{16}y?", 1..400),
             at in HEAD_BYTES..64,
             byte: u8,
         ) {

@@ -1,21 +1,18 @@
-//! Reads the rows of a run in their order, and merges those of several runs.
+//! Reads the rows of a run in their order.
 //!
-//! Invariant: a merge has each key once, ascending, or ends with an error.
+//! Invariant: the pieces of a long value are one row.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::Run;
 use super::block::BLOCK_BYTES;
-use super::row::{Row, SEPARATOR, split};
-use super::row_block::RowCursor;
+use super::meter_row::{Section, past};
+use super::row::{Row, SEPARATOR};
+use super::row_block::{RowCursor, VALUE_BYTES_MAX};
 use crate::StoreError;
 use headcount_model::ErasedTenants;
 
-/// Number of blocks that a merge reads of a run at once.
-const BLOCKS_AHEAD: u64 = 16;
-
-const BAD_ROW: &str = "a row of this block is invalid or out of order";
+pub(super) const BAD_ROW: &str = "a row of this block is invalid or out of order";
 
 /// A place among the rows of a run. Blocks are numbered from the first with rows.
 pub(crate) struct RowReader<'r> {
@@ -27,6 +24,8 @@ pub(crate) struct RowReader<'r> {
     /// The block of the present row; `None` before the first seek.
     block: Option<u64>,
     cursor: RowCursor,
+    /// The key and the value of the present row, if it has several pieces.
+    joined: Option<(Vec<u8>, Vec<u8>)>,
     is_at_end: bool,
 }
 
@@ -40,6 +39,7 @@ impl<'r> RowReader<'r> {
             bytes: Vec::new(),
             block: None,
             cursor: RowCursor::default(),
+            joined: None,
             is_at_end: true,
         }
     }
@@ -47,11 +47,15 @@ impl<'r> RowReader<'r> {
     /// Moves to the first row at `key` or after it. The keys of its seeks must ascend, and must not
     /// be before rows that [`Self::advance`] has left.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        if self.bytes().is_some_and(|(present, _)| present >= key) {
+            return Ok(());
+        }
         let block = self.run.rows.block_of(key);
         if self.block < Some(block) {
             self.enter(block)?;
+            self.join()?;
         }
-        while !self.is_at_end && self.key() < key {
+        while self.bytes().is_some_and(|(present, _)| present < key) {
             self.advance()?;
         }
         Ok(())
@@ -59,6 +63,29 @@ impl<'r> RowReader<'r> {
 
     #[inline]
     pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
+        self.next_piece()?;
+        self.join()
+    }
+
+    /// The key and the value of the present row; `None` at the end.
+    #[inline]
+    pub(crate) fn bytes(&self) -> Option<(&[u8], &[u8])> {
+        match &self.joined {
+            Some((key, value)) => Some((key, value)),
+            None => (!self.is_at_end).then_some((&self.cursor.key, &self.cursor.value)),
+        }
+    }
+
+    /// The present row with its tenant; `None` after the last one of events.
+    #[inline]
+    pub(crate) fn row(&self) -> Result<Option<(&[u8], Row)>, StoreError> {
+        let bytes = self.bytes().filter(|(key, _)| Section::of(key).is_none());
+        let decode = |(key, value)| Row::decode(key, value).ok_or_else(|| self.bad_row());
+        bytes.map(decode).transpose()
+    }
+
+    #[inline]
+    fn next_piece(&mut self) -> Result<(), StoreError> {
         let block = self.block.unwrap_or_default();
         match self.is_at_end || self.step(block)? {
             true => Ok(()),
@@ -66,20 +93,18 @@ impl<'r> RowReader<'r> {
         }
     }
 
-    /// The key of the present row.
+    /// Reads the other pieces of the present row.
     #[inline]
-    pub(crate) fn key(&self) -> &[u8] {
-        &self.cursor.key
-    }
-
-    /// The present row with its tenant; `None` at the end.
-    #[inline]
-    pub(crate) fn row(&self) -> Result<Option<(&[u8], Row)>, StoreError> {
-        if self.is_at_end {
-            return Ok(None);
+    fn join(&mut self) -> Result<(), StoreError> {
+        let mut joined = None;
+        while !self.is_at_end && self.cursor.value.len() == VALUE_BYTES_MAX {
+            let first = || (self.cursor.key.clone(), self.cursor.value.clone());
+            let (_, value) = joined.get_or_insert_with(first);
+            self.next_piece()?;
+            value.extend_from_slice(&self.cursor.value);
         }
-        let row = Row::decode(&self.cursor.key, &self.cursor.value);
-        row.map(Some).ok_or_else(|| self.bad_row())
+        self.joined = joined;
+        Ok(())
     }
 
     /// Moves to the first row of a block.
@@ -111,51 +136,9 @@ impl<'r> RowReader<'r> {
     }
 
     #[cold]
-    fn bad_row(&self) -> StoreError {
+    pub(crate) fn bad_row(&self) -> StoreError {
         let block = self.run.blocks() + self.block.unwrap_or_default();
         self.run.wrong_block(block, BAD_ROW)
-    }
-}
-
-/// The rows of several runs, of which those with one key are combined.
-pub(crate) struct RowMerge<'r> {
-    /// Those that have more rows.
-    readers: Vec<RowReader<'r>>,
-    key: Vec<u8>,
-}
-
-impl<'r> RowMerge<'r> {
-    pub(crate) fn new(runs: &'r [Arc<Run>]) -> Result<Self, StoreError> {
-        let mut readers = Vec::new();
-        for run in runs.iter().filter(|run| run.has_rows()) {
-            let mut reader = RowReader::new(run, BLOCKS_AHEAD);
-            reader.seek(&[])?;
-            readers.push(reader);
-        }
-        Ok(Self {
-            readers,
-            key: Vec::new(),
-        })
-    }
-
-    /// The next row with its tenant.
-    pub(crate) fn next(&mut self) -> Result<Option<(&[u8], Row)>, StoreError> {
-        let Some(least) = self.readers.iter().min_by_key(|it| it.key()) else {
-            return Ok(None);
-        };
-        if *least.key() <= *self.key {
-            return Err(least.bad_row());
-        }
-        least.key().clone_into(&mut self.key);
-        let mut combined = None;
-        for reader in self.readers.iter_mut().filter(|it| it.key() == self.key) {
-            if let Some((_, row)) = reader.row()? {
-                combined = Some(combined.map_or(row, |other| row.combined(other)));
-            }
-            reader.advance()?;
-        }
-        self.readers.retain(|it| !it.is_at_end);
-        Ok(combined.map(|row| (split(&self.key).0, row)))
     }
 }
 
@@ -164,14 +147,22 @@ impl Run {
     /// such rows.
     pub(crate) fn hidden_rows(&self, erased: &ErasedTenants) -> Result<Option<u64>, StoreError> {
         let (mut reader, mut hidden) = (RowReader::new(self, 1), None);
-        for tenant in erased.iter().take_while(|_| self.has_rows()) {
-            let tenant = tenant.as_str().as_bytes();
-            reader.seek(tenant)?;
-            if reader.row()?.is_some_and(|(of, _)| of == tenant) {
-                let last = self
-                    .rows
-                    .block_of(&[tenant, &[SEPARATOR, u8::MAX]].concat());
-                let inner = (last - self.rows.block_of(tenant)).saturating_sub(1);
+        let sections = [Vec::new()]
+            .into_iter()
+            .chain(Section::ALL.map(|it| it.prefix(&[])));
+        let prefixes = sections.flat_map(|section| {
+            erased
+                .iter()
+                .map(move |it| [&section[..], it.as_str().as_bytes(), &[SEPARATOR]].concat())
+        });
+        for prefix in prefixes.take_while(|_| self.has_rows()) {
+            reader.seek(&prefix)?;
+            if reader
+                .bytes()
+                .is_some_and(|(key, _)| key.starts_with(&prefix))
+            {
+                let last = self.rows.block_of(&past(prefix.clone()));
+                let inner = (last - self.rows.block_of(&prefix)).saturating_sub(1);
                 *hidden.get_or_insert(0) += inner * BLOCK_BYTES as u64;
             }
         }
@@ -182,12 +173,15 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::sync::Arc;
 
     use proptest::prelude::*;
 
     use super::*;
     use crate::disk::run::filters::RunFilter;
+    use crate::disk::run::row::split;
     use crate::disk::run::row::tests::row;
+    use crate::disk::run::row_merge::RowMerge;
     use crate::disk::run::writer::RunWriter;
     use crate::disk::sim_disk::SimFiles;
     use crate::fs::vfs::Files;
@@ -226,16 +220,45 @@ mod tests {
                 let mut reader = RowReader::new(&run, 1);
                 for key in keys {
                     reader.seek(key).expect("read");
-                    let next = part.range(key.to_vec()..).next().map(|(key, row)| (split(key).0, *row));
+                    let next = part.range(key.to_vec()..).next();
+                    let next = next.map(|(key, row)| (split(key).0, *row));
                     prop_assert_eq!(reader.row().expect("read"), next);
                 }
                 runs.push(Arc::new(run));
             }
-            let mut merged = RowMerge::new(&runs).expect("read");
+            let mut merged = RowMerge::from(&[], &runs, &[]).expect("read");
             for (key, row) in &all {
-                prop_assert_eq!(merged.next().expect("read"), Some((split(key).0, *row)));
+                let found = merged.row().and_then(|(key, value)| Row::decode(key, value));
+                prop_assert_eq!(found, Some((split(key).0, *row)));
+                merged.advance().expect("read");
             }
-            prop_assert_eq!(merged.next().expect("read"), None);
+            prop_assert_eq!(merged.row(), None);
+        }
+    }
+
+    #[test]
+    fn a_value_of_any_length_is_one_row_from_wherever_it_is_sought() {
+        let lengths = [0, 1, 2_047, 2_048, 2_049, 4_096, 30_000, 5, 2_048];
+        let row = |at: usize| {
+            (
+                [0xf8, b't', 0, at as u8],
+                Vec::from_iter((0..lengths[at]).map(|it| (it * (at + 2)) as u8 | 1)),
+            )
+        };
+        let files: Arc<dyn Files> = Arc::new(SimFiles::new());
+        let mut writer = RunWriter::create(files, 1, RunFilter::new(0)).expect("created");
+        for (key, value) in (0..lengths.len()).map(row) {
+            writer.push_bytes(&key, &value).expect("written");
+        }
+        let run = writer.finish().expect("written");
+        for first in 0..lengths.len() {
+            let mut reader = RowReader::new(&run, 1);
+            reader.seek(&row(first).0).expect("read");
+            for (key, value) in (first..lengths.len()).map(row) {
+                assert_eq!(reader.bytes(), Some((&key[..], &value[..])));
+                reader.advance().expect("read");
+            }
+            assert_eq!(reader.bytes(), None);
         }
     }
 }

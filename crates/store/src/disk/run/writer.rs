@@ -10,8 +10,8 @@ use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
 use super::head::{Filtered, Head};
 use super::index::{Index, between};
-use super::row::Row;
-use super::row_block::RowBlockBuilder;
+use super::row::{self, Row};
+use super::row_block::{RowBlockBuilder, VALUE_BYTES_MAX, piece_key};
 use super::row_index::RowIndex;
 use super::{Foot, Run, name};
 use crate::StoreError;
@@ -25,8 +25,8 @@ const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
 /// Number of keys that are added to the filter at once.
 const FINGERPRINTS_AT_ONCE: usize = 256;
 
-/// Writes ascending keys, then ascending rows, as a run. Beyond the indexes and the filter of the run, its memory is
-/// bounded.
+/// Writes ascending keys, then ascending rows, as a run. Beyond the indexes and the filter of the
+/// run, its memory is bounded.
 pub(crate) struct RunWriter {
     files: Arc<dyn Files>,
     file: DiskFile,
@@ -112,26 +112,41 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Appends the next row, unless it is blank. No keys may follow.
+    /// Appends the next row of events.
     pub(crate) fn push_row(&mut self, tenant: &[u8], row: Row) -> Result<(), StoreError> {
-        if row.is_blank() {
+        let (mut key, mut value) = std::mem::take(&mut self.row);
+        row.put_key(tenant, &mut key);
+        value.clear();
+        row.put_value(&mut value);
+        let pushed = self.push_bytes(&key, &value);
+        self.row = (key, value);
+        pushed
+    }
+
+    /// Appends the next row of any kind, unless it is blank. No keys may follow.
+    pub(crate) fn push_bytes(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if row::is_blank(value) {
             return Ok(());
         }
         if !self.block.is_empty() {
             self.end_block()?;
         }
-        if let Row::Total(quarter, _) = row {
-            self.rows.add_total(quarter);
+        row::quarter_of(key)
+            .into_iter()
+            .for_each(|it| self.rows.add_total(it));
+        let piece =
+            |at: usize| &value[at * VALUE_BYTES_MAX..value.len().min((at + 1) * VALUE_BYTES_MAX)];
+        self.push_piece(key, piece(0))?;
+        let mut later = 1..=value.len() / VALUE_BYTES_MAX;
+        later.try_for_each(|at| self.push_piece(&piece_key(key, at as u32), piece(at)))
+    }
+
+    fn push_piece(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if self.row_block.is_empty() || !self.row_block.push(key, value) {
+            self.end_row_block()?;
+            self.rows.push_between(self.row_block.last_key(), key);
+            self.row_block.push(key, value);
         }
-        row.put_key(tenant, &mut self.row.0);
-        row.put_value(&mut self.row.1);
-        if !self.row_block.is_empty() && self.row_block.push(&self.row.0, &self.row.1) {
-            return Ok(());
-        }
-        self.end_row_block()?;
-        self.rows
-            .push_between(self.row_block.last_key(), &self.row.0);
-        self.row_block.push(&self.row.0, &self.row.1);
         Ok(())
     }
 

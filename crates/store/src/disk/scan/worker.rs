@@ -20,8 +20,8 @@ use crate::disk::run::merge_iter::hash_of;
 use crate::disk::sorter::Sorter;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 
-/// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the memtables, and
-/// some blocks of each run.
+/// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the
+/// memtables, and some blocks of each run.
 pub(crate) const THREADS_MAX: usize = 4;
 
 impl Plan {

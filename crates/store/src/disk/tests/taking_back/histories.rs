@@ -147,9 +147,10 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
     }
 }
 
-fn ingest_snapshot(store: &mut impl Store, from: &impl StoreReader) {
+pub(super) fn ingest_snapshot(store: &mut impl Store, from: &impl StoreReader) {
     store.begin_ingest().expect("begun");
-    for group in from.snapshot().expect("read").items {
+    let snapshot = from.snapshot().expect("read");
+    for group in snapshot.items.chain(snapshot.readings) {
         let group = group.expect("read");
         store.ingest(&group.tenant, &group.hashes).expect("taken");
     }

@@ -8,8 +8,9 @@ use super::*;
 use crate::StoreError;
 use crate::disk::files::manifest::Manifest;
 use crate::disk::is_ledger_right;
+use crate::disk::run::meter_row::tenant_of;
 use crate::disk::run::row::Row;
-use crate::disk::run::row_reader::RowMerge;
+use crate::disk::run::row_merge::RowMerge;
 use crate::disk::sim_disk::{Fault, Random};
 use crate::disk::tests::salvage::salvaged_files;
 use crate::fs::vfs::Files;
@@ -139,9 +140,10 @@ fn a_purge_removes_rows_from_a_run_without_keys() {
     store.settle().expect("settled");
     model.0[1].is_erased = false;
     let runs = store.shared.version().runs.clone();
-    let mut rows = RowMerge::new(&runs).expect("read");
-    while let Some((of, _)) = rows.next().expect("read") {
-        assert_eq!(of, TENANTS[2].as_bytes());
+    let mut rows = RowMerge::from(&[], &runs, &[]).expect("read");
+    while let Some((key, _)) = rows.row() {
+        assert_eq!(tenant_of(key), TENANTS[2].as_bytes());
+        rows.advance().expect("read");
     }
     model.commit(&mut store, &[Event(1, 0..99, 3)]);
     check(&model, &store);

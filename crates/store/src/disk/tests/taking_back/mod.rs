@@ -6,6 +6,7 @@ mod full;
 mod histories;
 mod ledger;
 mod purge;
+mod readings;
 mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,284 @@
+//! Exact amounts and their sums, with twelve decimals.
+//!
+//! Invariant: text is rounded once, half to even, and never passes through a float. A sum of 2^64
+//! values fits, so none wraps.
+
+use std::fmt;
+use std::ops::{Add, Neg};
+
+use thiserror::Error;
+
+/// The number of decimals that are kept.
+pub const DECIMALS: usize = 12;
+/// The most digits of a value before its point.
+const VALUE_DIGITS: i64 = 16;
+/// The same for a sum.
+const SUM_DIGITS: i64 = 37;
+const ONE: u64 = 10_u64.pow(DECIMALS as u32);
+
+/// Why a text is not an amount. The messages continue its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum DecimalError {
+    /// It is not a number as JSON writes them.
+    #[error("must be a number like 820, -0.0125 or 1.5e3, without separators or a unit")]
+    Form,
+    /// It has too many digits before its point.
+    #[error("must be above -10^{0} and below 10^{0}; use a larger unit")]
+    TooLarge(i64),
+}
+
+/// An amount. As text it has neither an exponent nor trailing zeros.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Decimal {
+    /// Rounded down, so that fields compare as numbers do.
+    whole: i128,
+    fraction: u64,
+}
+
+impl Decimal {
+    /// Nothing.
+    pub const ZERO: Self = Self {
+        whole: 0,
+        fraction: 0,
+    };
+
+    /// Reads the value of a reading: a JSON number below 10^16.
+    ///
+    /// # Errors
+    /// If it is anything else.
+    #[inline]
+    pub fn value(text: &str) -> Result<Self, DecimalError> {
+        Self::read(text, VALUE_DIGITS)
+    }
+
+    /// Reads a JSON number that may be as large as a sum.
+    ///
+    /// # Errors
+    /// If it is anything else.
+    pub fn sum(text: &str) -> Result<Self, DecimalError> {
+        Self::read(text, SUM_DIGITS)
+    }
+
+    /// Whether a reading may have it.
+    #[must_use]
+    pub fn is_value(self) -> bool {
+        self.max(-self).whole < 10_i128.pow(VALUE_DIGITS as u32)
+    }
+
+    /// The greatest integer that is not above it, and the rest in units of 10^-12.
+    #[must_use]
+    pub fn parts(self) -> (i128, u64) {
+        (self.whole, self.fraction)
+    }
+
+    /// The amount with these [parts](Self::parts); `None` if the rest is 1 or more.
+    #[must_use]
+    pub fn from_parts(whole: i128, fraction: u64) -> Option<Self> {
+        (fraction < ONE).then_some(Self { whole, fraction })
+    }
+
+    fn read(text: &str, digits_max: i64) -> Result<Self, DecimalError> {
+        let unsigned = text.strip_prefix('-');
+        let number = Written::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;
+        let amount = number.rounded(digits_max);
+        let amount = amount.filter(|it| it.whole < 10_i128.pow(digits_max as u32));
+        let amount = amount.ok_or(DecimalError::TooLarge(digits_max))?;
+        Ok(if unsigned.is_some() { -amount } else { amount })
+    }
+}
+
+/// A JSON number without its sign.
+struct Written<'t> {
+    whole: &'t [u8],
+    fraction: &'t [u8],
+    exponent: i64,
+}
+
+impl<'t> Written<'t> {
+    fn of(text: &'t str) -> Option<Self> {
+        let digits = |text: &'t [u8]| {
+            let count = text.iter().take_while(|it| it.is_ascii_digit()).count();
+            (count > 0).then(|| text.split_at(count))
+        };
+        let (whole, rest) = digits(text.as_bytes()).filter(|it| !matches!(it.0, [b'0', _, ..]))?;
+        let (fraction, rest) = rest
+            .strip_prefix(b".")
+            .map_or(Some((&[][..], rest)), digits)?;
+        let (sign, (exponent, rest)) = match rest {
+            [b'e' | b'E', b'-', rest @ ..] => (-1, digits(rest)?),
+            [b'e' | b'E', b'+', rest @ ..] | [b'e' | b'E', rest @ ..] => (1, digits(rest)?),
+            _ => (1, (&[][..], rest)),
+        };
+        // No text is so long that a greater exponent would change its value.
+        let add = |sum: i64, digit: &u8| (sum * 10 + i64::from(digit - b'0')).min(1 << 48);
+        rest.is_empty().then(|| Self {
+            whole,
+            fraction,
+            exponent: sign * exponent.iter().fold(0, add),
+        })
+    }
+
+    /// `None` if it has more digits before its point.
+    fn rounded(&self, digits_max: i64) -> Option<Decimal> {
+        let all = || self.whole.iter().chain(self.fraction).map(|it| it - b'0');
+        let Some(zeros) = all().position(|digit| digit != 0) else {
+            return Some(Decimal::ZERO);
+        };
+        let point = self.whole.len() as i64 - zeros as i64 + self.exponent;
+        (point <= digits_max).then_some(())?;
+        let leading = (-point).clamp(0, DECIMALS as i64 + 1) as usize;
+        let mut digits = std::iter::repeat_n(0, leading).chain(all().skip(zeros));
+        let mut next = || digits.next().unwrap_or(0);
+        let whole = (0..point).fold(0, |sum, _| sum * 10 + i128::from(next()));
+        let fraction = (0..DECIMALS).fold(0, |sum, _| sum * 10 + u64::from(next()));
+        let is_up = match next() {
+            5 => fraction % 2 == 1 || digits.any(|digit| digit != 0),
+            digit => digit > 5,
+        };
+        let up = Decimal::from_parts(0, is_up.into())?;
+        Some(Decimal { whole, fraction } + up)
+    }
+}
+
+impl From<i64> for Decimal {
+    fn from(whole: i64) -> Self {
+        Self {
+            whole: whole.into(),
+            fraction: 0,
+        }
+    }
+}
+
+impl Add for Decimal {
+    type Output = Self;
+
+    #[inline]
+    fn add(self, other: Self) -> Self {
+        let fraction = self.fraction + other.fraction;
+        let carry = fraction >= ONE;
+        // Only damaged files have sums that wrap, and those must not cause a panic.
+        let whole = self.whole.wrapping_add(other.whole);
+        Self {
+            whole: whole.wrapping_add(carry.into()),
+            fraction: if carry { fraction - ONE } else { fraction },
+        }
+    }
+}
+
+impl Neg for Decimal {
+    type Output = Self;
+
+    #[inline]
+    fn neg(self) -> Self {
+        match self.fraction {
+            0 => Self {
+                whole: self.whole.wrapping_neg(),
+                fraction: 0,
+            },
+            fraction => Self {
+                whole: !self.whole,
+                fraction: ONE - fraction,
+            },
+        }
+    }
+}
+
+impl fmt::Display for Decimal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (sign, size) = if self.whole < 0 {
+            ("-", -*self)
+        } else {
+            ("", *self)
+        };
+        write!(f, "{sign}{}", size.whole.unsigned_abs())?;
+        let (mut fraction, mut width) = (size.fraction, DECIMALS);
+        if fraction == 0 {
+            return Ok(());
+        }
+        while fraction % 10 == 0 {
+            (fraction, width) = (fraction / 10, width - 1);
+        }
+        write!(f, ".{fraction:0width$}")
+    }
+}
+
+impl fmt::Debug for Decimal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn text_is_rounded_half_to_even_and_written_plainly() {
+        for (text, written) in [
+            ("-0", "0"),
+            ("1.50", "1.5"),
+            ("-0.0125", "-0.0125"),
+            ("1.5e-7", "0.00000015"),
+            ("12E+3", "12000"),
+            ("0.30000000000000004", "0.3"),
+            ("9007199254740993", "9007199254740993"),
+            ("0.0000000000005", "0"),
+            ("0.0000000000015", "0.000000000002"),
+            ("-0.0000000000025", "-0.000000000002"),
+            ("0.00000000000250001", "0.000000000003"),
+            ("0.00000000000009", "0"),
+            ("0.9999999999995", "1"),
+            ("0e99999999999999999999999", "0"),
+            ("9e-99999999999999999999999", "0"),
+            ("0.00000000000000000001e20", "1"),
+        ] {
+            let read = Decimal::value(text).map(|it| it.to_string());
+            assert_eq!(read.as_deref(), Ok(written), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_text_is_refused() {
+        for text in [
+            "", "-", "NaN", "1,5", "+1", "01", ".5", "5.", " 1", "1e", "1e+-2", "١",
+        ] {
+            assert_eq!(Decimal::value(text), Err(DecimalError::Form), "{text}");
+        }
+        for text in [
+            "1e16",
+            "-1e16",
+            "9999999999999999.9999999999995",
+            "1e9999999999999999999",
+        ] {
+            assert_eq!(
+                Decimal::value(text),
+                Err(DecimalError::TooLarge(16)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_greatest_values_add_up_without_wrapping() {
+        let greatest = Decimal::value("9999999999999999.999999999999").expect("valid");
+        let sum = (0..64).fold(greatest, |sum, _| sum + sum);
+        let text = "184467440737095516159999999981553255.926290448384";
+        assert_eq!(
+            (sum.to_string(), Decimal::sum(text)),
+            (text.to_owned(), Ok(sum))
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn it_adds_and_compares_as_integers_do(one: i64, other: i64) {
+            let of = |units: i128| Decimal::value(&format!("{units}e-12")).expect("valid");
+            let (one, other) = (i128::from(one), i128::from(other));
+            prop_assert_eq!(of(one) + -of(other), of(one - other));
+            prop_assert_eq!(of(one).cmp(&of(other)), one.cmp(&other));
+            prop_assert_eq!(Decimal::value(&of(one).to_string()), Ok(of(one)));
+        }
+    }
+}

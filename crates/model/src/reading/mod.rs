@@ -1,0 +1,364 @@
+//! A version of a reading: what one post says of an id (docs/adr/0028-readings.md).
+//!
+//! Invariant: a version has one text, without a zero byte, and versions are totally ordered: a
+//! void, then the greatest revision, the earliest time, the least values, the least dimensions.
+//!
+//! The text is `meters/names/dimensions/revision,time,values`, and empty for a void. Meters, names
+//! of dimensions and values have commas between them, and ascend by name. Each dimension follows a
+//! character whose number is its length in bytes. The time is in Unix milliseconds. What most
+//! readings share stands first, so that files need not repeat it.
+
+pub(crate) mod meters;
+pub(crate) mod versions;
+
+use std::cmp::{Ordering, Reverse};
+use std::fmt::{self, Write};
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use thiserror::Error;
+
+use crate::{Decimal, Quarter};
+
+/// The most values of a reading.
+pub const VALUES_MAX: usize = 16;
+/// The most dimensions of a reading.
+pub const DIMENSIONS_MAX: usize = 8;
+/// The most bytes of the name of a meter or a dimension.
+pub const METER_NAME_BYTES_MAX: usize = 64;
+/// The most bytes of a dimension.
+pub const DIMENSION_BYTES_MAX: usize = 128;
+/// The greatest revision.
+pub const REVISION_MAX: u64 = i64::MAX as u64;
+/// More than the bytes of any version's text.
+pub const VERSION_BYTES_MAX: usize = 3_200;
+
+/// Why a part of a reading is not valid. The messages continue its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum ReadingError {
+    /// The name of a meter or a dimension.
+    #[error(
+        "must have a name of 1 to {METER_NAME_BYTES_MAX} bytes, without control characters and \
+         any of ,:/= and other than . and .."
+    )]
+    Name,
+    /// The text of a dimension.
+    #[error("must have at most {DIMENSION_BYTES_MAX} bytes, and no character U+0000")]
+    Dimension,
+    /// A name is there twice.
+    #[error("must not have a name twice")]
+    Repeated,
+    /// The number of values.
+    #[error("must have 1 to {VALUES_MAX} amounts that are not null")]
+    Values,
+    /// The number of dimensions.
+    #[error("must have at most {DIMENSIONS_MAX} that are neither null nor empty")]
+    Dimensions,
+    /// A revision, a time or a value.
+    #[error("has a revision, a time or a value that is too large")]
+    Range,
+}
+
+/// Checks the name of a meter or a dimension.
+///
+/// # Errors
+/// [`ReadingError::Name`].
+pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
+    let is_reserved = |it: char| it.is_control() || matches!(it, ',' | ':' | '/' | '=');
+    let fits = (1..=METER_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
+    (fits && !name.contains(is_reserved))
+        .then_some(())
+        .ok_or(ReadingError::Name)
+}
+
+/// Checks the text of a dimension. An empty one is absent.
+///
+/// # Errors
+/// [`ReadingError::Dimension`].
+pub fn check_dimension(text: &str) -> Result<(), ReadingError> {
+    let fits = text.len() <= DIMENSION_BYTES_MAX && !text.contains('\0');
+    fits.then_some(()).ok_or(ReadingError::Dimension)
+}
+
+/// See the module documentation. It is cheap to clone.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Version(Arc<str>);
+
+/// The parts of a [`Version`]. A void has no values.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct VersionParts<'v> {
+    meters: &'v str,
+    /// The names of its dimensions, as in its text.
+    pub names: &'v str,
+    /// Its dimensions, as in its text.
+    pub texts: &'v str,
+    /// Its revision.
+    pub revision: u64,
+    /// Its Unix time, in milliseconds.
+    pub time_ms: u64,
+    values: &'v str,
+}
+
+impl Version {
+    /// The version that takes an id out of all meters.
+    #[must_use]
+    pub fn void() -> Self {
+        Self(Arc::default())
+    }
+
+    /// Makes a version. Sorts `values` and `dimensions`, and leaves out empty dimensions.
+    ///
+    /// # Errors
+    /// The first rule that they break.
+    pub fn new(
+        (revision, time_ms): (u64, u64),
+        values: &mut [(impl AsRef<str>, Decimal)],
+        dimensions: &mut [(impl AsRef<str>, impl AsRef<str>)],
+    ) -> Result<Self, ReadingError> {
+        sort_by_name(values)?;
+        sort_by_name(dimensions)?;
+        let dimensions = dimensions
+            .iter()
+            .map(|(name, text)| (name.as_ref(), text.as_ref()));
+        let dimensions = dimensions.filter(|(_, text)| !text.is_empty());
+        let is_in_time = time_ms / 1_000 < Quarter::LAST.start_seconds() as u64;
+        if !(1..=VALUES_MAX).contains(&values.len()) {
+            return Err(ReadingError::Values);
+        } else if dimensions.clone().count() > DIMENSIONS_MAX {
+            return Err(ReadingError::Dimensions);
+        } else if revision > REVISION_MAX || !is_in_time || !values.iter().all(|it| it.1.is_value())
+        {
+            return Err(ReadingError::Range);
+        }
+        let mut text = String::with_capacity(128);
+        push_names(&mut text, values.iter().map(|(name, _)| name.as_ref()));
+        push_names(&mut text, dimensions.clone().map(|(name, _)| name));
+        for (_, dimension) in dimensions {
+            check_dimension(dimension)?;
+            text.push(char::from(dimension.len() as u8));
+            text.push_str(dimension);
+        }
+        let _ = write!(text, "/{revision},{time_ms}");
+        for (_, value) in values {
+            let _ = write!(text, ",{value}");
+        }
+        Ok(Self(text.into()))
+    }
+
+    /// Reads what [`Self::as_str`] returned; `None` for any other text.
+    #[must_use]
+    pub fn read(text: &str) -> Option<Self> {
+        if text.is_empty() {
+            return Some(Self::void());
+        }
+        let parts = VersionParts::of(text)?;
+        let mut values = SmallVec::<[_; 4]>::from_iter(parts.values());
+        let mut dimensions = SmallVec::<[_; 4]>::from_iter(parts.dimensions());
+        let again = Self::new(
+            (parts.revision, parts.time_ms),
+            &mut values,
+            &mut dimensions,
+        );
+        again.ok().filter(|it| it.as_str() == text)
+    }
+
+    /// The same for a text that is known to be one, by a checksum. Other text causes no panic.
+    #[must_use]
+    pub fn trusted(text: &str) -> Self {
+        Self(text.into())
+    }
+
+    /// Its text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether it is a void.
+    #[must_use]
+    pub fn is_void(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Its meters, ascending. That costs less than its parts.
+    pub fn meters(&self) -> impl Iterator<Item = &str> {
+        names_in(self.0.split_once('/').map_or("", |(meters, _)| meters))
+    }
+
+    /// Its parts.
+    #[must_use]
+    pub fn parts(&self) -> VersionParts<'_> {
+        VersionParts::of(&self.0).unwrap_or_default()
+    }
+}
+
+fn sort_by_name<T>(named: &mut [(impl AsRef<str>, T)]) -> Result<(), ReadingError> {
+    named
+        .iter()
+        .try_for_each(|(name, _)| check_meter_name(name.as_ref()))?;
+    named.sort_unstable_by(|(one, _), (other, _)| one.as_ref().cmp(other.as_ref()));
+    let differ = named.is_sorted_by(|(one, _), (next, _)| one.as_ref() < next.as_ref());
+    differ.then_some(()).ok_or(ReadingError::Repeated)
+}
+
+fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
+    for (at, name) in names.enumerate() {
+        text.extend([if at > 0 { "," } else { "" }, name]);
+    }
+    text.push('/');
+}
+
+/// Splits [`VersionParts::names`].
+pub fn names_in(names: &str) -> impl Iterator<Item = &str> + Clone {
+    names.split_terminator(',')
+}
+
+/// Splits [`VersionParts::texts`].
+pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
+    std::iter::from_fn(move || {
+        let mut chars = texts.chars();
+        let (bytes, text);
+        bytes = chars.next()? as usize;
+        (text, texts) = chars.as_str().split_at_checked(bytes)?;
+        Some(text)
+    })
+}
+
+impl<'v> VersionParts<'v> {
+    fn of(text: &'v str) -> Option<Self> {
+        let (meters, rest) = text.split_once('/')?;
+        let (names, rest) = rest.split_once('/')?;
+        let (texts, numbers) = rest.rsplit_once('/')?;
+        let (revision, numbers) = numbers.split_once(',')?;
+        let (time_ms, values) = numbers.split_once(',')?;
+        Some(Self {
+            meters,
+            names,
+            texts,
+            revision: revision.parse().ok()?,
+            time_ms: time_ms.parse().ok()?,
+            values,
+        })
+    }
+
+    /// Its meters with their values, ascending.
+    pub fn values(self) -> impl Iterator<Item = (&'v str, Decimal)> {
+        let values = names_in(self.values).map(|it| Decimal::value(it).unwrap_or_default());
+        names_in(self.meters).zip(values)
+    }
+
+    /// Its value in a meter.
+    #[must_use]
+    pub fn value(self, meter: &str) -> Option<Decimal> {
+        let at = names_in(self.meters).position(|it| it == meter)?;
+        Decimal::value(names_in(self.values).nth(at)?).ok()
+    }
+
+    /// Its dimensions by name, ascending.
+    pub fn dimensions(self) -> impl Iterator<Item = (&'v str, &'v str)> {
+        names_in(self.names).zip(texts_in(self.texts))
+    }
+
+    /// The quarter-hour of its time.
+    #[must_use]
+    pub fn quarter(self) -> Quarter {
+        Quarter::nearest((self.time_ms / 1_000) as i64)
+    }
+
+    /// Whether `other` shares its revision and a meter, but has other values or dimensions.
+    #[must_use]
+    pub fn contradicts(self, other: Self) -> bool {
+        let content = |it: Self| (it.meters, it.values, it.names, it.texts);
+        let is_shared = |meter| names_in(other.meters).any(|it| it == meter);
+        self.revision == other.revision
+            && content(self) != content(other)
+            && names_in(self.meters).any(is_shared)
+    }
+}
+
+impl Ord for Version {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (one, two) = (self.parts(), other.parts());
+        let rank = |it: VersionParts<'_>| (Reverse(it.revision), it.time_ms);
+        (other.is_void().cmp(&self.is_void()))
+            .then_with(|| rank(one).cmp(&rank(two)))
+            .then_with(|| one.values().cmp(two.values()))
+            .then_with(|| one.dimensions().cmp(two.dimensions()))
+    }
+}
+
+impl PartialOrd for Version {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl fmt::Debug for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    pub(crate) fn version(
+        rank: (u64, u64),
+        values: &[(&str, i64)],
+        dimensions: &[(&str, &str)],
+    ) -> Version {
+        let mut values = Vec::from_iter(values.iter().map(|(name, it)| (name, Decimal::from(*it))));
+        Version::new(rank, &mut values, &mut dimensions.to_vec()).expect("valid")
+    }
+
+    #[test]
+    fn versions_ascend_by_the_rule() {
+        let ascending = [
+            Version::void(),
+            version((10, 9), &[("a", 1)], &[]),
+            version((9, 9), &[("a", 1)], &[]),
+            version((9, 10), &[("a", -1)], &[("z", "z")]),
+            version((9, 10), &[("a", 9)], &[]),
+            version((9, 10), &[("a", 9)], &[("m", "aa")]),
+            version((9, 10), &[("a", 9)], &[("m", "b")]),
+            version((9, 10), &[("b", 0), ("a", 9)], &[]),
+            version((9, 10), &[("a", 10)], &[]),
+            version((9, 10), &[("b", 0)], &[]),
+        ];
+        assert!(ascending.is_sorted_by(|one, next| one < next));
+    }
+
+    #[test]
+    fn the_longest_version_is_within_its_limit() {
+        let name = |at: usize| format!("{at:064}");
+        let least = Decimal::value("-9999999999999999.999999999999").expect("valid");
+        let mut values = Vec::from_iter((0..VALUES_MAX).map(|at| (name(at), least)));
+        let mut texts = Vec::from_iter((0..DIMENSIONS_MAX).map(|at| (name(at), "é".repeat(64))));
+        let longest = Version::new((REVISION_MAX, 15_000_000_000_000), &mut values, &mut texts);
+        let longest = longest.expect("valid");
+        assert!(longest.as_str().len() < VERSION_BYTES_MAX);
+        assert_eq!(Version::read(longest.as_str()), Some(longest));
+    }
+
+    proptest! {
+        #[test]
+        fn a_version_survives_its_text_and_has_no_other(
+            values in prop::collection::btree_map("[aé ]{1,3}", -99..99_i64, 1..4),
+            texts in prop::collection::btree_map("[aé]{1,2}", "[,/é\n\u{1}]{1,47}", 0..4),
+            (at, byte) in (0..60_usize, "[0,/a\u{1}]?"),
+        ) {
+            let values = Vec::from_iter(values.iter().map(|(name, it)| (name.as_str(), *it)));
+            let texts = Vec::from_iter(texts.iter().map(|(name, it)| (name.as_str(), it.as_str())));
+            let made = version((3, 7), &values, &texts);
+            prop_assert_eq!(Vec::from_iter(made.parts().dimensions()), texts);
+            prop_assert_eq!(made.parts().value(values[0].0), Some(values[0].1.into()));
+            prop_assert_eq!(Version::read(made.as_str()), Some(made.clone()));
+            let (before, after) = made.as_str().split_at(made.as_str().floor_char_boundary(at));
+            let other = Version::read(&format!("{before}{byte}{after}"));
+            prop_assert!(byte.is_empty() || other.is_none_or(|it| it.cmp(&made).is_ne()));
+        }
+    }
+}
