@@ -5,6 +5,7 @@ browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line be
 browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             writes the pictures of the README
+browser.py meters URL                   an empty service without keys
 browser.py taking-back URL              an empty service without keys
 browser.py usage URL                    an empty service without keys
 browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
@@ -18,6 +19,7 @@ import sys
 import urllib.request
 
 from browser_flagged import run_flagged
+from browser_meters import run_meters
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys, run_usage_pictures
 from pages import check_accessible, new_page, sign_in
@@ -304,7 +306,7 @@ with sync_playwright() as playwright:
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures, "taking-back": run_taking_back,
-                 "proxied": run_proxied, "flagged": run_flagged}
+                 "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -160,7 +160,7 @@ def reads_again_once_a_minute(page: Page, url: str) -> None:
     post(url, "acme", [("d", "2025-10-24T12:00:00Z")])
     page.clock.fast_forward(60_000)
     expect_counts(page, [1, 1, 3, 1])
-    expect(page.locator(".trouble")).to_have_count(0)
+    expect(page.locator(".usage .trouble")).to_have_count(0)
     expect(page.get_by_label("Time zone")).to_have_value("half of a")
 
 

@@ -38,6 +38,12 @@ fn people_choose_read_and_download_usage_in_any_zone() {
 }
 
 #[test]
+fn people_stack_and_download_the_exact_amounts_of_a_meter() {
+    let node = Node::start(&[]);
+    Browser::start("meters", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn people_void_erase_and_reopen_after_a_confirmation() {
     let node = Node::start(&[]);
     Browser::start("taking-back", &[node.url()]).expect("ok");

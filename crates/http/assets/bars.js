@@ -3,7 +3,19 @@
 import { count, h, setText } from "./dom.js";
 import { axisLabels, spanLabel } from "./period.js";
 
-/** @typedef {import("./period.js").Span & {count: number}} Bucket */
+/** @typedef {import("./period.js").Span} Span */
+/** @typedef {Span & {count: number}} Bucket */
+/** @typedef {{color: string, values: (number | null)[], isLine?: boolean}} Layer Bars begin at 0, and cover earlier ones. */
+/**
+ * @typedef {object} Content What is shown of the buckets.
+ * @property {string} key Changes whenever the rest does.
+ * @property {Layer[]} layers
+ * @property {boolean} isWhole Whether the axis has only whole numbers.
+ * @property {(value: number) => string} tick
+ * @property {(Node | string)[]} heads The table's columns after the period.
+ * @property {(at: number) => string[]} cells
+ * @property {(at: number) => string} text A bucket in words.
+ */
 
 /** The chart's height, and the least distance of labels, in pixels. */
 const HEIGHT = 240;
@@ -12,36 +24,52 @@ const LABEL_SPACE = 64;
 const STRIDES = { "15m": [1, 2, 4, 8, 12, 24, 48, 96], hour: [1, 2, 3, 6, 12, 24], day: [1, 2, 7], month: [1, 2, 3, 6, 12] };
 const HINT = "Point at a bar, or use the arrow keys.";
 
-/** @param {Bucket} bucket */
+/** @param {Span} bucket */
 function labelOf(bucket) {
   const isOpen = Date.parse(bucket.from) <= Date.now() && Date.now() < Date.parse(bucket.to);
   return `${spanLabel(bucket)}${isOpen ? " (so far)" : ""}`;
 }
 
+/** @type {(counts: number[]) => Content} */
+export const idCounts = (counts) => ({
+  key: counts.join(),
+  layers: [{ color: "--chart-1", values: counts }],
+  isWhole: true,
+  tick: count,
+  heads: ["Ids"],
+  cells: (at) => [count(counts[at])],
+  text: (at) => `${count(counts[at])} ${counts[at] === 1 ? "id" : "ids"}`,
+});
+
+/** @type {(layers: Layer[]) => [number, number]} The ends of an axis that has 0 and every value. */
+function rangeOf(layers) {
+  const values = layers.flatMap((layer) => layer.values);
+  const [low, high] = [Math.min, Math.max].map((pick) => values.reduce((/** @type {number} */ end, it) => pick(end, it ?? 0), 0));
+  return [low * 1.1, (low === high ? 1 : high) * 1.1];
+}
+
 export function bars() {
-  /** @type {Bucket[]} */
+  /** @type {Span[]} */
   let buckets = [];
+  let content = idCounts([]);
   let step = "";
   let chosen = 0;
   /** @type {import("uplot") | undefined} */
   let drawn;
   const plot = h("div", { class: "plot", tabindex: 0, role: "slider", "aria-label": "Bars", "aria-valuemin": 1 });
   const reading = h("p", { class: "reading" }, HINT);
-  const rows = h("tbody");
+  const [heads, rows] = [h("tr"), h("tbody")];
   const table = h("details", {}, h("summary", {}, "Table"),
     h("div", { class: "scrolled", tabindex: 0, role: "group", "aria-label": "Buckets" },
-      h("table", { class: "list" },
-        h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Period"), h("th", { scope: "col", class: "number" }, "Ids"))),
-        rows)));
+      h("table", { class: "list" }, h("thead", {}, heads), rows)));
 
   // There may be 10,000 rows, so they are made only to be seen.
-  const list = () => rows.replaceChildren(...(table.open ? buckets : []).map((bucket) =>
-    h("tr", {}, h("td", {}, labelOf(bucket)), h("td", { class: "number" }, count(bucket.count)))));
+  const list = () => rows.replaceChildren(...(table.open ? buckets : []).map((bucket, at) =>
+    h("tr", {}, h("td", {}, labelOf(bucket)), content.cells(at).map((cell) => h("td", { class: "number" }, cell)))));
   const choose = (/** @type {number} */ index) => {
     chosen = Math.max(0, Math.min(index, buckets.length - 1));
     plot.ariaValueNow = String(chosen + 1);
-    const bucket = buckets[chosen];
-    plot.ariaValueText = `${labelOf(bucket)} · ${count(bucket.count)} ${bucket.count === 1 ? "id" : "ids"}`;
+    plot.ariaValueText = `${labelOf(buckets[chosen])} · ${content.text(chosen)}`;
     return plot.ariaValueText;
   };
   const point = (/** @type {number} */ index) => {
@@ -62,8 +90,9 @@ export function bars() {
     if (buckets.length === 0 || plot.clientWidth === 0) return;
     const color = (/** @type {string} */ name) => getComputedStyle(plot).getPropertyValue(name).trim();
     const axis = { stroke: color("--quiet"), ticks: { show: false }, font: "12px system-ui" };
-    const counts = buckets.map((bucket) => bucket.count);
-    const top = Math.max(1, ...counts) * 1.1;
+    const { layers, isWhole, tick } = content;
+    /** @type {(chart: unknown, labels: string[] | null) => number} */
+    const size = (_, labels) => 20 + 8 * Math.max(1, ...(labels ?? []).map((label) => label.length));
     const incrs = Array.from({ length: 48 }, (_, at) => [1, 2, 5][at % 3] * 10 ** Math.floor(at / 3));
     // Gaps would leave nothing of thin bars.
     const paths = uPlot.paths.bars?.({ size: [buckets.length * 5 > plot.clientWidth ? 1 : 0.8, 96, 1] });
@@ -78,14 +107,16 @@ export function bars() {
         points: { show: false },
         move: (chart, left, y) => [left < 0 ? left : chart.valToPos(chart.posToIdx(left), "x"), y],
       },
-      scales: { x: { time: false, range: () => [-0.5, buckets.length - 0.5] }, y: { range: [0, top] } },
+      scales: { x: { time: false, range: () => [-0.5, buckets.length - 0.5] }, y: { range: rangeOf(layers) } },
       axes: [
         { ...axis, size: 44, grid: { show: false }, splits, values: (_, all) => axisLabels(all.map((at) => buckets[at].from), step) },
-        { ...axis, size: 20 + 8 * count(top).length, grid: { stroke: color("--line"), width: 1 }, incrs, values: (_, all) => all.map(count) },
+        { ...axis, size, grid: { stroke: color("--line"), width: 1 }, ...(isWhole && { incrs }), values: (_, all) => all.map(tick) },
       ],
-      series: [{}, { fill: color("--chart-1"), width: 0, paths, points: { show: false } }],
+      series: [{}, ...layers.map((it) => (it.isLine
+        ? { stroke: color(it.color), width: 2, points: { show: true, size: 5, fill: color(it.color) } }
+        : { fill: color(it.color), width: 0, paths, points: { show: false } }))],
       hooks: { setCursor: [({ cursor: { idx } }) => setText(reading, idx == null ? HINT : choose(idx))] },
-    }, [[...buckets.keys()], counts], plot);
+    }, [[...buckets.keys()], ...layers.map((layer) => layer.values)], plot);
   };
 
   plot.addEventListener("focus", () => plot.matches(":focus-visible") && point(chosen));
@@ -102,10 +133,11 @@ export function bars() {
   resized.observe(plot);
   return {
     element: h("div", { class: "bars" }, plot, reading, table),
-    /** @type {(next: Bucket[], nextStep: string) => void} */
-    set(next, nextStep) {
-      if (JSON.stringify([next, nextStep]) === JSON.stringify([buckets, step])) return;
-      [buckets, step] = [next, nextStep];
+    /** @type {(next: Span[], nextStep: string, nextContent: Content) => void} */
+    set(next, nextStep, nextContent) {
+      if (JSON.stringify([next, nextStep, nextContent.key]) === JSON.stringify([buckets, step, content.key])) return;
+      [buckets, step, content] = [next, nextStep, nextContent];
+      heads.replaceChildren(h("th", { scope: "col" }, "Period"), ...content.heads.map((head) => h("th", { scope: "col", class: "number" }, head)));
       plot.ariaValueMax = String(buckets.length);
       choose(chosen);
       setText(reading, HINT);

@@ -10,6 +10,7 @@ const FACTS = [
   ["Items", (counter) => count(counter.items)],
   ["Tenants", (counter) => count(counter.tenants)],
   ["Duplicates", (counter) => count(counter.duplicates)],
+  ["Conflicting readings", (counter) => (counter.conflicting_readings ? count(counter.conflicting_readings) : null)],
   ["A commit takes", (counter) => duration(counter.commit_us == null ? null : counter.commit_us / 1000)],
   ["Behind", (counter) => duration(counter.lag_ms)],
   ["Batches waiting", (counter) => count(counter.lag_batches)],
@@ -31,6 +32,11 @@ const MOVES = ["joining", "leaving"];
 /** What a counter joins and leaves, as sentences. */
 export const moves = (counter) =>
   MOVES.filter((way) => counter[way] != null).map((way) => `Counter ${counter.name} is ${way} partition ${counter[way]}.`);
+
+/** What conflicting readings are, and their remedy. */
+export const CONFLICTS =
+  "An id came again in the same revision with other values or dimensions, so the earliest and then the least counts. " +
+  "To correct a reading, post it with a greater revision.";
 
 /** The counters. Where they share the items, each is one for all partitions that it holds. */
 export function byName(replicas) {
@@ -71,7 +77,7 @@ function together(name, replicas) {
     partitions: partitions.join(", "),
     ...fields(MOVES, moving),
     ...fields(NOTES, said),
-    ...fields(["items", "duplicates", "lag_batches", "disk_bytes", "memory_bytes"], sum),
+    ...fields(["items", "duplicates", "conflicting_readings", "lag_batches", "disk_bytes", "memory_bytes"], sum),
     ...fields(["tenants", "commit_us", "lag_ms", "last_seen_ms_ago"], most),
     version: values("version")[0],
   };
@@ -93,7 +99,7 @@ function card(counter) {
   const update = (next) => {
     element.dataset.state = next.state;
     setText(state, next.state);
-    const texts = NOTES.map((field) => next[field]).filter(Boolean);
+    const texts = [...NOTES.map((field) => next[field]), next.conflicting_readings && CONFLICTS].filter(Boolean);
     refill(notes, texts.map((text) => h("p", {}, sentence(text))));
     for (const { value, text } of facts) {
       setText(value, text(next) ?? "");

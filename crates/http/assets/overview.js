@@ -1,6 +1,6 @@
 // The overview: whether the service works, how much it does, and what is wrong.
 
-import { byName, moves } from "./counters.js";
+import { CONFLICTS, byName, moves } from "./counters.js";
 import { clock, count, duration, h, name, rate, refill, repeat, request, sentence, setText, trouble } from "./dom.js";
 
 /** Seconds between two points of a chart. */
@@ -191,11 +191,12 @@ export function overview(session) {
     setText(tiles.new.value, rate(live.now.new));
     setText(tiles.duplicates.value, rate(live.now.duplicates));
     setText(tiles.append.value, duration(live.now.append_p99_ms));
-    first.hidden = live.items !== 0;
+    first.hidden = live.items !== 0 || tenants > 0;
     const counters = byName(live.counters);
     setText(moving, counters.flatMap(moves).join(" "));
     moving.hidden = moving.textContent === "";
     const found = counters.flatMap(troubles);
+    if (counters.some((counter) => counter.conflicting_readings)) found.push(["Some readings conflict", CONFLICTS]);
     refill(wrong, found.map(([title, detail]) => trouble(title, detail)));
     wrong.hidden = found.length === 0;
     const last = recent.at(-1) ?? points?.at(-1);

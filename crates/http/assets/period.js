@@ -54,7 +54,9 @@ export function choiceOf(address) {
   const range = get("from") || get("to") ? "" : get("range") || "30d";
   // An address turns the + of Etc/GMT+5 into a space.
   const tz = get("tz").replace("GMT ", "GMT+") || "UTC";
-  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, measure: get("measure") || "distinct" };
+  const meter = get("meter");
+  const measure = get("measure") || (meter ? "sum" : "distinct");
+  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, by: meter && get("by") };
   const [, from, to] = RANGES.get(range) ?? [];
   const today = todayIn(tz);
   return from ? { ...choice, from: from(today), to: to?.(today) ?? addDays(today, 1) } : choice;

@@ -78,7 +78,7 @@ export async function takingBack(element, tenant, changed) {
   const voiding = form("Void an id", "The id leaves the count and every period for ever, even if it is posted again later.",
     () => voidId(tenant, id), asking(id, "Id to void", "Void"));
   const erasing = form("Erase the tenant",
-    `All its ids are lost, and new ones are refused. ${state.can_reopen ? "You can then reopen the name, empty." : never}`,
+    `All its ids and readings are lost, and new ones are refused. ${state.can_reopen ? "You can then reopen the name, empty." : never}`,
     erase, asking(name, "Type its name to confirm", "Erase"));
   const reopening = form("Start over",
     state.can_reopen ? "Reopening gives the name back, without ids and voids. It may take minutes, and goes on if you leave." : never,

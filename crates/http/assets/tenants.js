@@ -2,7 +2,6 @@
 
 import { csvField, saveCsv } from "./csv.js";
 import { Failure, count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
-import { usage } from "./usage.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -200,6 +199,22 @@ function takeBack(tenant, changed) {
   };
   part.element = h("details", { class: "back", ontoggle }, h("summary", {}, "Void, erase or reopen"), forms);
   return part;
+}
+
+/** The usage of a tenant. Its code is loaded when a page first shows it. */
+function usage(tenant, parameters, session) {
+  const element = h("div", {}, h("p", { class: "quiet" }, "Loading…"));
+  let [part, isClosed] = [null, false];
+  import("./usage.js").then((loaded) => {
+    if (isClosed) return;
+    part = loaded.usage(tenant, parameters, session);
+    element.replaceChildren(part.element);
+  }, () => refill(element, trouble("The usage could not be loaded", "Reload the page.")));
+  const close = () => {
+    isClosed = true;
+    part?.close();
+  };
+  return { element, reload: () => part?.reload(), close };
 }
 
 export function tenant(tenant, parameters, session) {

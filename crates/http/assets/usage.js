@@ -1,6 +1,6 @@
 // A tenant's usage by period. The address has the choice, and only the answer to the latest request is shown.
 
-import { bars } from "./bars.js";
+import { bars, idCounts } from "./bars.js";
 import { csvField, saveCsv } from "./csv.js";
 import { Failure, count, h, refill, request, setText, trouble } from "./dom.js";
 import { addDays, addressOf, choiceOf, queryOf, spanLabel, todayIn } from "./period.js";
@@ -12,6 +12,7 @@ import { usageForm } from "./usage-form.js";
  * @typedef {{tenant: string, measure: string, tz: string, total: number, buckets: Bucket[], exact: boolean,
  *   missing_partitions?: number[]}} Usage
  */
+/** @typedef {Pick<Usage, "exact" | "missing_partitions">} Exactness */
 
 /** The pause between two reads, each of which may be a scan, in milliseconds. */
 const REFRESH_MS = 60_000;
@@ -29,9 +30,9 @@ function download({ tenant, measure, buckets, exact }) {
   saveCsv(["tenant,measure,from,to,count,exact\n", ...rows], name);
 }
 
-/** @param {Usage} usage */
+/** @param {Exactness} usage */
 function warning({ exact, missing_partitions: missing }) {
-  const cause = missing ? `Partitions that did not answer: ${missing.join(", ")}.` : "Events may be missing.";
+  const cause = missing ? `Partitions that did not answer: ${missing.join(", ")}.` : "Events or readings may be missing.";
   return exact ? null : trouble("These numbers are not exact", `${cause} See the overview.`);
 }
 
@@ -60,7 +61,7 @@ function howToSend(tenant, hasKey) {
 export function usage(tenant, address, session) {
   const page = `#/tenants/${encodeURIComponent(tenant)}`;
   let running = new AbortController();
-  /** @type {Usage | undefined} */
+  /** @type {Exactness & {save: () => void} | undefined} */
   let shown;
   /** @type {Map<string, Span | null>} The months with events, by zone. Finding them scans everything, so it is done once. */
   const months = new Map();
@@ -68,20 +69,23 @@ export function usage(tenant, address, session) {
   const chart = bars();
   const total = h("p", { role: "status" });
   const meaning = h("p", { class: "quiet" });
+  const legend = h("div");
   const empty = h("div", { role: "status" });
-  const save = h("button", { class: "plain", onclick: () => shown && download(shown) }, "Download CSV");
-  const result = h("div", { class: "box", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, chart.element);
+  const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
+  const result = h("div", { class: "box", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
   const problem = h("div", { role: "alert" });
   const loading = h("span", { class: "quiet", role: "status" });
 
-  /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<Usage>} */
-  const read = async (query, signal) => {
+  /** @type {<Answer>(route: string, query: URLSearchParams | null, signal: AbortSignal) => Promise<Answer>} */
+  const get = async (route, query, signal) => {
     const options = { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
-    const answer = await request(`tenant/usage?tenant=${encodeURIComponent(tenant)}&${query}`, options);
+    const answer = await request(`${route}?tenant=${encodeURIComponent(tenant)}${query ? `&${query}` : ""}`, options);
     signal.throwIfAborted();
     if (!answer) throw new Failure(0, "The answer broke off", "This page tries again.");
-    return /** @type {Usage} */ (answer);
+    return /** @type {never} */ (answer);
   };
+  /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<Usage>} */
+  const read = (query, signal) => get("tenant/usage", query, signal);
 
   /** @type {(answer: Usage, signal: AbortSignal) => Promise<void>} Says why a period has no ids. */
   const explain = async ({ tz, measure, exact }, signal) => {
@@ -96,13 +100,14 @@ export function usage(tenant, address, session) {
     }
     const span = months.get(tz);
     if (!span) return refill(empty, h("p", {}, none));
-    const dates = { range: "", from: span.from.slice(0, 10), to: span.to.slice(0, 10), step: "", tz, measure };
+    const dates = { range: "", from: span.from.slice(0, 10), to: span.to.slice(0, 10), step: "", tz, meter: "", measure, by: "" };
     refill(empty, h("p", {}, `${none} `, h("a", { href: `${page}?${addressOf(dates)}` }, "Show the months with events")));
   };
 
   /** @type {(answer: Usage, step: string) => void} */
   const show = (answer, step) => {
-    shown = answer;
+    shown = { ...answer, save: () => download(answer) };
+    legend.replaceChildren();
     save.disabled = false;
     refill(problem, warning(answer));
     refill(total, h("span", { class: "total" }, count(answer.total)),
@@ -114,7 +119,42 @@ export function usage(tenant, address, session) {
     result.hidden = false;
     meaning.hidden = chart.element.hidden = answer.total === 0;
     if (answer.total) empty.replaceChildren();
-    chart.set(answer.buckets, step);
+    chart.set(answer.buckets, step, idCounts(answer.buckets.map((bucket) => bucket.count)));
+  };
+
+  /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<void>} */
+  const showMeter = async (query, signal) => {
+    const { readMeter, whyEmpty } = await import("./meter.js").catch(() => {
+      throw new Failure(null, "The meters could not be loaded", "Reload the page.");
+    });
+    /** @type {import("./meter.js").Ask} */
+    const ask = (asked) => get("tenant/meter", asked, signal);
+    const report = await readMeter(ask, query);
+    shown = report;
+    save.disabled = result.hidden = false;
+    refill(problem, warning(report), report.notice);
+    refill(total, report.headline);
+    setText(meaning, report.meaning);
+    refill(legend, report.legend);
+    meaning.hidden = chart.element.hidden = report.isEmpty;
+    chart.set(report.buckets, query.get("step") ?? "", report.content);
+    refill(empty, report.isEmpty ? await whyEmpty(ask, choiceOf(address), page, signal) : null);
+  };
+
+  /** @type {(signal: AbortSignal) => Promise<void>} Offers the meters, and opens the first if there are no ids to show. */
+  const findMeters = async (signal) => {
+    /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
+    const listing = get("tenant/meters", null, signal);
+    // What makes these reads fail also fails that of the period, which reports it.
+    const offered = listing.then(({ meters }) => (form.offer(meters), meters), () => []);
+    if (address.get("meter") || address.get("measure")) return;
+    /** @type {Promise<{counts: {count: number}[]}>} */
+    const counting = get("counts", null, signal);
+    const [first] = (await counting.catch(() => null))?.counts[0].count === 0 ? await offered : [];
+    signal.throwIfAborted();
+    if (!first) return;
+    address.set("meter", first.meter);
+    form.set(choiceOf(address));
   };
 
   const load = async () => {
@@ -122,10 +162,14 @@ export function usage(tenant, address, session) {
     running = new AbortController();
     const { signal } = running;
     try {
+      await findMeters(signal);
       const query = queryOf(choiceOf(address));
-      const answer = await read(query, signal);
-      show(answer, query.get("step") ?? "");
-      if (answer.total === 0) await explain(answer, signal);
+      if (query.has("meter")) await showMeter(query, signal);
+      else {
+        const answer = await read(query, signal);
+        show(answer, query.get("step") ?? "");
+        if (answer.total === 0) await explain(answer, signal);
+      }
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof Failure)) throw error;

@@ -27,7 +27,7 @@ const JS: &str = "text/javascript; charset=utf-8";
 
 /// The files of the page: name, media type, content. uPlot's are unchanged; `README.md` beside them
 /// says where they are from.
-const FILES: [(&str, &str, &str); 14] = {
+const FILES: [(&str, &str, &str); 10] = {
     const HTML: &str = "text/html; charset=utf-8";
     const CSS: &str = "text/css; charset=utf-8";
     [
@@ -39,14 +39,6 @@ const FILES: [(&str, &str, &str); 14] = {
         ("counters.js", JS, include_str!("../../assets/counters.js")),
         ("tenants.js", JS, include_str!("../../assets/tenants.js")),
         ("csv.js", JS, include_str!("../../assets/csv.js")),
-        ("usage.js", JS, include_str!("../../assets/usage.js")),
-        (
-            "usage-form.js",
-            JS,
-            include_str!("../../assets/usage-form.js"),
-        ),
-        ("period.js", JS, include_str!("../../assets/period.js")),
-        ("bars.js", JS, include_str!("../../assets/bars.js")),
         (
             "uplot.js",
             JS,
@@ -61,7 +53,18 @@ const FILES: [(&str, &str, &str); 14] = {
 };
 
 /// The files that the page loads only when their part is shown.
-const LATER_FILES: [(&str, &str, &str); 2] = [
+const LATER_FILES: [(&str, &str, &str); 9] = [
+    ("usage.js", JS, include_str!("../../assets/usage.js")),
+    (
+        "usage-form.js",
+        JS,
+        include_str!("../../assets/usage-form.js"),
+    ),
+    ("period.js", JS, include_str!("../../assets/period.js")),
+    ("bars.js", JS, include_str!("../../assets/bars.js")),
+    ("meter.js", JS, include_str!("../../assets/meter.js")),
+    ("stacks.js", JS, include_str!("../../assets/stacks.js")),
+    ("decimal.js", JS, include_str!("../../assets/decimal.js")),
     (
         "taking-back.js",
         JS,
@@ -126,6 +129,11 @@ mod tests {
         for part in page.split("\"dashboard/").skip(1) {
             let name = part.split('"').next().unwrap_or_default();
             assert!(FILES.iter().any(|(file, ..)| *file == name), "{name}");
+        }
+        for (name, ..) in LATER_FILES {
+            let import = format!("from \"./{name}\"");
+            let is_loaded = FILES.iter().any(|(.., content)| content.contains(&import));
+            assert!(!is_loaded, "{name} is part of the first load");
         }
         let own = FILES.iter().filter(|(name, ..)| !name.starts_with("uplot"));
         for (name, _, content) in own.chain(&LATER_FILES) {

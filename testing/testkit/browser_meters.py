@@ -1,0 +1,106 @@
+"""The scenario of browser.py for the meters on a tenant's page."""
+
+import csv
+import io
+from typing import Any
+
+from browser_usage import total, visit
+from pages import check_accessible, new_page
+from playwright.sync_api import Browser, Page, Route, expect
+
+DAYS = "from=2025-05-01&to=2025-05-03&step=day"
+ODD = '-1,"<b>x</b>"'
+# Day, model and cost. A float has neither the first amount nor the sum of the last two.
+COSTS = [
+    (1, "a", "9007199254740993"),
+    (1, ODD, "-7.5"),
+    (1, None, "5"),
+    (1, "b", "40"),
+    (2, "b", "-40"),
+    (2, "c", "3"),
+    (2, "d\ne", "2"),
+    (2, "f", "0.1"),
+    (2, "g", "0.2"),
+]
+
+
+def post(page: Page, url: str, readings: list[dict[str, Any]]) -> None:
+    answer = page.request.post(f"{url}/readings", data=readings)
+    assert answer.ok, answer.text()
+
+
+def reading(number: int, day: int, model: str | None, cost: str) -> dict[str, Any]:
+    time, values = f"2025-05-0{day}T12:00:0{number}Z", {"cost": cost, "tokens": 1}
+    return {"tenant": "acme", "id": number, "time": time, "values": values, "dimensions": {"model": model}}
+
+
+def saved(page: Page) -> list[list[str]]:
+    with page.expect_download() as started:
+        page.get_by_role("button", name="Download CSV").click()
+    return list(csv.reader(io.StringIO(started.value.path().read_text(encoding="utf-8-sig"))))
+
+
+def stacks_exact_amounts(page: Page, url: str) -> None:
+    visit(page, url, "")
+    page.get_by_role("link", name="Show the months with readings").click()
+    expect(total(page)).to_have_text("9,007,199,254,740,995.8 sum of cost · 1 May – 31 May 2025 · UTC")
+    visit(page, url, DAYS)
+    expect(page.get_by_label("Meter")).to_have_value("cost")
+    page.get_by_label("Group by").select_option("model")
+    legend = ["(none) 5", f"{ODD} -7.5", "a 9,007,199,254,740,993", "b 0", "c 3", "d e 2", "other (2) 0.3"]
+    expect(page.locator(".legend li")).to_have_text(legend)
+    assert page.url.endswith("&meter=cost&measure=sum&by=model"), page.url
+    page.get_by_text("Table", exact=True).click()
+    expect(page.locator("tbody tr").last.locator(".number")).to_have_text("-34.7 0 0 0 -40 3 2 0.3".split())
+    head, *rows = saved(page)
+    assert head == "tenant meter measure model from to value exact".split(), head
+    amounts = [(row[3], row[6]) for row in rows if row[6] != "0"]
+    expected = [(f"'{ODD}" if model == ODD else model or "", cost) for _, model, cost in COSTS]
+    assert sorted(amounts) == sorted(expected), rows
+    page.emulate_media(color_scheme="dark")
+    page.set_viewport_size({"width": 360, "height": 900})
+    check_accessible(page, "a meter by model")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+
+
+def stacks_only_what_adds_up(page: Page) -> None:
+    page.get_by_label("Measure").select_option("max")
+    expect(page.locator("tbody tr").last.locator(".number")).to_have_text("3 – – – -40 3 2 0.2".split())
+    page.get_by_label("Measure").select_option("latest")
+    expect(page.get_by_text("each is a line. Groups that are only in the download: 2.")).to_be_visible()
+    expect(page.locator(".total")).to_have_text("0.2")
+    page.get_by_label("Meter").select_option("")
+    expect(total(page)).to_contain_text("0 distinct ids")
+    page.reload()
+    expect(total(page)).to_contain_text("0 distinct ids")
+
+
+def reads_pages_of_groups(page: Page, url: str) -> None:
+    limit = 3
+
+    def small_page(route: Route) -> None:
+        route.continue_(url=route.request.url.replace("limit=10000", f"limit={limit}"))
+
+    page.route(lambda address: "by=model" in address, small_page)
+    visit(page, url, f"{DAYS}&meter=tokens&by=model")
+    expect(page.locator(".legend li").last).to_have_text("other (2) 2")
+    limit = 1
+    page.get_by_role("button", name="Show").click()
+    expect(page.get_by_role("alert")).to_contain_text("There are more than 5 groups")
+    assert [row[5] for row in saved(page)] == ["value", "4", "5"]
+
+
+def run_meters(browser: Browser, url: str) -> None:
+    messages: list[str] = []
+    page = new_page(browser, messages)
+    post(page, url, [reading(number, *cost) for number, cost in enumerate(COSTS)])
+    stacks_exact_amounts(page, url)
+    stacks_only_what_adds_up(page)
+    reads_pages_of_groups(page, url)
+    post(page, url, [reading(2, 1, None, "6")])
+    page.goto(f"{url}/#/")
+    expect(page.locator(".trouble", has_text="Some readings conflict")).to_contain_text("a greater revision")
+    expect(page.get_by_text("Nothing is counted yet")).to_be_hidden()
+    page.get_by_role("link", name="Counters").click()
+    expect(page.locator("dl > div", has_text="Conflicting readings").locator("dd")).to_have_text("1")
+    assert messages == [], messages
