@@ -1,6 +1,6 @@
-//! `headcount demo`: the settings and the generated events of a throwaway service.
+//! `headcount demo`: the settings and the generated events and readings of a throwaway service.
 //!
-//! Invariant: generated events never reach real data. The service has a new temporary directory,
+//! Invariant: generated items never reach real data. The service has a new temporary directory,
 //! whatever the environment says.
 
 use std::convert::Infallible;
@@ -40,6 +40,18 @@ const TENANTS: [(&str, i64, i64); 6] = [
     ("demo-trial", 0, 15),
 ];
 
+/// The tenants whose users also spend tokens, with the input tokens of a user and day.
+const METERED: [(&str, i64); 2] = [("demo-chat", 9_000), ("demo-helpdesk", 30_000)];
+/// Each model, with its percentage of the tokens on the first day and today, and its price in cents
+/// for a million input tokens.
+const MODELS: [(&str, i64, i64, i64); 3] = [
+    ("small", 60, 25, 25),
+    ("medium", 35, 45, 300),
+    ("large", 5, 30, 1_500),
+];
+/// Each region, with its percentage of the tokens.
+const REGIONS: [(&str, i64); 3] = [("us", 50), ("eu", 35), ("asia", 15)];
+
 /// The arguments of `headcount demo`.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
@@ -58,7 +70,7 @@ pub(crate) enum DemoError {
     Directory(#[from] std::io::Error),
     #[error("the default settings are invalid: {0}")]
     Settings(#[from] clap::Error),
-    #[error("the generated events were not accepted: {0}")]
+    #[error("the generated items were not accepted: {0}")]
     Post(#[from] ClientError),
 }
 
@@ -91,7 +103,7 @@ impl Demo {
         Ok(settings)
     }
 
-    /// Posts the events to its service at `url`, then prints where to see them.
+    /// Posts the events and readings to its service at `url`, then prints where to see them.
     pub(crate) async fn fill(&self, url: &str) -> Result<(), DemoError> {
         let client = PublicClient::past_proxies(url)?;
         let now = Timestamp::now().as_second();
@@ -104,11 +116,18 @@ impl Demo {
                 retry.after(failed.error, |_| ()).await?;
             }
         }
+        // One post, because each waits for the disk.
+        let body: String = (0..=HISTORY_DAYS).map(|day| readings(day, now)).collect();
+        let (body, mut retry) = (Bytes::from(body), Retry::new(RETRY));
+        while let Err(failed) = client.post_readings(body.clone(), false).await {
+            retry.after(failed.error, |_| ()).await?;
+        }
         // The demo runs even if this can't be written.
         let _ = print(&format!(
-            "This is a demo with {HISTORY_DAYS} days of generated events. None of them is real.\n\n\
+            "This is a demo with {HISTORY_DAYS} days of generated events and readings. None is real.\n\n\
              Dashboard: {url}\n\
-             Or try:    headcount usage demo-shop --step day --url {url}\n\n\
+             Or try:    headcount usage demo-shop --step day --url {url}\n\
+             Or:        headcount usage demo-chat --meter cost --by model --url {url}\n\n\
              Ctrl-C stops it and deletes {}, with everything that you post.\n",
             self.0.path().display()
         ));
@@ -118,12 +137,10 @@ impl Demo {
 
 /// The events of one day of the history that ends `now`, as NDJSON.
 fn events(day: i64, now: i64) -> String {
-    let date = now / DAY_SECONDS - HISTORY_DAYS + day;
-    // Day 0 of Unix time was a Thursday.
-    let is_weekend = matches!(date % 7, 2 | 3);
+    let (date, is_weekend) = date_of(day, now);
     let mut lines = String::new();
     for (tenant, first, last) in TENANTS {
-        for user in 0..first + (last - first) * day / HISTORY_DAYS {
+        for user in 0..between(first, last, day) {
             let draw = |nth, below| noise([last, user, date, nth]) % below;
             // Some users come rarely, so that a month has many more than a day.
             let percent = (2 + user * 37 % 60) / if is_weekend { 2 } else { 1 };
@@ -139,6 +156,52 @@ fn events(day: i64, now: i64) -> String {
         }
     }
     lines
+}
+
+/// The readings of one day, as NDJSON: one for each tenant, model and region.
+fn readings(day: i64, now: i64) -> String {
+    let (date, is_weekend) = date_of(day, now);
+    let mut lines = String::new();
+    for (tenant, first, last) in TENANTS {
+        let Some((_, of_user)) = METERED.iter().find(|(name, _)| *name == tenant) else {
+            continue;
+        };
+        let tokens = between(first, last, day) * of_user / if is_weekend { 2 } else { 1 };
+        for (model, then, today, cents) in MODELS {
+            for (region, percent) in REGIONS {
+                let draw = |nth, below| noise([last, cents + percent, date, nth]) % below;
+                let time = date * DAY_SECONDS + draw(0, DAY_SECONDS);
+                let share = between(then, today, day) * percent * (70 + draw(1, 60));
+                let input = tokens * share / 1_000_000;
+                let output = input * (15 + draw(2, 20)) / 100;
+                // In 10^-8 dollars. Output costs five times as much.
+                let cost = (input + 5 * output) * cents;
+                let values =
+                    format!(r#""input_tokens":{input},"output_tokens":{output},"cost":{cost}e-8"#);
+                let dimensions = format!(r#""model":"{model}","region":"{region}""#);
+                if time <= now {
+                    let _ = writeln!(
+                        lines,
+                        "{{\"id\":\"{date}-{model}-{region}\",\"tenant\":\"{tenant}\",\
+                         \"time\":{time},\"values\":{{{values}}},\"dimensions\":{{{dimensions}}}}}"
+                    );
+                }
+            }
+        }
+    }
+    lines
+}
+
+/// A day of the history that ends `now`, in days of Unix time, and whether it is at a weekend.
+fn date_of(day: i64, now: i64) -> (i64, bool) {
+    let date = now / DAY_SECONDS - HISTORY_DAYS + day;
+    // Day 0 of Unix time was a Thursday.
+    (date, matches!(date % 7, 2 | 3))
+}
+
+/// What a number has reached on `day` of its even way from `first` to `last`.
+fn between(first: i64, last: i64, day: i64) -> i64 {
+    first + (last - first) * day / HISTORY_DAYS
 }
 
 /// A number from 0 that looks random, and depends only on `seed`.

@@ -5,8 +5,10 @@
 use std::fs;
 
 use jiff::Timestamp;
+use serde_json::Value;
 
 use crate::node::{Node, headcount, run};
+use headcount_testkit::docs::try_run;
 use headcount_testkit::process::{self, Process};
 
 #[test]
@@ -39,6 +41,13 @@ fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
         let mut cells = shop.expect("a row").split(',');
         assert!(cells.any(|cell| cell.parse().is_ok_and(|users: u64| users > 100)));
     }
+    let (from, to) = (date(90), date(83));
+    let ask = format!("curl -fsS '{url}/meters/cost?from={from}&to={to}&by=model,region'");
+    let costs = try_run(&ask).expect("an answer").stdout;
+    let costs: Value = serde_json::from_str(&costs).expect("JSON");
+    let chat = &costs["tenants"][0];
+    assert_eq!(chat["tenant"], "demo-chat", "{costs}");
+    assert_eq!(chat["groups"].as_array().map(Vec::len), Some(9), "{costs}");
     // A closed terminal, which the demo passes on as SIGTERM.
     demo.signal(rustix::process::Signal::HUP);
     assert!(demo.wait().success());
