@@ -11,11 +11,21 @@ pub(super) enum Target {
     Items,
     Events,
     Voids,
+    Readings,
+    ReadingVoids,
 }
 
 impl Target {
     pub(super) fn adding(has_time: bool) -> Self {
         if has_time { Self::Events } else { Self::Items }
+    }
+
+    pub(super) fn is_void(self) -> bool {
+        matches!(self, Self::Voids | Self::ReadingVoids)
+    }
+
+    pub(super) fn is_of_readings(self) -> bool {
+        matches!(self, Self::Readings | Self::ReadingVoids)
     }
 
     pub(super) async fn post(
@@ -28,6 +38,8 @@ impl Target {
             Self::Items => client.try_post(body, partial).await,
             Self::Events => client.post_events(body, partial).await,
             Self::Voids => client.post_voids(body, partial).await,
+            Self::Readings => client.post_readings(body, partial).await,
+            Self::ReadingVoids => client.post_reading_voids(body, partial).await,
         }
     }
 }

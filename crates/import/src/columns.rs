@@ -5,6 +5,7 @@
 
 use crate::hint::missing;
 use crate::names::{Found, find};
+use crate::options::Role;
 use crate::rows::Rows;
 
 /// Where a value, or a part of it, is.
@@ -25,6 +26,8 @@ pub(crate) struct Places {
     pub cells: Vec<usize>,
     /// What the flags call them.
     pub names: Vec<String>,
+    /// What they are read for.
+    pub roles: Vec<Role>,
     /// Whether a value is anything but the one cell with its index.
     pub is_assembled: bool,
 }
@@ -42,8 +45,9 @@ pub(crate) fn names_of<'a>(
     rows: &Rows<'a>,
 ) -> Vec<&'a str> {
     let wanted = rows.wanted[index];
-    let is_tenant = index == 1 && rows.options.tenant.is_none();
-    match is_tenant || !wanted.contains(',') || has(wanted) || rows.path.has(wanted) {
+    let is_single = !matches!(rows.options.role(index), Role::Id | Role::Time);
+    match is_single || !wanted.contains(',') || has(wanted) || rows.path.has(wanted) {
+        _ if index == 0 && rows.options.has_id_from_row() => Vec::new(),
         true => vec![wanted],
         false => parts(wanted).collect(),
     }
@@ -83,6 +87,7 @@ impl Places {
                     Found::At(column) => {
                         places.cells.push(column);
                         places.names.push(name.to_owned());
+                        places.roles.push(rows.options.role(index));
                         Place::Cell(places.cells.len() - 1)
                     }
                     Found::Nowhere if rows.path.has(name) => Place::Path(name.to_owned()),

@@ -9,7 +9,8 @@ use headcount_model::NameError;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::{ROW_BYTES_MAX, Survey, TimeFault, Warning};
+use crate::hint::listed;
+use crate::{ROW_BYTES_MAX, Reading, Survey, TimeFault, Warning};
 
 /// Maximum number of characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -33,6 +34,13 @@ pub enum Event<'a> {
         tenant: &'a str,
         /// Its time in Unix seconds, if [`crate::Options::time`] is set or it is a CloudEvent.
         time: Option<i64>,
+    },
+    /// A valid reading, in place of an item, if [`crate::Options::readings`] is set.
+    Reading {
+        /// Where its row begins.
+        line: u64,
+        /// The reading.
+        reading: Reading<'a>,
     },
     /// A row without a value, which [`crate::Options::nulls`] leaves out.
     Null,
@@ -81,17 +89,29 @@ pub struct Detected {
     pub array: Option<String>,
     /// The line of the header.
     pub header_line: Option<u64>,
-    /// The column of the id, then that of the tenant unless it is given.
+    /// The column of the id, empty if that is made of the row; then that of the tenant unless it is
+    /// given.
     pub columns: Vec<String>,
     /// The column of the time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_column: Option<String>,
+    /// The columns of the values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub value_columns: Vec<String>,
+    /// The columns of the dimensions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dimension_columns: Vec<String>,
 }
 
 impl fmt::Display for Detected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let column =
-            |at: usize, what| Some(format!("{what} from {}", shown(self.columns.get(at)?)));
+        let column = |at: usize, what| match self.columns.get(at)?.as_str() {
+            "" => Some(format!("{what} from the row")),
+            name => Some(format!("{what} from {}", shown(name))),
+        };
+        let all = |names: &[String], what| {
+            (!names.is_empty()).then(|| format!("{what} from {}", listed(names)))
+        };
         let parts = [
             self.compression.map(str::to_owned),
             self.encoding.map(str::to_owned),
@@ -102,6 +122,8 @@ impl fmt::Display for Detected {
             column(0, "id"),
             column(1, "tenant"),
             (self.time_column.as_ref()).map(|it| format!("time from {}", shown(it))),
+            all(&self.value_columns, "values"),
+            all(&self.dimension_columns, "dimensions"),
         ];
         f.write_str(self.format)?;
         parts
@@ -165,6 +187,9 @@ pub enum Problem {
     /// The value, which is quoted, is not the time of an event.
     #[error("time {0} {1}")]
     Time(String, TimeFault),
+    /// A `value` or a `dimension`, its text and column, and why it can't be used.
+    #[error("{0} {1} {2}")]
+    Cell(&'static str, String, &'static str),
 }
 
 impl Problem {
@@ -178,6 +203,7 @@ impl Problem {
             Self::NoField(_) => "a field is missing".to_owned(),
             Self::Name(what, error, _) => format!("{what} {error}"),
             Self::Time(_, fault) => format!("time {}", fault.kind()),
+            Self::Cell(what, _, why) => format!("a {what} {why}"),
             other => other.to_string(),
         }
     }

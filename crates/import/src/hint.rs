@@ -8,7 +8,7 @@ use crate::columns::{is_among, parts};
 use crate::event::shown;
 use crate::names::is_named;
 use crate::rows::Rows;
-use crate::{Quotes, path_columns};
+use crate::{Quotes, ReadingOptions, path_columns};
 
 /// Maximum number of names that a message lists.
 const LISTED_MAX: usize = 100;
@@ -51,11 +51,14 @@ pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows
     } else if is_number(wanted) || names.iter().any(|name| is_number(name)) {
         text += "If there is no header, use --no-header and number the columns from 1. ";
     }
+    text += of_readings(wanted, rows);
     let argument = rows.path.argument.as_deref().unwrap_or(rows.name);
     let above = columns_above(argument, rows.path.argument.is_some());
     let known = all.len();
     all.extend(above.iter().map(|(name, _)| name.clone()));
-    let flags = column_flags(&all, rows);
+    let mut flags = column_flags(&all, rows);
+    let readings = rows.options.readings.iter();
+    flags.extend(readings.flat_map(|it| reading_flags(it, wanted)));
     let is_needed = |name: &str| {
         let is_flagged =
             |(_, value): &(_, String)| parts(value).any(|it| is_named(name.as_bytes(), it));
@@ -70,6 +73,34 @@ pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows
         "{name} is in the path, which is read only below the named folder. "
     );
     text + "Try: " + &command(folder, &flags, rows)
+}
+
+/// What else may help if the rows are readings.
+fn of_readings(wanted: &str, rows: &Rows<'_>) -> &'static str {
+    let is_json = matches!(rows.detected.format, "json" | "ndjson");
+    match &rows.options.readings {
+        Some(_) if wanted == rows.wanted[0] => {
+            "An id counts once, so each row needs its own; if it has none, use --id-from-row. "
+        }
+        Some(readings) if is_json && readings.values.iter().any(|it| it.column == wanted) => {
+            "If only some rows have it, add --null ''. "
+        }
+        _ => "",
+    }
+}
+
+/// The flags of readings, with a placeholder for the column that is `missing`.
+fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, String)> {
+    let values = options.values.iter().map(|it| ("--value-column", it));
+    let dimensions = options.dimensions.iter();
+    let columns = values.chain(dimensions.map(|it| ("--dimension-column", it)));
+    let mut flags = Vec::from_iter(columns.map(|(flag, it)| match it.column == missing {
+        true => (flag, format!("{}=COLUMN", it.name)),
+        false => (flag, format!("{}={}", it.name, it.column)),
+    }));
+    flags.extend(options.decimal.map(|it| ("--decimal", it.to_string())));
+    flags.extend(options.revision.map(|it| ("--revision", it.to_string())));
+    flags
 }
 
 /// The columns in the path of an argument, each with the folder that has it below itself.
@@ -95,7 +126,8 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
     let guesses = GUESSES.into_iter().filter(is_read);
     let flags = guesses
         .enumerate()
-        .take(wanted.len())
+        .take(options.keys())
+        .skip(options.has_id_from_row().into())
         .map(|(index, (flag, words))| {
             let plain = |name: &str| name.to_lowercase().replace(['_', ' ', '.', '-'], "");
             let likely = |word| free.iter().position(|name| plain(name).contains(word));
@@ -103,6 +135,8 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
                 _ if is_among(names.iter().map(String::as_bytes), index, rows) => {
                     (flag, wanted[index].to_owned())
                 }
+                // A customer's id would count one row of each customer.
+                _ if index == 0 && options.meters() > 0 => (flag, "COLUMN".to_owned()),
                 Some(at) => (flag, free.remove(at).clone()),
                 None if flag == GUESSES[1].0 && free.is_empty() => ("--tenant", "NAME".to_owned()),
                 None => (flag, "COLUMN".to_owned()),
@@ -150,6 +184,9 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
         value.into_iter().for_each(|value| add(flag, value));
     }
     options.nulls.iter().for_each(|null| add("--null", null));
+    if options.has_id_from_row() {
+        text += " --id-from-row";
+    }
     text + " --dry-run"
 }
 

@@ -37,12 +37,16 @@ impl Rows<'_> {
     }
 
     /// The wanted value with this index, from its parts. If a part has no value, neither has it.
+    /// An id without parts is the hash of the row.
     pub(crate) fn joined<'v>(
         &mut self,
         line: u64,
         index: usize,
         mut parts: Vec<Value<'v>>,
     ) -> Result<Value<'v>, ReadError> {
+        if parts.is_empty() {
+            return Ok(std::mem::replace(&mut self.row_hash, Value::Missing));
+        }
         if parts.len() == 1 {
             return Ok(parts.swap_remove(0));
         }
@@ -111,9 +115,10 @@ fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
     }
 }
 
-fn stored_text(moment: Moment) -> String {
+/// The text of a stored time. The hash of a row has it, so it is frozen too.
+pub(crate) fn stored_text(moment: Moment) -> String {
     // A spreadsheet keeps a time of day as a time on its day 0.
-    let days_0 = [Epoch::OF_1900.0, Epoch::OF_1904.0];
+    let days_0 = [Epoch::OF_1900.day_0, Epoch::OF_1904.day_0];
     match moment {
         Moment::Local(civil) if days_0.contains(&civil.date()) => civil.time().to_string(),
         Moment::Local(civil) if civil.time() == Time::midnight() => civil.date().to_string(),

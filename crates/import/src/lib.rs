@@ -1,10 +1,11 @@
 //! Reads items from files as people export them. Bytes flow one way: folder or archive,
 //! decompression, decoding, the format's reader, then the checks of `rows`.
 //!
-//! Invariant: every row becomes exactly one [`Event`] (an item, a null or a problem), in order.
-//! Input that ends with an error never yields its unfinished last row. The memory for text does not
-//! grow with the file.
+//! Invariant: every row becomes exactly one [`Event`] (an item or a reading, a null or a problem),
+//! in order. Input that ends with an error never yields its unfinished last row. The memory for
+//! text does not grow with the file.
 
+mod amount;
 mod archive;
 mod binary;
 mod buffer;
@@ -20,6 +21,8 @@ mod names;
 mod options;
 mod path_columns;
 mod reader;
+mod reading;
+mod row_id;
 mod rows;
 mod seekable;
 mod source;
@@ -39,6 +42,8 @@ pub use event::{Detected, Event, Problem, ReadError};
 pub use folder::{Part, parts};
 pub use options::{Encoding, Format, Options, Quotes, parse_delimiter, parse_encoding};
 pub use reader::{read, read_part, survey};
+pub use reading::{NamedColumn, Reading, ReadingOptions};
+pub use row_id::{NUMBERED_ROWS_MAX, RowIds};
 pub use survey::Survey;
 pub use time::{TimeFault, TimeFormat, TimeOptions};
 pub use warning::Warning;

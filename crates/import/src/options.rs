@@ -2,7 +2,7 @@
 //!
 //! Invariant: what is not set is detected from the content.
 
-use crate::TimeOptions;
+use crate::{ReadingOptions, TimeOptions};
 
 /// A character encoding.
 pub type Encoding = &'static encoding_rs::Encoding;
@@ -105,18 +105,70 @@ pub struct Options {
     pub time: Option<TimeOptions>,
     /// Whether the load goes on after an invalid row.
     pub skip_invalid: bool,
+    /// What makes the rows readings.
+    pub readings: Option<ReadingOptions>,
+}
+
+/// What a wanted column is read for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Id,
+    Tenant,
+    Time,
+    Amount,
+    Dimension,
+}
+
+impl Role {
+    /// Whether it takes every stored number and boolean, which an id does not.
+    pub(crate) fn takes_stored(self) -> bool {
+        matches!(self, Self::Amount | Self::Dimension)
+    }
 }
 
 impl Options {
     /// The columns to read: that of the id, that of the tenant unless it is given, then that of
-    /// the time if there is one.
+    /// the time if there is one, then those of values and dimensions. An id from the row has the
+    /// empty name.
     pub(crate) fn wanted(&self) -> Vec<&str> {
-        let mut wanted = vec![self.id_column.as_deref().unwrap_or("id")];
+        let id = if self.has_id_from_row() { "" } else { "id" };
+        let mut wanted = vec![self.id_column.as_deref().unwrap_or(id)];
         if self.tenant.is_none() {
             wanted.push(self.tenant_column.as_deref().unwrap_or("tenant"));
         }
         wanted.extend(self.time.as_ref().map(|time| time.column.as_str()));
+        if let Some(readings) = &self.readings {
+            let more = readings.values.iter().chain(&readings.dimensions);
+            wanted.extend(more.map(|it| it.column.as_str()));
+        }
         wanted
+    }
+
+    /// How many of [`Self::wanted`] every row needs: the id, the tenant and the time.
+    #[inline]
+    pub(crate) fn keys(&self) -> usize {
+        1 + usize::from(self.tenant.is_none()) + usize::from(self.time.is_some())
+    }
+
+    /// The role of the one of [`Self::wanted`] with this index.
+    #[inline]
+    pub(crate) fn role(&self, index: usize) -> Role {
+        match index {
+            0 => Role::Id,
+            1 if self.tenant.is_none() => Role::Tenant,
+            _ if index < self.keys() => Role::Time,
+            _ if index < self.keys() + self.meters() => Role::Amount,
+            _ => Role::Dimension,
+        }
+    }
+
+    pub(crate) fn meters(&self) -> usize {
+        self.readings.as_ref().map_or(0, |it| it.values.len())
+    }
+
+    #[inline]
+    pub(crate) fn has_id_from_row(&self) -> bool {
+        self.readings.as_ref().is_some_and(|it| it.id_from_row)
     }
 
     /// The index of the time among [`Self::wanted`].

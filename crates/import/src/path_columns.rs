@@ -70,6 +70,13 @@ impl PathColumns {
         self.columns.iter().map(|(name, _)| name.as_str())
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, Value<'_>)> {
+        self.columns.iter().map(|(name, text)| {
+            let text = text.as_deref().map(|it| Value::Text(it.into()));
+            (name.as_str(), text.unwrap_or(Value::Null))
+        })
+    }
+
     /// The value of a column; [`Value::Missing`] if the path has none.
     pub(crate) fn value(&self, name: &str) -> Value<'_> {
         match names::find(self.names().map(str::as_bytes), name) {

@@ -10,6 +10,7 @@ use crate::columns::parts;
 use crate::event::shown;
 use crate::names::is_named;
 use crate::path_columns::PathColumns;
+use crate::reading::Spelling;
 use crate::source::{Earlier, Source};
 use crate::time::Times;
 use crate::value::{NOT_TEXT, Value};
@@ -40,6 +41,14 @@ pub(crate) struct Rows<'a> {
     pub times: Option<Times<'a>>,
     /// Rows that are still searched for an unused column of times.
     pub searches_left: u8,
+    /// One for each meter.
+    pub spellings: Vec<Spelling>,
+    /// With `--id-from-row`, that of the current row.
+    pub row_hash: Value<'static>,
+    /// Whether the current row is a CloudEvent that is read as a reading.
+    pub is_cloud_event: bool,
+    /// The revision that such a row has itself, or why it is none.
+    pub own_revision: Result<Option<u64>, &'static str>,
     /// While there is one, it gets the times, and the sink gets no rows.
     survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
@@ -62,8 +71,12 @@ impl<'a> Rows<'a> {
             element: None,
             has_any: false,
             has_items: false,
-            times: options.time.as_ref().map(Times::new),
+            times: (options.time.as_ref()).map(|it| Times::new(it, options.readings.is_some())),
             searches_left: u8::from(options.time.is_none()) * unused::SEARCHED_ROWS_MAX,
+            spellings: vec![Spelling::default(); options.meters()],
+            row_hash: Value::Missing,
+            is_cloud_event: false,
+            own_revision: Ok(None),
             survey,
             warned: Vec::new(),
             sink,
@@ -85,6 +98,9 @@ impl<'a> Rows<'a> {
 
     /// Notes what the file calls the wanted columns.
     pub(crate) fn name_columns(&mut self, mut names: Vec<String>) {
+        let keys = self.options.keys();
+        self.detected.dimension_columns = names.split_off(keys + self.options.meters());
+        self.detected.value_columns = names.split_off(keys);
         self.detected.time_column = names.pop_if(|_| self.options.time.is_some());
         self.detected.columns = names;
     }
@@ -93,6 +109,11 @@ impl<'a> Rows<'a> {
     pub(crate) fn is_wanted(&self, name: &str) -> bool {
         let mut all = self.wanted.iter().flat_map(|it| parts(it).chain([*it]));
         all.any(|wanted| is_named(name.as_bytes(), wanted))
+    }
+
+    /// Whether no flag names a column by which the header could be known, as in a void of rows.
+    pub(crate) fn names_nothing(&self) -> bool {
+        self.options.has_id_from_row() && self.wanted[1..].iter().all(|it| self.path.has(it))
     }
 
     /// Warns if a table with these names is one of CloudEvents.
@@ -126,20 +147,23 @@ impl<'a> Rows<'a> {
         let tenant = self.options.tenant.is_none().then(|| value(1));
         let time = self.options.time_index().map(&value);
         let (tenant, time) = (tenant.as_ref(), time.as_ref());
+        let more = Vec::from_iter((self.options.keys()..self.wanted.len()).map(&value));
         self.item(
             line,
             value(0).borrow(),
             tenant.map(V::borrow),
             time.map(V::borrow),
+            &more,
         )
     }
 
-    fn item(
+    fn item<'v>(
         &mut self,
         line: u64,
         id: &Value<'_>,
         tenant: Option<&Value<'_>>,
         time: Option<&Value<'_>>,
+        more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
         self.has_any = true;
         if self.survey.is_some() {
@@ -160,7 +184,7 @@ impl<'a> Rows<'a> {
         let time = match time {
             None => None,
             Some(value) => match self.time(line, value)? {
-                Ok(seconds) => Some(seconds),
+                Ok(ms) => Some(ms),
                 Err(_) if self.survey.is_some() => return self.tell(Event::Checking),
                 Err(problem) => return self.invalid(line, &problem),
             },
@@ -171,7 +195,10 @@ impl<'a> Rows<'a> {
         if tenant.is_some() {
             self.check_spelling(line, name)?;
         }
-        self.valid(line, id, name, time)
+        match &self.options.readings {
+            Some(options) => self.reading(line, (id, name, time), options, more),
+            None => self.valid(line, id, name, time.map(|ms| ms / 1_000)),
+        }
     }
 
     /// Takes an item that is checked.
@@ -183,19 +210,25 @@ impl<'a> Rows<'a> {
         tenant: &str,
         time: Option<i64>,
     ) -> Result<(), ReadError> {
-        (self.has_any, self.has_items) = (true, true);
-        if let Some(log) = self.path.log {
-            self.warn(line, Warning::TableLog, log.as_bytes())?;
-        }
-        if !self.path.is_empty() {
-            self.check_tenant_in_path(line, tenant)?;
-        }
+        self.note_valid(line, tenant)?;
         self.tell(Event::Item {
             line,
             id,
             tenant,
             time,
         })
+    }
+
+    #[inline]
+    pub(crate) fn note_valid(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
+        (self.has_any, self.has_items) = (true, true);
+        if let Some(log) = self.path.log {
+            self.warn(line, Warning::TableLog, log.as_bytes())?;
+        }
+        match self.path.is_empty() {
+            true => Ok(()),
+            false => self.check_tenant_in_path(line, tenant),
+        }
     }
 
     fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
@@ -233,13 +266,15 @@ impl<'a> Rows<'a> {
         self.tell(Event::Checking)
     }
 
-    /// The Unix seconds of a row. A flag that the file's first time lacks ends the reading, even
-    /// if invalid rows are skipped, unless its form is rare: all would be.
+    /// The Unix milliseconds of a row. A flag that the file's first time lacks ends the reading,
+    /// even if invalid rows are skipped, unless its form is rare: all would be.
     fn time(&mut self, line: u64, value: &Value<'_>) -> Result<Result<i64, Problem>, ReadError> {
         let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
             (_, Value::Null) => return unusable("is null"),
-            (None, _) | (_, Value::Missing | Value::Joined(_)) => return unusable("is missing"),
+            (None, _) | (_, Value::Missing | Value::Joined(_) | Value::Number(_)) => {
+                return unusable("is missing");
+            }
             (_, Value::Unusable(NOT_TEXT)) => return unusable("is a duration or a boolean"),
             (_, Value::Unusable(why)) => return unusable(why),
             (Some(times), Value::Time(_)) => (times, ""),
@@ -258,12 +293,12 @@ impl<'a> Rows<'a> {
             _ => text.to_owned(),
         };
         match dated {
-            Ok((seconds, warning)) => {
+            Ok((ms, warning)) => {
                 let warning = warning.or(times.is_mixed().then_some(Warning::MixedTimes));
                 if let Some(kind) = warning {
                     self.warn(line, kind, example().as_bytes())?;
                 }
-                Ok(Ok(seconds))
+                Ok(Ok(ms))
             }
             Err(fault) => {
                 let is_first = fault.lacks_flag() && !times.has_any();
@@ -290,7 +325,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Text in a single-byte encoding is hardly ever valid UTF-8 by chance.
-    fn garbled(&self, value: &str) -> Option<Warning> {
+    pub(crate) fn garbled(&self, value: &str) -> Option<Warning> {
         let encoding = self
             .options
             .encoding
@@ -303,6 +338,7 @@ impl<'a> Rows<'a> {
         self.options.nulls.iter().any(|null| match value {
             Value::Text(text) => null.as_bytes() == &**text,
             Value::Joined(text) => null.as_bytes() == text,
+            Value::Number(text) => null == text,
             Value::Null | Value::Missing => true,
             Value::Time(_) | Value::Unusable(_) => false,
         })
@@ -317,6 +353,7 @@ impl<'a> Rows<'a> {
         let text = match value {
             Value::Text(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
             Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
+            Value::Number(text) => text,
             Value::Null => return Err(Problem::NoValue(what, "is null")),
             Value::Missing => return Err(Problem::NoValue(what, "is missing")),
             Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),
@@ -374,6 +411,7 @@ impl<'a> Rows<'a> {
         if read.is_ok() && !self.has_any {
             read = self.warn(last, Warning::Empty, self.name.as_bytes());
         }
+        read = read.and_then(|()| self.check_points());
         let zone = self.times.as_ref().and_then(Times::unused_zone);
         if let Some(zone) = zone.filter(|_| read.is_ok() && self.has_items) {
             read = self.warn(last, Warning::UnusedZone, zone.as_bytes());

@@ -40,7 +40,7 @@ impl Rows<'_> {
         };
         let mut has_one = false;
         let read = again(&mut |event| {
-            has_one |= matches!(event, Event::Item { .. });
+            has_one |= matches!(event, Event::Item { .. } | Event::Reading { .. });
             match has_one {
                 true => Err(ReadError::Stopped),
                 false => self.tell(Event::Checking),

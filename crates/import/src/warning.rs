@@ -25,6 +25,10 @@ const NULLS: [&str; 19] = [
     "#NULL!",
 ];
 
+const DECIMAL: &str = "looks like an integer that was exported as a decimal; it counts as written, \
+    apart from the same number without the decimal part";
+const EXPONENT: &str = "looks like a long number that a spreadsheet rounded, so that different \
+    values may count as one; export the column as text";
 const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \
     as if they had not been set forward yet. Check that the file has that zone's times";
 const REPEATED_TIME: &str =
@@ -61,6 +65,18 @@ const TABLE_LOG: &str = "is the log of this file's table, and is not read, so fi
 const SEVERAL_ARRAYS: &str = "is read for its rows in more than one object. That is right for \
     pages of an export; if the objects are the rows, name their fields with --id-column and \
     --tenant-column";
+const POINT: &str = "counts with decimals, but its point may stand between thousands; --decimal . \
+    confirms it, and --decimal , with --revision corrects it";
+const CURRENCIES: &str = "has another currency than the rows above, and is added to them as it \
+    is; load each currency into a meter of its own";
+const ROUNDED_AMOUNT: &str = "looks like an amount that a spreadsheet rounded, and counts as \
+    written; export the column as numbers without an exponent";
+const UNCALCULATED_AMOUNTS: &str = "has only formulas whose stored result is 0, as if they were \
+    never calculated; recalculate the workbook, save it, and load it with --revision";
+const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong, correct it and \
+    load the file with --revision";
+const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
+    one of the load, the ids are others: add the load's --time-column";
 
 /// A kind of warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,6 +141,18 @@ pub enum Warning {
     TableLog,
     /// A second object whose array is read for rows.
     SeveralArrays,
+    /// Amounts like `1.137` without `--decimal`. It is told at the file's end.
+    Point,
+    /// A second currency in a column.
+    Currencies,
+    /// An amount like `1.23457E+15`.
+    RoundedAmount,
+    /// A column of amounts whose formulas all have a placeholder for their result.
+    UncalculatedAmounts,
+    /// A value or a dimension that no row of JSON has. It is told at the file's end.
+    NoField,
+    /// A header that is known only by its looks.
+    GuessedHeader,
     /// A file without rows.
     Empty,
 }
@@ -191,14 +219,8 @@ impl Warning {
         match self {
             Self::Null(_) => "looks like a missing value, and counts like any other;",
             Self::UnusedTimes => "has times, which are not read; to count the rows by them, add",
-            Self::Decimal => {
-                "looks like an integer that was exported as a decimal; it counts as written, apart \
-                 from the same number without the decimal part"
-            }
-            Self::Exponent => {
-                "looks like a long number that a spreadsheet rounded, so that different values may \
-                 count as one; export the column as text"
-            }
+            Self::Decimal => DECIMAL,
+            Self::Exponent => EXPONENT,
             Self::Grouped => {
                 "has thousands separators; it counts as written, apart from the plain number"
             }
@@ -245,6 +267,12 @@ impl Warning {
             Self::MergedTenant => MERGED_TENANT,
             Self::TableLog => TABLE_LOG,
             Self::SeveralArrays => SEVERAL_ARRAYS,
+            Self::Point => POINT,
+            Self::Currencies => CURRENCIES,
+            Self::RoundedAmount => ROUNDED_AMOUNT,
+            Self::UncalculatedAmounts => UNCALCULATED_AMOUNTS,
+            Self::NoField => NO_FIELD,
+            Self::GuessedHeader => GUESSED_HEADER,
             Self::Empty => "has no rows",
         }
     }

@@ -8,17 +8,20 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use headcount_calendar::zone;
 use headcount_import::{
-    Encoding, Format, Options, Quotes, TimeFormat, TimeOptions, parse_delimiter, parse_encoding,
+    Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, TimeFormat, TimeOptions,
+    parse_delimiter, parse_encoding,
 };
-use headcount_model::TenantName;
+use headcount_model::{REVISION_MAX, TenantName};
 use headcount_units::{time, whole};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::cli::target::Target;
 use crate::cli::{KeyArgs, UrlArgs};
 
 const COLUMNS: &str = "Columns";
 const TIMES: &str = "Times";
+const READINGS: &str = "Readings";
 const DETECTED: &str = "Detected unless set";
 /// Another name of NDJSON.
 const JSONL: &str = "jsonl";
@@ -73,7 +76,7 @@ pub struct LoadArgs {
     #[arg(long, help_heading = COLUMNS)]
     pub no_header: bool,
     /// Leave out rows whose id or tenant is this text, or is null or absent in JSON or Parquet.
-    /// Repeatable; '' is an empty field.
+    /// Such a value or dimension is left out alone. Repeatable; '' is an empty field.
     #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
@@ -90,6 +93,30 @@ pub struct LoadArgs {
     #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = "time_column",
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,
+    /// Column of an amount, which makes the rows readings for `headcount usage --meter`. The meter
+    /// has the column's name unless it is given one. The time is by default in the column time.
+    /// Repeatable.
+    #[arg(long = "value-column", value_name = "[METER=]COLUMN", help_heading = READINGS,
+          value_parser = NamedColumn::new)]
+    pub value_columns: Vec<NamedColumn>,
+    /// Column by which the amounts can be grouped and filtered. Repeatable.
+    #[arg(long = "dimension-column", value_name = "[NAME=]COLUMN", help_heading = READINGS,
+          requires = "value_columns", value_parser = NamedColumn::new)]
+    pub dimension_columns: Vec<NamedColumn>,
+    /// Character before the decimals, . or , of amounts that are text. With it, they may be like
+    /// 1,137 or 1.137,50, $5.00 and (5.00).
+    #[arg(long, value_name = "CHAR", help_heading = READINGS, requires = "value_columns",
+          value_parser = decimal)]
+    pub decimal: Option<char>,
+    /// Revision of all readings. One that is greater than an earlier load's, by default 0, corrects
+    /// that load.
+    #[arg(long, value_name = "N", help_heading = READINGS, requires = "value_columns",
+          value_parser = whole::<u64>(0..=REVISION_MAX))]
+    pub revision: Option<u64>,
+    /// Make each id of the row's cells and its number among the equal rows of its file or folder,
+    /// so that overlapping exports count once. Takes up to 100 bytes a row, for at most 20 million.
+    #[arg(long, help_heading = READINGS, requires = "value_columns", conflicts_with = "id_column")]
+    pub id_from_row: bool,
     /// Format of the files.
     #[arg(long, value_name = "FORMAT", help_heading = DETECTED, value_parser = formats())]
     pub format: Option<String>,
@@ -106,6 +133,11 @@ pub struct LoadArgs {
     /// Lines above the table.
     #[arg(long, value_name = "N", help_heading = DETECTED)]
     pub skip_lines: Option<u64>,
+}
+
+fn decimal(text: &str) -> Result<char, &'static str> {
+    let point = text.parse().ok().filter(|it| matches!(it, '.' | ','));
+    point.ok_or("use . for amounts like 1,137.50, or , for those like 1.137,50")
 }
 
 fn formats() -> PossibleValuesParser {
@@ -130,6 +162,8 @@ impl LoadArgs {
     pub(in crate::cli) fn describes_files(&self) -> bool {
         let columns = [&self.id_column, &self.tenant_column, &self.time_column];
         columns.iter().any(|column| column.is_some())
+            || !self.value_columns.is_empty()
+            || self.id_from_row
             || self.skip_invalid
             || self.no_header
             || self.quotes != Quotes::default()
@@ -141,7 +175,9 @@ impl LoadArgs {
             || self.skip_lines.is_some()
     }
 
-    pub(super) fn options(&self) -> Options {
+    pub(super) fn options(&self, target: Target) -> Options {
+        // No reading of a file is dated by the clock.
+        let default_time = (!self.value_columns.is_empty()).then(|| "time".to_owned());
         Options {
             format: match self.format.as_deref() {
                 Some(JSONL) => Some(Format::Ndjson),
@@ -158,17 +194,28 @@ impl LoadArgs {
             tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
             nulls: self.nulls.clone(),
             skip_invalid: self.skip_invalid,
-            time: self.time_column.clone().map(|column| TimeOptions {
-                column,
-                zone: self.tz.clone(),
-                format: self.time_format.clone(),
+            time: self
+                .time_column
+                .clone()
+                .or(default_time)
+                .map(|column| TimeOptions {
+                    column,
+                    zone: self.tz.clone(),
+                    format: self.time_format.clone(),
+                }),
+            readings: target.is_of_readings().then(|| ReadingOptions {
+                values: self.value_columns.clone(),
+                dimensions: self.dimension_columns.clone(),
+                decimal: self.decimal,
+                id_from_row: self.id_from_row,
+                revision: self.revision,
             }),
         }
     }
 
-    /// Unix seconds in RFC 3339, on the clock of `--tz`: as the file has them, if they are local.
-    pub(super) fn shown_time(&self, seconds: i64) -> String {
-        let instant = Timestamp::from_second(seconds).unwrap_or_default();
+    /// Unix milliseconds in RFC 3339, on the clock of `--tz`: as the file has local times.
+    pub(super) fn shown_time(&self, ms: i64) -> String {
+        let instant = Timestamp::from_millisecond(ms).unwrap_or_default();
         match self.tz.as_ref().map(|zone| zone.to_offset(instant)) {
             Some(offset) if !offset.is_zero() => instant.display_with_offset(offset).to_string(),
             _ => instant.to_string(),

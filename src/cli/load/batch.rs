@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use headcount_import::{NamedColumn, Reading, ReadingOptions};
+use serde::Deserialize;
 
 use crate::cli::target::Target;
 
@@ -25,16 +27,56 @@ pub(super) struct SourceBatch {
 
 /// Appends the line of a valid item to a body. Its time is in Unix seconds.
 pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Option<i64>) {
+    write_keys(body, id, tenant, time);
+    body.extend_from_slice(b"}\n");
+}
+
+/// Appends the line of a valid reading to a body.
+pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>, options: &ReadingOptions) {
+    write_keys(body, reading.id, reading.tenant, reading.time_ms);
+    let values = reading.values.iter().map(|it| it.map(|it| it.to_string()));
+    write_named(body, b",\"values\":", &options.values, values);
+    let dimensions = reading.dimensions.iter();
+    let dimensions = dimensions.map(|it| Some(it).filter(|it| !it.is_empty()));
+    write_named(body, b",\"dimensions\":", &options.dimensions, dimensions);
+    if let revision @ 1.. = reading.revision {
+        body.extend_from_slice(format!(",\"revision\":{revision}").as_bytes());
+    }
+    body.extend_from_slice(b"}\n");
+}
+
+/// Appends a field whose value is an object of the texts that are present, if any is.
+fn write_named(
+    body: &mut Vec<u8>,
+    field: &[u8],
+    columns: &[NamedColumn],
+    texts: impl Iterator<Item = Option<impl AsRef<str>>>,
+) {
+    let mut is_open = false;
+    for (column, text) in columns.iter().zip(texts) {
+        let Some(text) = text else { continue };
+        body.extend_from_slice(if is_open { b"" } else { field });
+        body.push(if is_open { b',' } else { b'{' });
+        let _ = serde_json::to_writer(&mut *body, &column.name);
+        body.push(b':');
+        let _ = serde_json::to_writer(&mut *body, text.as_ref());
+        is_open = true;
+    }
+    body.extend(is_open.then_some(b'}'));
+}
+
+/// The size of a Unix time tells its unit.
+#[inline]
+fn write_keys(body: &mut Vec<u8>, id: &str, tenant: &str, time: Option<i64>) {
     for (opening, value) in [(&b"{\"id\":"[..], id), (b",\"tenant\":", tenant)] {
         body.extend_from_slice(opening);
         // Writing a string to memory can't fail.
         let _ = serde_json::to_writer(&mut *body, value);
     }
-    if let Some(seconds) = time {
+    if let Some(time) = time {
         body.extend_from_slice(b",\"time\":");
-        let _ = serde_json::to_writer(&mut *body, &seconds);
+        let _ = serde_json::to_writer(&mut *body, &time);
     }
-    body.extend_from_slice(b"}\n");
 }
 
 impl SourceBatch {
@@ -66,6 +108,22 @@ impl SourceBatch {
             lines,
             body: body.freeze(),
         }
+    }
+
+    /// Its first tenants, at most so many.
+    pub(super) fn tenants(&self, most: usize) -> BTreeSet<String> {
+        #[derive(Deserialize)]
+        struct Named {
+            tenant: String,
+        }
+        let mut tenants = BTreeSet::new();
+        for item in self.items() {
+            tenants.extend(serde_json::from_slice(&item).map(|it: Named| it.tenant));
+            if tenants.len() >= most {
+                break;
+            }
+        }
+        tenants
     }
 
     /// The lines of the items in the body, with their line ends.

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headcount_import::{Detected, Event, Problem, ReadError, Warning};
+use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Warning};
 use tokio::sync::mpsc;
 
 use super::Load;
-use super::batch::{SourceBatch, write_item};
+use super::batch::{SourceBatch, write_item, write_reading};
 use super::summary::TimeRange;
 use crate::cli::target::Target;
 
@@ -38,6 +38,7 @@ pub(super) struct Cutter<'a> {
     /// When the batch got its first item.
     begun: Instant,
     times: TimeRange,
+    row_ids: RowIds,
     /// Whether a file needed `--tz`.
     is_zone_used: bool,
     /// The first file that did not, with the line and the example of its warning.
@@ -79,6 +80,7 @@ impl<'a> Cutter<'a> {
             lines: Vec::new(),
             begun: Instant::now(),
             times: TimeRange::default(),
+            row_ids: RowIds::default(),
             is_zone_used: false,
             unused_zone: None,
         }
@@ -94,6 +96,8 @@ impl<'a> Cutter<'a> {
     }
 
     pub(super) fn end_argument(&mut self) {
+        self.row_ids.end_argument();
+        self.load.amounts.lock().end_argument();
         let ended = std::mem::take(&mut self.argument);
         if let Some((file, example)) = ended.empty_part.filter(|_| !ended.has_rows) {
             self.load.report.warning(&file, 1, Warning::Empty, &example);
@@ -114,7 +118,7 @@ impl<'a> Cutter<'a> {
         let may_stop = self.progress.may_seek || matches!(event, Event::Checking);
         self.argument.has_rows |= matches!(
             event,
-            Event::Item { .. } | Event::Null | Event::Invalid { .. }
+            Event::Item { .. } | Event::Reading { .. } | Event::Null | Event::Invalid { .. }
         );
         match event {
             Event::Item {
@@ -123,6 +127,7 @@ impl<'a> Cutter<'a> {
                 tenant,
                 time,
             } => self.add(line, id, tenant, time)?,
+            Event::Reading { line, reading } => self.add_reading(line, reading)?,
             Event::Null => totals.left_out.add(1),
             Event::Invalid {
                 line,
@@ -190,7 +195,7 @@ impl<'a> Cutter<'a> {
         let file = Arc::clone(&self.file);
         match kind {
             // A void has no time.
-            Warning::UnusedTimes | Warning::Undated if self.load.target == Target::Voids => {}
+            Warning::UnusedTimes | Warning::Undated if self.load.target.is_void() => {}
             Warning::Empty if self.progress.is_part => {
                 self.argument
                     .empty_part
@@ -221,21 +226,50 @@ impl<'a> Cutter<'a> {
             self.send()?;
             self.target = target;
         }
+        let (start, posted) = (self.body.len(), time.filter(|_| target == Target::Events));
+        write_item(&mut self.body, id, tenant, posted);
+        self.added(line, start, time.map(|seconds| seconds * 1_000))
+    }
+
+    fn add_reading(&mut self, line: u64, reading: Reading<'_>) -> Result<(), ReadError> {
+        let (load, start) = (self.load, self.body.len());
+        let of_row = load
+            .args
+            .id_from_row
+            .then(|| self.row_ids.next(line, reading.id));
+        let of_row = of_row.transpose()?;
+        match &of_row {
+            Some((_, is_shared)) => load.amounts.lock().add_row(&reading, *is_shared),
+            None => load.amounts.lock().add(&reading, (&self.file, line)),
+        }
+        let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
+        match &load.options.readings {
+            Some(options) if !load.target.is_void() => {
+                write_reading(&mut self.body, &Reading { id, ..reading }, options);
+            }
+            _ => write_item(&mut self.body, id, reading.tenant, None),
+        }
+        self.added(line, start, reading.time_ms)
+    }
+
+    /// Notes the item that the body has from `start` on.
+    #[inline]
+    fn added(&mut self, line: u64, start: usize, time_ms: Option<i64>) -> Result<(), ReadError> {
         self.progress.has_items = true;
         self.argument.items += 1;
         if self.load.args.dry_run && self.argument.items <= PREVIEW_ITEMS_MAX {
-            let time = time.map(|seconds| self.load.args.shown_time(seconds));
-            self.load.report.item(&self.file, line, id, tenant, time);
+            let time = time_ms.map(|ms| self.load.args.shown_time(ms));
+            self.load
+                .report
+                .item(&self.file, line, &self.body[start..], time);
         }
-        if let Some(seconds) = time {
-            self.times.add(seconds);
+        if let Some(ms) = time_ms {
+            self.times.add(ms);
         }
         if self.lines.is_empty() {
             self.begun = Instant::now();
         }
         self.lines.push(line);
-        let time = time.filter(|_| target == Target::Events);
-        write_item(&mut self.body, id, tenant, time);
         if self.lines.len() >= self.load.args.batch_items || self.body.len() >= BATCH_BYTES_MAX {
             self.send()?;
         }

@@ -3,6 +3,7 @@
 //! Invariant: it succeeds only if every item was acknowledged. Whatever the outcome, the summary
 //! accounts for every row that was read, and it is safe to run again.
 
+mod amounts;
 mod args;
 mod batch;
 mod cutter;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -26,6 +28,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use self::amounts::Amounts;
 pub use self::args::LoadArgs;
 use self::batch::SourceBatch;
 use self::poster::Poster;
@@ -33,9 +36,10 @@ use self::report::Report;
 use self::source::{SourceError, read_files};
 use self::summary::{Summary, Totals};
 use super::print::{print, print_json};
+use super::taking_back::Doubt;
 use super::target::Target;
 use headcount_client::{ClientError, PublicClient};
-use headcount_import::ReadError;
+use headcount_import::{Options, ReadError};
 
 /// Maximum number of batches read ahead of those in flight.
 const READ_AHEAD: usize = 4;
@@ -43,10 +47,19 @@ const READ_AHEAD: usize = 4;
 const GRACE_MAX: Duration = Duration::from_secs(8);
 /// How long a stopped reader is awaited. One that opens a named pipe may never return.
 const READER_END_MAX: Duration = Duration::from_secs(1);
+/// Tenants of its first batch that a void reads, to notice that it misses.
+const DOUBTED_TENANTS_MAX: usize = 10;
+
+const CHANGED_ROWS: &str = "with --id-from-row, --revision corrects only rows whose cells \
+    are unchanged, as after a wrong flag. A changed row has a new id and counts beside the old \
+    one: void that with headcount void --readings --id-from-row";
 
 /// The reason why not every item was loaded.
 #[derive(Debug, Error)]
 pub enum LoadError {
+    /// The flags contradict each other.
+    #[error("{0}")]
+    Flags(String),
     /// A file can't be read. The items before the fault are loaded.
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -88,6 +101,7 @@ impl LoadError {
     pub fn exit_status(&self) -> u8 {
         match self {
             Self::Signal(number) => 128 + number,
+            Self::Flags(_) => 2,
             _ => 1,
         }
     }
@@ -96,8 +110,10 @@ impl LoadError {
 /// What the reading thread and the posting task share.
 struct Load {
     args: LoadArgs,
+    options: Options,
     target: Target,
     totals: Totals,
+    amounts: Mutex<Amounts>,
     report: Report,
     /// Tells the reader to end.
     stop: AtomicBool,
@@ -106,6 +122,22 @@ struct Load {
 }
 
 impl Load {
+    fn new(args: &LoadArgs, target: Target) -> Result<Self, LoadError> {
+        let options = args.options(target);
+        let readings = options.readings.as_ref();
+        (readings.map_or(Ok(()), |it| it.check())).map_err(LoadError::Flags)?;
+        Ok(Self {
+            args: args.clone(),
+            amounts: Mutex::new(Amounts::new(readings)),
+            options,
+            target,
+            totals: Totals::default(),
+            report: Report::new(args),
+            stop: AtomicBool::new(false),
+            failure: Mutex::default(),
+        })
+    }
+
     fn fail(&self, error: LoadError) {
         self.stop.store(true, Ordering::Relaxed);
         self.failure.lock().get_or_insert(error);
@@ -117,21 +149,21 @@ impl Load {
 /// # Errors
 /// Not every item was acknowledged. Load the same files again once the cause is fixed.
 pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
-    post_files(args, Target::adding(args.time_column.is_some())).await
+    let target = match args.value_columns.is_empty() {
+        true => Target::adding(args.time_column.is_some()),
+        false => Target::Readings,
+    };
+    post_files(args, target).await
 }
 
 /// Does the same as [`load`], for any kind of row.
 pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), LoadError> {
     let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
     let client = (!args.dry_run).then(client).transpose()?;
-    let load = Arc::new(Load {
-        args: args.clone(),
-        target,
-        totals: Totals::default(),
-        report: Report::new(args),
-        stop: AtomicBool::new(false),
-        failure: Mutex::default(),
-    });
+    let load = Arc::new(Load::new(args, target)?);
+    if target == Target::Readings && args.id_from_row && args.revision.is_some() {
+        load.report.caution(CHANGED_ROWS);
+    }
     let interrupted = interrupted(&load).map_err(LoadError::Signals)?;
     let started = Instant::now();
     let (batches, reading) = start_reading(Arc::clone(&load))?;
@@ -157,7 +189,10 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
         refused => outcome.and(Err(LoadError::Skipped(refused))),
     };
     load.report.finish();
-    let summary = Summary::new(&load.totals, args, target, started.elapsed(), &outcome);
+    if let Some(text) = load.amounts.lock().warning().filter(|_| !target.is_void()) {
+        load.report.caution(&text);
+    }
+    let summary = Summary::new(&load, started.elapsed(), &outcome);
     // The items are loaded even if the summary can't be written.
     let _ = match args.json {
         true => print_json(&summary),
@@ -189,6 +224,19 @@ async fn post_all(load: &Load, client: Option<PublicClient>, mut batches: Batche
     let Some(client) = client else {
         return batches.for_each(async |_| {}).await;
     };
+    let mut batches = std::pin::pin!(batches.peekable());
+    if load.target.is_void()
+        && let Some(first) = batches.as_mut().peek().await
+    {
+        let tenants = first.tenants(DOUBTED_TENANTS_MAX);
+        let doubts = tenants.iter().map(|it| Doubt::of(&client, it, load.target));
+        for (doubt, tenant) in join_all(doubts).await.into_iter().zip(&tenants) {
+            // A file may well have tenants that were never loaded.
+            if let Some(doubt) = doubt.filter(|it| *it != Doubt::NoItems) {
+                load.report.caution(&doubt.warning(tenant));
+            }
+        }
+    }
     let poster = Poster::new(client, load);
     let batches = batches.take_until(poster.failed());
     batches

@@ -68,13 +68,20 @@ impl Report {
         self.tell(text, &json!({"warning": text}));
     }
 
+    /// Tells a warning that the reader of files has no kind for.
+    pub(super) fn caution(&self, text: &str) {
+        // Without `file` and `line`, by which programs know a rejected row.
+        self.tell(&format!("warning: {text}"), &json!({"warning": text}));
+    }
+
     pub(super) fn detected(&self, file: &str, detected: &Detected) {
         let event = json!({"file": file, "detected": detected});
         self.show(&format!("{file}: {detected}\n"), &event);
     }
 
-    pub(super) fn item(&self, file: &str, line: u64, id: &str, tenant: &str, time: Option<String>) {
-        let mut item = json!({"id": id, "tenant": tenant});
+    /// Shows the line of a body, with this time.
+    pub(super) fn item(&self, file: &str, line: u64, posted: &[u8], time: Option<String>) {
+        let mut item: Value = serde_json::from_slice(posted).unwrap_or_default();
         if let Some(time) = time {
             item["time"] = time.into();
         }
@@ -87,9 +94,7 @@ impl Report {
         let mut warned = self.warned.lock();
         if kind == Warning::Empty || !warned.contains(&kind) {
             warned.push(kind);
-            let text = format!("{file}, line {line}: {}", kind.message(example));
-            // Without `file` and `line`, by which programs know a rejected row.
-            self.tell(&format!("warning: {text}"), &json!({"warning": text}));
+            self.caution(&format!("{file}, line {line}: {}", kind.message(example)));
         }
     }
 

@@ -43,7 +43,7 @@ pub(super) fn read_files(
     batches: &mpsc::Sender<SourceBatch>,
 ) -> Result<(), SourceError> {
     let arguments = Vec::from_iter(load.args.files.iter().map(|name| Argument::list(name)));
-    if let Some(order) = Survey::of_order(&load.args.options()) {
+    if let Some(order) = Survey::of_order(&load.options) {
         refuse_by(order, files_of(&arguments), load)?;
     }
     let (cutter, mut failure) = (RefCell::new(Cutter::new(load, batches)), None);
@@ -115,7 +115,7 @@ fn read_file(named: &Named, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result
         bytes: Box::new(Polled::new(file, is_regular, load, &tick)),
         file: is_regular.then_some(file),
     };
-    let read = headcount_import::read_part(input, part, &load.args.options(), &mut |event| {
+    let read = headcount_import::read_part(input, part, &load.options, &mut |event| {
         cutter.borrow_mut().take(event)
     });
     // The items before a fault are loaded too.

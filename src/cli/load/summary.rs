@@ -10,8 +10,8 @@ use indicatif::HumanCount;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::{LoadArgs, LoadError};
-use crate::cli::target::Target;
+use super::amounts::Told;
+use super::{Load, LoadError};
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -31,14 +31,14 @@ impl Total {
     }
 }
 
-/// The earliest and the latest of some times, in Unix seconds.
+/// The earliest and the latest of some times, in Unix milliseconds.
 #[derive(Clone, Copy, Default)]
 pub(super) struct TimeRange(Option<[i64; 2]>);
 
 impl TimeRange {
-    pub(super) fn add(&mut self, seconds: i64) {
-        let [earliest, latest] = self.0.unwrap_or([seconds; 2]);
-        self.0 = Some([earliest.min(seconds), latest.max(seconds)]);
+    pub(super) fn add(&mut self, ms: i64) {
+        let [earliest, latest] = self.0.unwrap_or([ms; 2]);
+        self.0 = Some([earliest.min(ms), latest.max(ms)]);
     }
 
     pub(super) fn extend(&mut self, other: Self) {
@@ -75,6 +75,9 @@ pub(super) struct Summary {
     skips: bool,
     #[serde(skip)]
     voids: bool,
+    /// `items` or `readings`.
+    #[serde(skip)]
+    noun: &'static str,
     /// Whether all files were read and posted completely.
     #[serde(skip)]
     to_the_end: bool,
@@ -105,16 +108,13 @@ pub(super) struct Summary {
     /// The latest one.
     #[serde(skip_serializing_if = "Option::is_none")]
     latest: Option<String>,
+    #[serde(flatten)]
+    amounts: Option<Told>,
 }
 
 impl Summary {
-    pub(super) fn new(
-        totals: &Totals,
-        args: &LoadArgs,
-        target: Target,
-        elapsed: Duration,
-        outcome: &Result<(), LoadError>,
-    ) -> Self {
+    pub(super) fn new(load: &Load, elapsed: Duration, outcome: &Result<(), LoadError>) -> Self {
+        let (totals, args, target) = (&load.totals, &load.args, load.target);
         let (items, refused) = (totals.accepted.get(), totals.refused.get());
         let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
         let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
@@ -123,7 +123,12 @@ impl Summary {
             loaded: outcome.is_ok() && !args.dry_run,
             dry_run: args.dry_run,
             skips: args.skip_invalid,
-            voids: target == Target::Voids,
+            voids: target.is_void(),
+            noun: if target.is_of_readings() {
+                "readings"
+            } else {
+                "items"
+            },
             to_the_end: matches!(outcome, Ok(()) | Err(LoadError::Skipped(_))),
             lines: totals.lines.get(),
             read,
@@ -138,26 +143,12 @@ impl Summary {
             seconds: (elapsed.as_secs_f64() * 1e3).round() / 1e3,
             earliest: times.map(|[earliest, _]| args.shown_time(earliest)),
             latest: times.map(|[_, latest]| args.shown_time(latest)),
+            amounts: load.amounts.lock().told().filter(|_| times.is_some()),
         }
     }
 
     pub(super) fn text(&self) -> String {
-        let mut text = match self.dry_run {
-            true => "Dry run: nothing was posted\n".to_owned(),
-            false => format!(
-                "{} {} items in {:.1} s ({} items/s) from {} lines read, {} retries\n",
-                match (self.to_the_end, self.voids) {
-                    (true, false) => "Loaded",
-                    (true, true) => "Voided",
-                    (false, _) => "Stopped after",
-                },
-                HumanCount(self.items),
-                self.seconds,
-                HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
-                HumanCount(self.lines),
-                HumanCount(self.retries),
-            ),
-        };
+        let mut text = self.headline();
         if self.new.is_some() || self.read != self.items {
             let rows = if self.read == 1 { "row" } else { "rows" };
             let _ = writeln!(
@@ -170,6 +161,7 @@ impl Summary {
         if let (Some(earliest), Some(latest)) = (&self.earliest, &self.latest) {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
+        text.extend(self.amounts.as_ref().map(Told::text));
         if self.in_doubt > 0 {
             text += match self.voids {
                 true => "Items in doubt may be voided or not; void them again\n",
@@ -193,6 +185,26 @@ impl Summary {
             );
         }
         text
+    }
+
+    fn headline(&self) -> String {
+        let noun = self.noun;
+        match self.dry_run {
+            true => "Dry run: nothing was posted\n".to_owned(),
+            false => format!(
+                "{} {} {noun} in {:.1} s ({} {noun}/s) from {} lines read, {} retries\n",
+                match (self.to_the_end, self.voids) {
+                    (true, false) => "Loaded",
+                    (true, true) => "Voided",
+                    (false, _) => "Stopped after",
+                },
+                HumanCount(self.items),
+                self.seconds,
+                HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
+                HumanCount(self.lines),
+                HumanCount(self.retries),
+            ),
+        }
     }
 
     /// What became of the rows.

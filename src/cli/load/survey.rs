@@ -21,7 +21,6 @@ pub(super) fn add_files<'f>(
         true => Err(ReadError::Stopped),
         false => Ok(()),
     };
-    let options = load.args.options();
     for named in files {
         let Some(mut file) = named.open_regular() else {
             continue;
@@ -33,7 +32,7 @@ pub(super) fn add_files<'f>(
             file: Some(&file),
         };
         let part = named.part.as_ref();
-        survey = headcount_import::survey(survey, input, part, &options, &mut |_| go_on());
+        survey = headcount_import::survey(survey, input, part, &load.options, &mut |_| go_on());
         // Standard input shares its position with the descriptor that loads it.
         file.seek(SeekFrom::Start(start))?;
         go_on()?;

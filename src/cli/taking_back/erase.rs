@@ -140,7 +140,10 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
     if args.reopen && !can_reopen {
         return Err(EraseError::InCluster);
     }
-    let what = overview(&chosen, &previews) + &consequences(args, names.len(), can_reopen);
+    let readings = stream::iter(&chosen).map(|it| has_only_readings(client, it, args));
+    let readings: Vec<bool> = readings.buffered(REQUESTS_MAX).collect().await;
+    let what =
+        overview(&chosen, &previews, &readings) + &consequences(args, names.len(), can_reopen);
     if args.dry_run {
         return Ok(print(&format!("{what}\nDry run: nothing was erased\n")));
     }
@@ -215,8 +218,15 @@ async fn listed(
     }
 }
 
-fn overview(chosen: &[Chosen], previews: &[ErasurePreview]) -> String {
-    let rows = chosen.iter().zip(previews).map(|((name, row), preview)| {
+async fn has_only_readings(client: &PublicClient, (name, row): &Chosen, args: &EraseArgs) -> bool {
+    // The list has a tenant without items for no other reason.
+    row.as_ref().is_some_and(|it| it.count == 0)
+        && (args.prefix.is_some() || client.meters(name).await.is_ok_and(|it| !it.is_empty()))
+}
+
+fn overview(chosen: &[Chosen], previews: &[ErasurePreview], only_readings: &[bool]) -> String {
+    let rows = chosen.iter().zip(previews).zip(only_readings);
+    let rows = rows.map(|(((name, row), preview), only_readings)| {
         let count = match row {
             Some(row) if preview.erased && row.count > 0 => {
                 format!("{} (erased only in part)", HumanCount(row.count))
@@ -224,6 +234,7 @@ fn overview(chosen: &[Chosen], previews: &[ErasurePreview]) -> String {
             _ if preview.erased => "erased already".to_owned(),
             None => "not readable".to_owned(),
             Some(row) if !row.exact => format!("{} (not exact)", HumanCount(row.count)),
+            Some(_) if *only_readings => "0 (has readings)".to_owned(),
             Some(row) if row.count == 0 => "0 (check the name)".to_owned(),
             Some(row) => HumanCount(row.count).to_string(),
         };
@@ -245,7 +256,8 @@ fn consequences(args: &EraseArgs, tenants: usize, can_reopen: bool) -> String {
         (false, false) => "In a cluster the name cannot come back: its items are refused for ever.",
     };
     format!(
-        "{}This erases {tenants} permanently, with all items, events and voids.\n{afterwards}",
+        "{}This erases {tenants} permanently, with all items, events, readings and voids.\n\
+         {afterwards}",
         unlisted.unwrap_or_default()
     )
 }

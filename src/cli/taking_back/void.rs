@@ -5,16 +5,18 @@
 
 use std::path::Path;
 
+use clap::builder::Resettable;
 use clap::{ArgAction, Args};
 use serde_json::json;
 use thiserror::Error;
 
+use super::Doubt;
 use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
 use crate::cli::load::{LoadArgs, LoadError, post_files};
 use crate::cli::print::{print, print_json};
 use crate::cli::retry::{RetryArgs, remedy, warn};
 use crate::cli::target::Target;
-use headcount_client::{ClientError, CountsRequest, PublicClient};
+use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
 /// Extensions by which an argument is taken for a file, even for one that does not exist.
@@ -34,6 +36,10 @@ const EXTENSIONS: [&str; 13] = [
     mut_arg("tenant", |arg| arg.help("Tenant of all rows, or of --id")),
     mut_arg("time_column", |arg| arg
         .help("Column of the time. It is only checked, as by load: an id leaves every period")),
+    mut_arg("value_columns", |arg| arg.requires("readings")
+        .help("Column of an amount. It is only checked and summed: an id leaves every meter")),
+    mut_arg("id_from_row", |arg| arg.requires(Resettable::Reset).requires("readings")),
+    mut_arg("revision", |arg| arg.help("Ignored: an id is voided whatever its revision")),
     after_help = "\
 Void two ids:
   headcount void acme 5 6
@@ -41,6 +47,10 @@ Void two ids:
 See which items of a file would be voided, then void them:
   headcount void test-users.csv --id-column user --tenant acme --dry-run
   headcount void test-users.csv --id-column user --tenant acme
+
+Void a reading, or wrong rows that were loaded with --id-from-row:
+  headcount void --readings acme req-1
+  headcount void --readings wrong.csv --id-from-row --tenant acme --time-column at --tz UTC
 
 In a script, or if a name looks like a file:
   headcount void --tenant=acme --id=report.csv"
@@ -55,6 +65,9 @@ pub struct VoidArgs {
     )]
     #[arg(allow_negative_numbers = true)]
     pub ids: Vec<String>,
+    /// Void readings, in all meters. They have other ids than items and events.
+    #[arg(long)]
+    pub readings: bool,
     /// The files and how to read them. In place of files it may have a tenant and its ids.
     #[command(flatten)]
     pub load: LoadArgs,
@@ -134,14 +147,19 @@ pub async fn void(args: &VoidArgs) -> Result<(), VoidError> {
         let _ = crate::cli::parse(["headcount", "void", "--help"].map(Into::into));
         return Ok(());
     }
+    let target = if args.readings {
+        Target::ReadingVoids
+    } else {
+        Target::Voids
+    };
     if let Some((tenant, ids)) = named_ids(args)? {
-        return void_ids(tenant, ids, &args.load).await;
+        return void_ids(tenant, ids, &args.load, target).await;
     }
-    if args.load.time_column.is_some() {
+    if args.load.time_column.is_some() && !args.load.id_from_row {
         let text = "a voided id leaves every period, not only that of its row";
         warn(text, args.load.json);
     }
-    Ok(post_files(&args.load, Target::Voids).await?)
+    Ok(post_files(&args.load, target).await?)
 }
 
 /// The tenant and the ids on the command line; `None` if it names files.
@@ -188,51 +206,58 @@ fn is_named_like_file(word: &str) -> bool {
         || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it))
 }
 
-async fn void_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), VoidError> {
+async fn void_ids(
+    tenant: &str,
+    ids: &[String],
+    args: &LoadArgs,
+    target: Target,
+) -> Result<(), VoidError> {
     TenantName::new(tenant).map_err(|why| VoidError::Invalid("tenant", tenant.to_owned(), why))?;
     for id in ids {
         check_item_id(id).map_err(|why| VoidError::Invalid("id", id.clone(), why))?;
     }
     if !args.dry_run {
-        post_ids(tenant, ids, args).await?;
+        post_ids(tenant, ids, args, target).await?;
     }
+    let kind = if target.is_of_readings() {
+        "the readings "
+    } else {
+        ""
+    };
     // The ids are voided even if the result can't be written.
     let _ = match (args.dry_run, args.json) {
         (false, false) => print(&format!("{} voided\n", ids.len())),
         (false, true) => print_json(&json!({"accepted": ids.len()})),
         (true, false) => print(&format!(
-            "Dry run: would void {ids:?} of the tenant {tenant:?}\n"
+            "Dry run: would void {kind}{ids:?} of the tenant {tenant:?}\n"
         )),
         (true, true) => print_json(&json!({"dry_run": true, "tenant": tenant, "ids": ids})),
     };
     Ok(())
 }
 
-async fn post_ids(tenant: &str, ids: &[String], args: &LoadArgs) -> Result<(), VoidError> {
+async fn post_ids(
+    tenant: &str,
+    ids: &[String],
+    args: &LoadArgs,
+    target: Target,
+) -> Result<(), VoidError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     let retry = RetryArgs {
         retry_for_s: args.retry_for_s,
     };
-    // A void may come before its item, and the key need not read, so this is only a hint.
-    let request = CountsRequest {
-        tenants: vec![tenant.to_owned()],
-        ..CountsRequest::default()
-    };
-    let before = client.counts(&request).await.unwrap_or_default();
+    let doubt = Doubt::of(&client, tenant, target).await;
     let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
     let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
-    let posted = post((&client, Target::Voids), &items, size, retry, args.json).await;
+    let posted = post((&client, target), &items, size, retry, args.json).await;
     posted.map_err(|stop| VoidError::Stopped {
         accepted: stop.accepted,
         ids: ids.len(),
         in_doubt: stop.in_doubt,
         error: stop.error,
     })?;
-    if before.iter().any(|it| it.exact && it.count == 0) {
-        warn(
-            &format!("the tenant {tenant:?} had no items: check its name"),
-            args.json,
-        );
+    if let Some(doubt) = doubt {
+        warn(&doubt.warning(tenant), args.json);
     }
     Ok(())
 }

@@ -9,12 +9,14 @@ pub(crate) mod guides;
 pub(crate) mod load;
 pub(crate) mod load_exports;
 pub(crate) mod load_files;
+pub(crate) mod load_readings;
 pub(crate) mod load_times;
 pub(crate) mod manuals;
 pub(crate) mod refusals;
 pub(crate) mod taking_back;
 pub(crate) mod terminal;
 pub(crate) mod usage;
+pub(crate) mod usage_meters;
 
 use std::fmt::Write;
 use std::io::Write as _;

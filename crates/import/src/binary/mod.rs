@@ -92,6 +92,16 @@ fn lacks_feature(format: Format) -> ReadError {
     ))
 }
 
+/// A floating-point number for a value or a dimension: the shortest decimal that is read back as
+/// the same number of its type.
+#[cfg(any(feature = "parquet", feature = "xlsx"))]
+fn shortest(value: impl Into<f64> + ToString + Copy) -> crate::value::Value<'static> {
+    match value.into().is_nan() {
+        true => crate::value::Value::Null,
+        false => crate::value::Value::Number(value.to_string().into()),
+    }
+}
+
 /// A floating-point number of a type that has all integers below `exact_below`, as text.
 #[cfg(any(feature = "parquet", feature = "xlsx"))]
 fn number(

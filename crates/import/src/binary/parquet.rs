@@ -10,10 +10,14 @@ use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 use serde_json::value::RawValue;
 
-use super::parquet_types::{CHUNK_ROWS, Meaning, chunk, clock, meaning, stored_times};
+use super::parquet_types::{
+    CHUNK_ROWS, Detail, Meaning, any_meaning, chunk, clock, meaning, stored_times, without_zeros,
+};
 use crate::columns::{Place, Places};
 use crate::event::shown;
 use crate::json::object;
+use crate::options::Role;
+use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Format, ReadError, Warning, unused};
@@ -22,7 +26,9 @@ use crate::{Format, ReadError, Warning, unused};
 struct Wanted {
     column: usize,
     meaning: Meaning,
-    is_time: bool,
+    /// `None` if it is read for the hash of the row.
+    role: Option<Role>,
+    detail: Detail,
     /// Values below this definition level are null.
     level: i16,
 }
@@ -35,7 +41,10 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     rows.name_columns(places.labels(|at| names[at].clone()));
     rows.begin(Format::Parquet)?;
     rows.check_names(1, &names)?;
-    let wanted = wanted(schema, &names, &places, rows)?;
+    let mut wanted = wanted(schema, &names, &places, rows)?;
+    if rows.options.has_id_from_row() {
+        wanted.extend(all_columns(schema, &names)?);
+    }
     if rows.searches_left > 0 {
         let others = (0..names.len()).filter(|at| !places.cells.contains(at));
         match others
@@ -53,7 +62,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         let mut left = usize::try_from(group.metadata().num_rows()).map_err(damaged)?;
         while left > 0 {
             let chunks = readers.iter_mut().zip(&wanted);
-            let chunks = chunks.map(|(reader, it)| chunk(reader, it.meaning, it.level));
+            let chunks = chunks.map(|(reader, it)| chunk(reader, it.meaning, it.level, it.detail));
             let mut chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(damaged)?;
             let length = left.min(CHUNK_ROWS);
             if chunks.iter().any(|chunk| chunk.len() != length) {
@@ -64,6 +73,13 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                 rows.lines += 1;
                 for (chunk, wanted) in chunks.iter_mut().zip(&wanted) {
                     respell(&mut chunk[at], wanted, rows)?;
+                }
+                if rows.options.has_id_from_row() {
+                    let mut cells = Cells::default();
+                    for (name, chunk) in names.iter().zip(&chunks[places.cells.len()..]) {
+                        cells.add(name.as_bytes(), &chunk[at]);
+                    }
+                    rows.hash_row(cells);
                 }
                 rows.table_row(rows.lines, &places, |index| &chunks[index][at])?;
             }
@@ -86,26 +102,49 @@ fn wanted(
 ) -> Result<Vec<Wanted>, ReadError> {
     let mut wanted = Vec::new();
     for (index, parts) in places.values.iter().enumerate() {
-        let is_time = rows.options.time_index() == Some(index);
+        let role = rows.options.role(index);
+        let detail = match rows.options.readings {
+            _ if role.takes_stored() => Detail::Stored,
+            Some(_) => Detail::Reading,
+            None => Detail::Item,
+        };
         for (number, part) in parts.iter().enumerate() {
             let Place::Cell(cell) = part else { continue };
             let column = places.cells[*cell];
             let (kind, name) = (&schema[column], &names[column]);
-            let meaning = match clock(kind) {
-                Some(clock) if is_time && number > 0 => clock,
-                _ if is_time => of_times(kind, name, rows)?,
-                _ => of_names(kind, name, rows)?,
+            let meaning = match (role, clock(kind)) {
+                (Role::Time, Some(clock)) if number > 0 => clock,
+                (Role::Time, _) => of_times(kind, name, rows)?,
+                (Role::Amount, _) => meaning(kind).ok_or_else(|| unusable(name, "number"))?,
+                (Role::Dimension, _) => any_meaning(kind).ok_or_else(|| unusable(name, "value"))?,
+                (Role::Id | Role::Tenant, _) => of_names(kind, name, rows)?,
             };
             let level = kind.max_def_level();
             wanted.push(Wanted {
                 column,
                 meaning,
-                is_time,
+                role: Some(role),
+                detail,
                 level,
             });
         }
     }
     Ok(wanted)
+}
+
+/// Every column, for the hash of the rows.
+fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>, ReadError> {
+    let all = schema.iter().enumerate().map(|(column, kind)| {
+        let unusable = || unusable(&names[column], "value, which --id-from-row needs, in");
+        Ok(Wanted {
+            column,
+            meaning: any_meaning(kind).ok_or_else(unusable)?,
+            role: None,
+            detail: Detail::Stored,
+            level: kind.max_def_level(),
+        })
+    });
+    all.collect()
 }
 
 /// Gives JSON and decimals the text that the same value has in other types. Earlier releases did
@@ -119,24 +158,18 @@ fn respell(
     else {
         return Ok(());
     };
-    let Ok(text) = str::from_utf8(stored) else {
+    let (Ok(text), Some(role)) = (str::from_utf8(stored), wanted.role) else {
         return Ok(());
     };
     let read = match wanted.meaning {
         Meaning::Json => match serde_json::from_str::<&RawValue>(text) {
-            Ok(json) if wanted.is_time => object::time(json.get()),
-            Ok(json) => object::value(json.get()),
+            Ok(json) => object::of_role(json.get(), role),
             // Writers don't check the type, and text that is no JSON has no quotes to lose.
             Err(_) => return Ok(()),
         },
-        _ => Value::Text(
-            text.trim_end_matches('0')
-                .trim_end_matches('.')
-                .as_bytes()
-                .into(),
-        ),
+        _ => Value::Text(without_zeros(text).as_bytes().into()),
     };
-    if !wanted.is_time && read.filled() != Some(stored) {
+    if wanted.detail == Detail::Item && role != Role::Time && read.filled() != Some(stored) {
         rows.warn(rows.lines, Warning::Respelt, stored)?;
     }
     *value = read.into_owned();

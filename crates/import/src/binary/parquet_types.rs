@@ -11,13 +11,14 @@ use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescriptor;
 
-use super::number;
+use super::{number, shortest};
 use crate::time::Moment;
 use crate::value::Value;
 
 /// Rows that are decoded at once.
 pub(super) const CHUNK_ROWS: usize = 4096;
 const DAY_SECONDS: i64 = 86_400;
+const SECOND_NANOS: i64 = 1_000_000_000;
 
 type Values = Result<Vec<Value<'static>>, ParquetError>;
 
@@ -40,6 +41,26 @@ pub(super) enum Meaning {
     },
     /// Parts of a second since midnight.
     Clock(i64),
+}
+
+/// How much of the stored values is kept.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Detail {
+    /// Times in seconds, and numbers as ids have them.
+    Item,
+    /// Also the parts of a second.
+    Reading,
+    /// Also every number, as one.
+    Stored,
+}
+
+/// The meaning of a column of dimensions, or of one that is hashed.
+pub(super) fn any_meaning(column: &ColumnDescriptor) -> Option<Meaning> {
+    let is_boolean = column.physical_type() == Type::BOOLEAN && column.max_rep_level() == 0;
+    let found = stored_times(column).or_else(|| clock(column));
+    found
+        .or_else(|| meaning(column))
+        .or(is_boolean.then_some(Meaning::Plain))
 }
 
 /// The meaning of a column of times of day.
@@ -80,13 +101,13 @@ pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
     }
 }
 
-/// The time that is `seconds` after the beginning of 1970.
-fn time(seconds: i64, is_utc: bool) -> Value<'static> {
+/// The time that is `seconds` and `nanoseconds` after the beginning of 1970.
+fn time((seconds, nanoseconds): (i64, i32), is_utc: bool) -> Value<'static> {
     const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-    let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::from_secs(seconds)));
+    let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::new(seconds, nanoseconds)));
     // Beyond the calendar, it is too early or too late in any zone.
     let local = civil.and_then(Result::ok).map(Moment::Local);
-    Value::Time(local.unwrap_or(Moment::Instant(seconds)))
+    Value::Time(local.unwrap_or(Moment::Instant(seconds, nanoseconds)))
 }
 
 /// `None` for lists, times and other values without one agreed text.
@@ -121,25 +142,42 @@ pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
 }
 
 /// The next values of a column. Those below the definition level `level` are null.
-pub(super) fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> Values {
+pub(super) fn chunk(
+    reader: &mut ColumnReader,
+    meaning: Meaning,
+    level: i16,
+    detail: Detail,
+) -> Values {
     let text = |text: String| Value::Text(text.into_bytes().into());
+    let is_stored = detail == Detail::Stored;
+    let digits = |digits: String| match is_stored {
+        true => Value::Number(without_zeros(&digits).to_owned().into()),
+        false => text(digits),
+    };
+    let split = |parts: i64, per_second: i64| {
+        let rest = parts.rem_euclid(per_second) * (SECOND_NANOS / per_second);
+        (
+            parts.div_euclid(per_second),
+            rest as i32 * i32::from(detail != Detail::Item),
+        )
+    };
     let integer = |signed: i64, unsigned: u64| match meaning {
-        Meaning::Unsigned => text(unsigned.to_string()),
-        Meaning::Decimal(places) => text(decimal(&signed.into(), places.into())),
-        Meaning::Date => time(signed.saturating_mul(DAY_SECONDS), false),
-        Meaning::Time { per_second, is_utc } => time(signed.div_euclid(per_second), is_utc),
+        Meaning::Unsigned => digits(unsigned.to_string()),
+        Meaning::Decimal(places) => digits(decimal(&signed.into(), places.into())),
+        Meaning::Date => time((signed.saturating_mul(DAY_SECONDS), 0), false),
+        Meaning::Time { per_second, is_utc } => time(split(signed, per_second), is_utc),
         Meaning::Clock(per_second) => {
-            let clock =
-                Time::midnight().checked_add(SignedDuration::from_secs(signed / per_second));
+            let (seconds, nanoseconds) = split(signed, per_second);
+            let clock = Time::midnight().checked_add(SignedDuration::new(seconds, nanoseconds));
             clock.map_or(Value::Unusable("is no time of day"), |it| {
                 text(it.to_string())
             })
         }
-        _ => text(signed.to_string()),
+        _ => digits(signed.to_string()),
     };
     let bytes = |bytes: &[u8]| match meaning {
         Meaning::Decimal(places) => {
-            text(decimal(&BigInt::from_signed_bytes_be(bytes), places.into()))
+            digits(decimal(&BigInt::from_signed_bytes_be(bytes), places.into()))
         }
         Meaning::Uuid => text(uuid(bytes)),
         _ => Value::Text(bytes.to_vec().into()),
@@ -149,14 +187,18 @@ pub(super) fn chunk(reader: &mut ColumnReader, meaning: Meaning, level: i16) -> 
             values(it, level, |n| integer(n.into(), n.cast_unsigned().into()))
         }
         ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
-        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| time(n.to_seconds(), false)),
+        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| {
+            // Its first eight bytes are the nanoseconds of its day.
+            let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
+            time((n.to_seconds(), split(of_day, SECOND_NANOS).1), false)
+        }),
+        ColumnReader::BoolColumnReader(it) => values(it, level, |it| text(it.to_string())),
+        ColumnReader::FloatColumnReader(it) if is_stored => values(it, level, shortest),
+        ColumnReader::DoubleColumnReader(it) if is_stored => values(it, level, shortest),
         ColumnReader::FloatColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(24))),
         ColumnReader::DoubleColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(53))),
         ColumnReader::ByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
         ColumnReader::FixedLenByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
-        _ => Err(ParquetError::General(
-            "a column contradicts the schema".to_owned(),
-        )),
     }
 }
 
@@ -173,6 +215,14 @@ fn values<T: DataType>(
         _ => stored.next(),
     });
     Ok(values.collect())
+}
+
+/// A number without the zeros at the end of its fraction.
+pub(super) fn without_zeros(number: &str) -> &str {
+    match number.contains('.') {
+        true => number.trim_end_matches('0').trim_end_matches('.'),
+        false => number,
+    }
 }
 
 fn decimal(unscaled: &BigInt, places: usize) -> String {

@@ -9,15 +9,17 @@ use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
 use jiff::Unit;
 use jiff::civil::Time;
 
-use super::number;
+use super::{number, shortest};
+use crate::columns::Places;
 use crate::hint::listed;
 use crate::names::is_named;
+use crate::options::Role;
 use crate::rows::Rows;
 use crate::table::Record;
 use crate::table::header::{self, Header, SEARCHED_MAX};
 use crate::time::{Epoch, Moment, standard};
 use crate::value::{NOT_TEXT, Value};
-use crate::{Format, ReadError, Warning};
+use crate::{Format, Options, ReadError, Warning};
 
 /// Excel keeps 15 digits of a number.
 const EXACT_BELOW: f64 = 1e15;
@@ -31,6 +33,8 @@ type Workbook = Xlsx<BufReader<File>>;
 struct Extras {
     /// The cells that are not text.
     others: Vec<(usize, Value<'static>)>,
+    /// The numbers, booleans and durations, as a reading has them.
+    stored: Vec<(usize, Value<'static>)>,
     /// The formulas, and whether their stored result is 0.
     formulas: Vec<(usize, bool)>,
 }
@@ -52,9 +56,14 @@ impl Formulas {
     }
 
     /// The line of the first that seems never to have been calculated.
-    fn uncalculated(&self, is_at_end: bool) -> Option<u64> {
-        self.zero
-            .filter(|_| self.has_two_zeros || is_at_end && !self.has_result)
+    fn uncalculated(&self, role: Role, is_at_end: bool) -> Option<(u64, Warning)> {
+        let are_all_zero = is_at_end && !self.has_result;
+        let kind = match role {
+            // Many amounts are 0.
+            Role::Amount => are_all_zero.then_some(Warning::UncalculatedAmounts),
+            _ => (self.has_two_zeros || are_all_zero).then_some(Warning::Uncalculated),
+        };
+        self.zero.zip(kind)
     }
 }
 
@@ -69,43 +78,59 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     rows.detected.sheet = Some(sheet.clone());
     rows.begin(Format::Xlsx)?;
     if let Some(times) = &mut rows.times {
-        times.set_epoch(epoch(&book));
+        times.set_epoch(epoch(&book, options));
     }
     let mut formulas = vec![Formulas::default(); header.places.cells.len()];
-    let names = header.places.names.clone();
+    let Places { names, roles, .. } = header.places.clone();
     let warn = |formulas: &[Formulas], is_at_end, rows: &mut Rows<'_>| {
-        let mut columns = formulas.iter().zip(&names);
-        let found = columns.find_map(|(it, name)| Some((it.uncalculated(is_at_end)?, name)));
-        found.map_or(Ok(()), |(line, name)| {
-            rows.warn(line, Warning::Uncalculated, name.as_bytes())
-        })
+        for ((formulas, name), role) in formulas.iter().zip(&names).zip(&roles) {
+            if let Some((line, kind)) = formulas.uncalculated(*role, is_at_end) {
+                rows.warn(line, kind, name.as_bytes())?;
+            }
+        }
+        Ok(())
     };
-    each_row(&mut book, &sheet, skipped, &mut |record, extras| {
-        rows.lines = record.line;
-        // A sheet does not store the empty cells at the end of a row.
-        (record.len()..header.width).for_each(|_| record.end_cell());
-        if header.absorbs(record, rows)? {
-            return Ok(true);
-        }
-        for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
-            let found = extras.formulas.iter().filter(|(column, _)| column == at);
-            found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
-        }
-        warn(&formulas, false, rows)?;
-        let value = |at: usize| match extras.others.iter().find(|(column, _)| *column == at) {
-            Some((_, other)) => other.clone(),
-            None => Value::Text(record.cell(at).into()),
-        };
-        header.row(record.line, value, rows).map(|()| true)
-    })?;
+    each_row(
+        &mut book,
+        &sheet,
+        (skipped, options),
+        &mut |record, extras| {
+            rows.lines = record.line;
+            // A sheet does not store the empty cells at the end of a row.
+            (record.len()..header.width).for_each(|_| record.end_cell());
+            if header.absorbs(record, rows)? {
+                return Ok(true);
+            }
+            for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
+                let found = extras.formulas.iter().filter(|(column, _)| column == at);
+                found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
+            }
+            warn(&formulas, false, rows)?;
+            let value = |at: usize, takes_stored: bool| {
+                let stored = takes_stored
+                    .then(|| in_column(&extras.stored, at))
+                    .flatten();
+                let other = stored.or_else(|| in_column(&extras.others, at));
+                other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
+            };
+            header.row(record, value, rows).map(|()| true)
+        },
+    )?;
     warn(&formulas, true, rows)
 }
 
-fn epoch(book: &Workbook) -> Epoch {
-    match book.has_1904_epoch() {
+fn in_column(cells: &[(usize, Value<'static>)], column: usize) -> Option<Value<'static>> {
+    let at = cells.binary_search_by_key(&column, |(column, _)| *column);
+    Some(cells[at.ok()?].1.clone())
+}
+
+fn epoch(book: &Workbook, options: &Options) -> Epoch {
+    let mut epoch = match book.has_1904_epoch() {
         true => Epoch::OF_1904,
         false => Epoch::OF_1900,
-    }
+    };
+    epoch.is_fine = options.readings.is_some();
+    epoch
 }
 
 fn damaged(error: XlsxError) -> ReadError {
@@ -160,7 +185,8 @@ fn top(
     rows: &Rows<'_>,
 ) -> Result<(Option<Record>, Vec<Record>), ReadError> {
     let (mut first, mut above) = (None, Vec::new());
-    each_row(book, sheet, rows.options.skip_lines, &mut |record, _| {
+    let reading = (rows.options.skip_lines, rows.options);
+    each_row(book, sheet, reading, &mut |record, _| {
         match rows.options.no_header || header::has_columns(record, rows) {
             true => first = Some(record.clone()),
             false => above.push(record.clone()),
@@ -174,10 +200,10 @@ fn top(
 fn each_row(
     book: &mut Workbook,
     sheet: &str,
-    skipped: u64,
+    (skipped, options): (u64, &Options),
     take: &mut impl FnMut(&mut Record, &Extras) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
-    let epoch = epoch(book);
+    let epoch = epoch(book, options);
     let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
     let (mut record, mut extras) = (Record::default(), Extras::default());
     loop {
@@ -190,6 +216,7 @@ fn each_row(
             }
             record.clear();
             extras.others.clear();
+            extras.stored.clear();
             extras.formulas.clear();
         }
         let (Some(cell), Some(line)) = (cell, line) else {
@@ -205,6 +232,11 @@ fn each_row(
         if cell.formula.is_some() {
             extras.formulas.push((column, value.filled() == Some(b"0")));
         }
+        if options.readings.is_some() {
+            extras
+                .stored
+                .extend(stored(&cell.value).map(|it| (column, it)));
+        }
         let other = match value {
             Value::Text(text) => {
                 record.text.extend_from_slice(&text);
@@ -212,7 +244,7 @@ fn each_row(
             }
             Value::Time(moment) => Some(Value::Time(moment)),
             Value::Unusable(why) => Some(Value::Unusable(why)),
-            Value::Null | Value::Missing | Value::Joined(_) => None,
+            Value::Null | Value::Missing | Value::Joined(_) | Value::Number(_) => None,
         };
         if let Some(other) = other {
             // The row must not seem blank.
@@ -247,13 +279,29 @@ fn value<'a>(cell: &'a DataRef<'_>, is_formula: bool, epoch: Epoch) -> Value<'a>
     }
 }
 
+/// A cell that a reading has otherwise than an id.
+fn stored(cell: &DataRef<'_>) -> Option<Value<'static>> {
+    let text = match cell {
+        DataRef::Int(integer) => return Some(Value::Number(integer.to_string().into())),
+        DataRef::Float(float) => return Some(shortest(*float)),
+        DataRef::Bool(boolean) => boolean.to_string(),
+        // With its unit, so that it is no amount: the sheet shows hours.
+        DataRef::DateTime(date) if !date.is_datetime() => format!("{} days", date.as_f64()),
+        DataRef::DurationIso(text) => text.clone(),
+        _ => return None,
+    };
+    Some(Value::Text(text.into_bytes().into()))
+}
+
 /// A date cell of a strict workbook, which is rounded like the others.
 fn iso(text: &str, epoch: Epoch) -> Option<Moment> {
     match standard(text) {
-        Ok(Moment::Local(civil)) => civil.round(Unit::Second).ok().map(Moment::Local),
+        Ok(Moment::Local(civil)) if !epoch.is_fine => {
+            civil.round(Unit::Second).ok().map(Moment::Local)
+        }
         Ok(other) => Some(other),
         Err(_) => Some(Moment::Local(
-            epoch.0.to_datetime(text.parse::<Time>().ok()?),
+            epoch.day_0.to_datetime(text.parse::<Time>().ok()?),
         )),
     }
 }

@@ -1,12 +1,14 @@
 //! CloudEvents among the rows of JSON.
 //!
-//! Invariant: the rule is that of `POST /events` itself, so an event that is both posted and loaded
-//! counts once.
+//! Invariant: the rule is that of `POST /events` itself, and a reading has the id of `POST
+//! /readings`, so an event that is both posted and loaded counts once.
 
+use headcount_model::REVISION_MAX;
 use headcount_parse::parse_cloud_event;
 use jiff::Timestamp;
 
-use super::object::Members;
+use super::object::{Members, find};
+use crate::options::Role;
 use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Options, Problem, ReadError, Warning};
@@ -23,6 +25,44 @@ pub(super) fn is_allowed(options: &Options) -> bool {
         && options.tenant_column.is_none()
         && options.tenant.is_none()
         && time.is_none_or(|it| it.column == "time" && it.format.is_none())
+}
+
+/// The id or the tenant of a CloudEvent that is a reading, unless a flag names another.
+pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Option<Value<'j>> {
+    let attribute = |name| find(object, name, role);
+    match role {
+        Role::Id if rows.wanted[0] == "id" => {
+            let (source, id) = (attribute("source"), attribute("id"));
+            Some(match (source.filled(), id.filled()) {
+                (_, None) => id,
+                (Some(source), Some(id)) if !source.contains(&b' ') => {
+                    Value::Joined([source, b" ", id].concat())
+                }
+                _ => Value::Unusable("of a CloudEvent needs a source, without a space"),
+            })
+        }
+        Role::Tenant if rows.options.tenant_column.is_none() => Some(match attribute("subject") {
+            Value::Missing => Value::Unusable(
+                "of a CloudEvent is its subject, which is missing; use --tenant or --tenant-column",
+            ),
+            subject => subject,
+        }),
+        _ => None,
+    }
+}
+
+/// The attribute `revision`, which `POST /readings` reads too.
+pub(super) fn revision(object: &Members<'_>) -> Result<Option<u64>, &'static str> {
+    let value = find(object, "revision", Role::Id);
+    let digits = value
+        .filled()
+        .filter(|it| it.iter().all(u8::is_ascii_digit));
+    let number = digits.and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    match (number, value) {
+        (Some(number @ ..=REVISION_MAX), _) => Ok(Some(number)),
+        (_, Value::Null | Value::Missing) => Ok(None),
+        _ => Err("must be a whole number below 2^63; --revision N replaces it"),
+    }
 }
 
 pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), ReadError> {

@@ -6,14 +6,16 @@
 
 use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
+use super::reading::{self, More};
 use crate::columns::names_of;
 use crate::event::shown;
+use crate::options::Role;
 use crate::rows::Rows;
 use crate::source::Earlier;
 use crate::value::Value;
 use crate::{Problem, ReadError, Warning, hint};
 
-/// Maximum number of wanted fields: id, tenant and time.
+/// Maximum number of fields that every row needs: id, tenant and time.
 const WANTED_MAX: usize = 3;
 
 /// Whether a file has a row that is valid by its own fields.
@@ -34,6 +36,7 @@ pub(super) struct Fields {
     seen: [bool; WANTED_MAX],
     /// The error if no row has it: with `--null`, a mistyped name would leave out every row.
     unseen: [Option<ReadError>; WANTED_MAX],
+    more: More,
     plain: Plain,
     /// Whether an object outside of such an array was a row itself, valid or not.
     has_own_row: bool,
@@ -64,7 +67,13 @@ impl Fields {
         if !self.has_own_row && !self.is_inside && !is_cloud_event {
             self.has_own_row = is_own_row(&object, rows);
         }
-        if is_cloud_event {
+        // No release has read a CloudEvent by its columns for a reading.
+        rows.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
+        rows.own_revision = Ok(None);
+        if rows.is_cloud_event {
+            rows.own_revision = cloud_event::revision(&object);
+            return self.take_plain(line, &object, rows).map(|()| None);
+        } else if is_cloud_event {
             if self.takes_cloud_event(&object, rows)? {
                 return cloud_event::take(line, json, rows).map(|()| None);
             }
@@ -87,23 +96,18 @@ impl Fields {
         object: &Members<'_>,
         rows: &mut Rows<'_>,
     ) -> Result<(), ReadError> {
-        let (time, path) = (rows.options.time_index(), rows.path);
+        let (time, keys) = (rows.options.time_index(), rows.options.keys());
+        if rows.options.has_id_from_row() {
+            reading::hash(line, object, rows)?;
+        }
         let mut values = [const { Value::Missing }; WANTED_MAX];
-        for (at, value) in values.iter_mut().enumerate().take(rows.wanted.len()) {
-            *value = find(object, rows.wanted[at], time == Some(at));
-            if matches!(value, Value::Missing) {
-                let parts = names_of(at, |_| false, rows).into_iter();
-                let parts = parts.map(|name| match find(object, name, time == Some(at)) {
-                    Value::Missing => path.value(name),
-                    found => found,
-                });
-                *value = rows.joined(line, at, parts.collect())?;
-            }
+        for (at, value) in values.iter_mut().enumerate().take(keys) {
+            *value = key(line, at, object, rows)?;
             self.seen[at] |= !matches!(value, Value::Missing);
         }
         // The messages are slow to make, and nobody reads those of a file that is only asked.
         let is_told = !matches!(rows.earlier, Earlier::Asked);
-        for at in 0..rows.wanted.len() {
+        for at in 0..keys {
             if !self.seen[at] && self.unseen[at].is_none() && is_told {
                 let why = missing(rows.wanted[at], object, rows);
                 // The lack of a time leaves no row out.
@@ -115,6 +119,10 @@ impl Fields {
                 self.unseen[at] = Some(ReadError::Line(line, why));
             }
         }
+        let more = self.more.find(object, rows);
+        if is_told && let Some(problem) = self.more.check(line, object, rows) {
+            return rows.invalid(line, &problem);
+        }
         if rows.searches_left > 0 {
             let mut others = paths(object);
             others.retain(|(name, _)| !rows.is_wanted(name));
@@ -123,7 +131,10 @@ impl Fields {
                 .map(|(name, json)| (name, object::time(json)));
             rows.search_times(line, others)?;
         }
-        rows.row(line, |at| &values[at])
+        rows.row(line, |at| {
+            at.checked_sub(keys)
+                .map_or_else(|| &values[at], |at| &more[at])
+        })
     }
 
     /// Whether the file is read for other rows than plain ones.
@@ -145,7 +156,7 @@ impl Fields {
     ) -> Result<bool, ReadError> {
         let may_be_plain = !self.is_inside
             && self.plain != Plain::None
-            && find(object, "tenant", false).filled().is_some();
+            && find(object, "tenant", Role::Tenant).filled().is_some();
         Ok(
             cloud_event::is_allowed(rows.options)
                 && !may_be_plain
@@ -191,46 +202,72 @@ impl Fields {
         name_array(line, &object, rows).map(|()| true)
     }
 
-    pub(super) fn finish(self) -> Result<(), ReadError> {
+    pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         let mut fields = self.unseen.into_iter().zip(self.seen);
         fields
             .find_map(|(error, seen)| error.filter(|_| !seen))
-            .map_or(Ok(()), Err)
+            .map_or_else(|| self.more.finish(rows), Err)
     }
+}
+
+/// The id, the tenant or the time of a row, by its index among the wanted values.
+#[inline]
+fn key<'v, 'r: 'v>(
+    line: u64,
+    at: usize,
+    object: &Members<'v>,
+    rows: &mut Rows<'r>,
+) -> Result<Value<'v>, ReadError> {
+    let (role, path) = (rows.options.role(at), rows.path);
+    if rows.is_cloud_event
+        && let Some(value) = cloud_event::key(object, role, rows)
+    {
+        return Ok(value);
+    }
+    let whole = find(object, rows.wanted[at], role);
+    let is_hash = at == 0 && rows.options.has_id_from_row();
+    if !is_hash && !matches!(whole, Value::Missing) {
+        return Ok(whole);
+    }
+    let parts = names_of(at, |_| false, rows).into_iter();
+    let parts = parts.map(|name| match find(object, name, role) {
+        Value::Missing => path.value(name),
+        found => found,
+    });
+    rows.joined(line, at, parts.collect())
 }
 
 /// Whether an object, with the path of its file, has the wanted value with this index.
 fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
-    let is_time = rows.options.time_index() == Some(index);
-    let is_filled = |name: &str| find(object, name, is_time).filled().is_some();
+    let role = rows.options.role(index);
+    let is_filled = |name: &str| find(object, name, role).filled().is_some();
     let mut names = names_of(index, is_filled, rows).into_iter();
     names.all(|name| is_filled(name) || rows.path.has(name))
 }
 
 fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
-    (0..rows.wanted.len()).all(|index| has(object, index, rows))
+    (0..rows.options.keys()).all(|index| has(object, index, rows))
 }
 
 /// Whether an object is a row, if only one without a value. One that is around the rows may have an
 /// id too, but then lacks another field altogether.
 fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
     let values = |index: usize| {
-        let is_time = rows.options.time_index() == Some(index);
-        let field = |name: &str| field(object, name, is_time);
+        let field = |name: &str| field(object, name, rows.options.role(index));
         let names = names_of(index, |name| field(name).is_some(), rows);
         Vec::from_iter(names.into_iter().filter_map(field))
     };
     let is_lacking = |value: Value<'_>| value.filled().is_none() || rows.is_null(&value);
     is_row(object, rows)
-        || !values(0).is_empty() && (0..rows.wanted.len()).flat_map(values).any(is_lacking)
+        || !values(0).is_empty() && (0..rows.options.keys()).flat_map(values).any(is_lacking)
 }
 
 /// The value at a path, if the object has it. That of `user.id` is null if `user` is.
-fn field<'j>(object: &Members<'j>, path: &str, is_time: bool) -> Option<Value<'j>> {
-    match find(object, path, is_time) {
+fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> {
+    match find(object, path, role) {
         Value::Missing => {
             let outer = path.match_indices('.').map(|(at, _)| &path[..at]);
-            let mut outer = outer.map(|path| find(object, path, false));
+            let mut outer = outer.map(|path| find(object, path, Role::Id));
             outer.find(|it| matches!(it, Value::Null))
         }
         value => Some(value),
@@ -249,7 +286,7 @@ fn name_array(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<()
     Ok(())
 }
 
-fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
+pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
     let names = |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|it| it.0));
     let has_rows = |json: &str| {
         json.strip_prefix('[')
@@ -263,7 +300,7 @@ fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
     let opening = match only_array(object).and_then(|array| objects(array).next()) {
         Some(first) if !all.iter().any(is_wanted) && !is_row(&first, rows) => {
             all.extend(names(&first));
-            let lacking = (0..rows.wanted.len()).find(|&index| !has(&first, index, rows));
+            let lacking = (0..rows.options.keys()).find(|&index| !has(&first, index, rows));
             let path = lacking.map_or(path, |index| rows.wanted[index]);
             let opening = format!("the row, with its array {}, has no field", shown(name));
             return hint::missing(&opening, path, &all, rows);

@@ -7,6 +7,7 @@ mod cloud_event;
 mod fields;
 mod long;
 pub(crate) mod object;
+mod reading;
 mod scan;
 
 use std::io::{self, BufRead, Read};
@@ -46,7 +47,7 @@ pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), Rea
         Format::Ndjson => read_lines(text, &mut fields, rows)?,
         _ => read_values(text, &mut fields, rows)?,
     }
-    fields.finish()
+    fields.finish(rows)
 }
 
 /// NDJSON unless the first line shows otherwise: only there can any bad row be skipped.

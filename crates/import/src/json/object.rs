@@ -1,7 +1,8 @@
 //! The members of a JSON object, and their values by name or dotted path.
 //!
 //! Invariant: a value means what it means in `POST /items`: a string is its text, an integer its
-//! digits, and nothing else is a value. Only a time may be any number.
+//! digits, and nothing else is a value. Only a time and an amount may be any number, and only a
+//! dimension a boolean.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,6 +13,7 @@ use serde_json::value::RawValue;
 use crate::Problem;
 use crate::event::shown;
 use crate::names::{self, Found};
+use crate::options::Role;
 use crate::value::Value;
 
 /// Maximum depth of the paths that are listed.
@@ -62,7 +64,7 @@ fn string(json: &str) -> Option<Cow<'_, [u8]>> {
 }
 
 /// The value at a path. A name with dots in it wins over nested objects.
-pub(super) fn find<'a>(object: &Members<'a>, path: &str, is_time: bool) -> Value<'a> {
+pub(super) fn find<'a>(object: &Members<'a>, path: &str, role: Role) -> Value<'a> {
     let nested = path
         .rmatch_indices('.')
         .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
@@ -73,16 +75,30 @@ pub(super) fn find<'a>(object: &Members<'a>, path: &str, is_time: bool) -> Value
             Found::At(at) => object[at].1,
         };
         return match rest {
-            None if is_time => time(json),
-            None => value(json),
-            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, is_time)),
+            None => of_role(json, role),
+            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, role)),
         };
     }
     Value::Missing
 }
 
+/// A value for this role, from valid JSON.
+#[inline]
+pub(crate) fn of_role(json: &str, role: Role) -> Value<'_> {
+    match (role, json.as_bytes().first()) {
+        (Role::Time, _) => time(json),
+        (Role::Amount, Some(b'-' | b'0'..=b'9')) => Value::Number(json.into()),
+        (Role::Amount, Some(b'{')) => {
+            Value::Unusable("is an object; name its field by a dotted path")
+        }
+        (Role::Amount, Some(b'[' | b't' | b'f')) => Value::Unusable("must be a number or a string"),
+        (Role::Dimension, Some(b't' | b'f')) => Value::Text(json.as_bytes().into()),
+        _ => value(json),
+    }
+}
+
 /// An id or a tenant, from valid JSON.
-pub(crate) fn value(json: &str) -> Value<'_> {
+fn value(json: &str) -> Value<'_> {
     Value::Unusable(match json.as_bytes().first() {
         Some(b'"') => match string(json) {
             Some(text) => return Value::Text(text),

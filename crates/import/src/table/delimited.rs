@@ -105,8 +105,8 @@ impl Layout {
             );
         }
         rows.trimmed += u64::from(record.trimmed);
-        let cell = |at: usize| Value::Text(record.cell(at).into());
-        self.header.row(record.line, cell, rows)
+        let cell = |at: usize, _| Value::Text(record.cell(at).into());
+        self.header.row(record, cell, rows)
     }
 
     /// Consumes a directive. A server names its fields again when it restarts, maybe other ones.

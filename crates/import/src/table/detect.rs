@@ -6,7 +6,7 @@
 use std::io::{self, BufRead};
 
 use headcount_model::BYTE_ORDER_MARK;
-use memchr::memchr2;
+use memchr::{memchr_iter, memchr2};
 
 use super::Record;
 use super::csv::{self, Dialect};
@@ -201,6 +201,11 @@ fn try_header(
     rows: &mut Rows<'_>,
 ) -> Result<Option<Layout>, ReadError> {
     let is_detected = candidates.len() > 1;
+    if rows.names_nothing() {
+        let end = line_end(text, offset)?;
+        let bytes = &text.buffered()[offset..end];
+        candidates.sort_by_key(|(it, _)| std::cmp::Reverse(memchr_iter(*it, bytes).count()));
+    }
     for (delimiter, above) in candidates {
         let mut record = Record {
             line,

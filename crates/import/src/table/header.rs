@@ -2,6 +2,7 @@
 //!
 //! Invariant: a record that could be a row is never dropped without a word.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use headcount_model::BYTE_ORDER_MARK;
@@ -11,6 +12,7 @@ use crate::columns::{Places, is_among, parts};
 use crate::event::shown;
 use crate::hint::listed;
 use crate::names::{Found, is_named};
+use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
 use crate::{ReadError, Warning};
@@ -39,6 +41,10 @@ fn names_all(record: &Record, wanted: &[String]) -> bool {
 
 /// Whether a record names every wanted column that the path of the file does not have.
 pub(crate) fn has_columns(record: &Record, rows: &Rows<'_>) -> bool {
+    if rows.names_nothing() {
+        let filled = record.filled().count();
+        return filled > 1 && filled * 2 > record.len();
+    }
     (0..rows.wanted.len()).all(|index| is_among(record.cells(), index, rows))
 }
 
@@ -69,8 +75,13 @@ impl Header {
         }
         let places =
             Places::among(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
+        names.retain(|name| !name.is_empty());
         Ok(Self {
-            wanted: places.names.clone(),
+            wanted: if rows.names_nothing() {
+                names
+            } else {
+                places.names.clone()
+            },
             places,
             width: record.len(),
             record: record.clone(),
@@ -97,6 +108,7 @@ impl Header {
         let may_be_value = header.wanted.len() == 1
             && above.last().is_some_and(|it| it.filled().count() > 1)
             && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
+        let attached = if rows.names_nothing() { 0 } else { attached };
         if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
             let why = format!(
                 "this could be the header, but rows come before it. If it is, use --skip-lines {}; \
@@ -106,12 +118,19 @@ impl Header {
             );
             return Err(ReadError::Line(record.line, why));
         }
-        if let Some(title) = above.iter().find(is_row) {
+        if let Some(title) = above.iter().find(is_row).filter(|_| !rows.names_nothing()) {
             rows.warn(title.line, Warning::Title, title.cell(first))?;
         }
         let names = record.names();
         rows.name_columns(header.places.labels(|at| names[at].clone()));
         rows.check_names(record.line, &names)?;
+        if rows.names_nothing() {
+            rows.warn(
+                record.line,
+                Warning::GuessedHeader,
+                names.join(",").as_bytes(),
+            )?;
+        }
         rows.detected.header_line = Some(record.line);
         Ok(header)
     }
@@ -126,6 +145,9 @@ impl Header {
         };
         let Ok(places) = Places::by(place, rows) else {
             let flags = match rows.options.time {
+                _ if rows.options.meters() > 0 => {
+                    "--id-column, --tenant-column, --time-column and the other columns"
+                }
                 Some(_) => "--id-column, --tenant-column and --time-column",
                 None => "--id-column and --tenant-column",
             };
@@ -149,24 +171,33 @@ impl Header {
         })
     }
 
-    /// Takes a row, which has a `cell` in each column.
+    /// Takes a record, which has a `cell` in each column: as an id has it or, with `true`, with
+    /// the numbers and booleans that its format stores.
     #[inline]
     pub(crate) fn row<'v>(
         &self,
-        line: u64,
-        cell: impl Fn(usize) -> Value<'v>,
+        record: &Record,
+        cell: impl Fn(usize, bool) -> Value<'v>,
         rows: &mut Rows<'_>,
     ) -> Result<(), ReadError> {
+        let (line, options, places) = (record.line, rows.options, &self.places);
+        let name = |at: usize| match self.record.cell(at) {
+            _ if options.no_header => Cow::from((at + 1).to_string()),
+            name => String::from_utf8_lossy(name),
+        };
+        if options.has_id_from_row() {
+            let mut cells = Cells::default();
+            (0..record.len()).for_each(|at| cells.add(name(at).as_bytes(), &cell(at, true)));
+            rows.hash_row(cells);
+        }
         if rows.searches_left > 0 {
-            let name = |at: usize| match self.record.cell(at) {
-                _ if rows.options.no_header => (at + 1).to_string(),
-                name => String::from_utf8_lossy(name).into_owned(),
-            };
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));
-            let others = Vec::from_iter(others.map(|at| (name(at), cell(at))));
+            let others = Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, false))));
             rows.search_times(line, others.into_iter())?;
         }
-        rows.table_row(line, &self.places, |index| cell(self.places.cells[index]))
+        rows.table_row(line, places, |index| {
+            cell(places.cells[index], places.roles[index].takes_stored())
+        })
     }
 
     /// Whether a record below the header is no row: blank, a console's decoration, or the header of

@@ -7,6 +7,7 @@ mod delimited;
 mod json;
 mod order;
 mod parts;
+mod readings;
 mod shapes;
 mod spellings;
 mod times;
@@ -65,7 +66,7 @@ fn options(words: &str) -> Options {
             }
             "skip-invalid" => options.skip_invalid = true,
             "unused" | "detected" => {}
-            _ => panic!("{word}"),
+            _ => readings::set(options.readings.get_or_insert_default(), key, value),
         }
     }
     options
@@ -108,6 +109,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
                 Some(time) => format!("{id}@{tenant} {}", jiff::Timestamp::constant(time, 0)),
                 None => format!("{id}@{tenant}"),
             }),
+            Event::Reading { reading, .. } => Some(readings::told(&reading)),
             Event::Null => Some("null".to_owned()),
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),

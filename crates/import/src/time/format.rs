@@ -126,8 +126,16 @@ impl TimeFormat {
 
     /// The same for a workbook whose days count from `epoch`.
     pub(super) fn in_workbook(mut self, epoch: Epoch) -> Self {
-        if self.form == Form::Days(Epoch::OF_1900) {
+        if matches!(self.form, Form::Days(own) if own.day_0 == Epoch::OF_1900.day_0) {
             self.form = Form::Days(epoch);
+        }
+        self
+    }
+
+    /// The same, to the millisecond if it counts days and `is_fine`.
+    pub(super) fn fine_if(mut self, is_fine: bool) -> Self {
+        if let Form::Days(epoch) = &mut self.form {
+            epoch.is_fine = is_fine;
         }
         self
     }
@@ -248,7 +256,7 @@ fn moment(parts: &BrokenDownTime, zone: Option<Zone>) -> Result<Moment, jiff::Er
         (None, ..) => parts.to_timestamp()?,
         (Some(_), ..) => parts.to_zoned_datetime()?.timestamp(),
     };
-    Ok(Moment::Instant(instant.as_second()))
+    Ok(Moment::at(instant))
 }
 
 /// The text of an error, which may repeat any part of the file's.

@@ -1,4 +1,4 @@
-//! The time of a row, from what its file has to Unix seconds.
+//! The time of a row, from what its file has to Unix milliseconds.
 //!
 //! Invariant: neither a zone nor the order of day and month is guessed, and no row is dated by the
 //! clock. The clock only tells which times the service would refuse.
@@ -11,7 +11,9 @@ mod zone;
 
 use std::fmt;
 
-use headcount_calendar::{Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant};
+use headcount_calendar::{
+    Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_ms,
+};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
@@ -38,8 +40,8 @@ pub struct TimeOptions {
 /// A time as its file has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// In Unix seconds.
-    Instant(i64),
+    /// In Unix seconds, and nanoseconds after them.
+    Instant(i64, i32),
     /// On a clock in an unknown zone. A date alone is its midnight.
     Local(DateTime),
     /// The same, with what that zone called itself.
@@ -55,13 +57,31 @@ impl Moment {
             Some(Zone::Offset(offset)) => offset.to_timestamp(civil),
             Some(Zone::Named(zone)) => zone.to_timestamp(civil),
         };
-        Ok(Self::Instant(instant?.as_second()))
+        Ok(Self::at(instant?))
+    }
+
+    fn at(instant: Timestamp) -> Self {
+        Self::Instant(instant.as_second(), instant.subsec_nanosecond())
+    }
+
+    fn at_ms(ms: i64) -> Self {
+        Self::Instant(
+            ms.div_euclid(1_000),
+            ms.rem_euclid(1_000) as i32 * 1_000_000,
+        )
+    }
+
+    fn millisecond(self) -> i64 {
+        match self {
+            Self::Instant(_, nanoseconds) => (nanoseconds / 1_000_000).into(),
+            Self::Local(civil) | Self::Abbreviated(civil, _) => civil.millisecond().into(),
+        }
     }
 
     /// Its Unix seconds, give or take the offset of its zone.
     pub(crate) fn roughly(self) -> i64 {
         match self {
-            Self::Instant(seconds) => seconds,
+            Self::Instant(seconds, _) => seconds,
             Self::Local(civil) | Self::Abbreviated(civil, _) => {
                 let instant = Offset::UTC.to_timestamp(civil);
                 instant.map_or(i64::MAX, Timestamp::as_second)
@@ -75,7 +95,7 @@ impl fmt::Display for Moment {
         match *self {
             Self::Local(civil) => civil.fmt(f),
             Self::Abbreviated(civil, name) => write!(f, "{civil} {name}"),
-            Self::Instant(seconds) => match Timestamp::from_second(seconds) {
+            Self::Instant(seconds, nanoseconds) => match Timestamp::new(seconds, nanoseconds) {
                 Ok(instant) => instant.fmt(f),
                 Err(_) => seconds.fmt(f),
             },
@@ -164,7 +184,7 @@ impl From<TimeError> for TimeFault {
     }
 }
 
-/// Unix seconds, and what is doubtful about them.
+/// Unix milliseconds, and what is doubtful about them.
 pub(crate) type Dated = Result<(i64, Option<Warning>), TimeFault>;
 
 /// The times of one file.
@@ -184,10 +204,11 @@ pub(crate) struct Times<'a> {
 }
 
 impl<'a> Times<'a> {
-    pub(crate) fn new(options: &'a TimeOptions) -> Self {
+    /// With `is_fine`, a spreadsheet's days are not rounded to the second.
+    pub(crate) fn new(options: &'a TimeOptions, is_fine: bool) -> Self {
         Self {
             zone: options.zone.as_ref(),
-            format: options.format.clone(),
+            format: options.format.clone().map(|it| it.fine_if(is_fine)),
             swapped: options.format.as_ref().and_then(TimeFormat::swapped),
             has_local: false,
             now: Timestamp::now().as_second(),
@@ -242,8 +263,8 @@ impl<'a> Times<'a> {
             Some(format) => format.read(text).and_then(|it| self.resolve(it)),
             None if is_rounded(text) => Err(TimeFault::Rounded),
             None => match without_format(text).and_then(|it| self.resolve(it)) {
-                Ok((seconds, None)) if looks_like_ticks(text, self.now) => {
-                    Ok((seconds, Some(Warning::Ticks)))
+                Ok((ms, None)) if looks_like_ticks(text, self.now) => {
+                    Ok((ms, Some(Warning::Ticks)))
                 }
                 dated => dated.map_err(|fault| self.with_formats(fault, text)),
             },
@@ -273,9 +294,9 @@ impl<'a> Times<'a> {
     }
 
     fn resolve(&mut self, moment: Moment) -> Dated {
-        self.has_local |= !matches!(moment, Moment::Instant(_));
+        self.has_local |= !matches!(moment, Moment::Instant(..));
         let (seconds, warning) = match (moment, self.zone) {
-            (Moment::Instant(seconds), _) => (seconds, None),
+            (Moment::Instant(seconds, _), _) => (seconds, None),
             (Moment::Local(civil), Some(zone)) => in_zone(civil, zone)?,
             (Moment::Local(_), None) => return Err(TimeFault::NoZone),
             (Moment::Abbreviated(civil, name), Some(zone)) => {
@@ -288,7 +309,7 @@ impl<'a> Times<'a> {
             self.now = Timestamp::now().as_second();
         }
         event_quarter(seconds, self.now)?;
-        Ok((seconds, warning))
+        Ok((seconds * 1_000 + moment.millisecond(), warning))
     }
 }
 
@@ -309,8 +330,8 @@ pub(crate) fn is_serial(text: &str, now: i64) -> bool {
 
 /// Reads what `POST /events` reads, and the same without an offset or without a time of day.
 pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
-    match parse_instant(text, Numbers::Json) {
-        Ok(seconds) => Ok(Moment::Instant(seconds)),
+    match parse_instant_ms(text, Numbers::Json, None) {
+        Ok(ms) => Ok(Moment::at_ms(ms)),
         Err(TimeError::NoOffset) => text.parse().map(Moment::Local).or(Err(TimeFault::Form)),
         Err(error) => Err(error.into()),
     }
@@ -333,7 +354,8 @@ fn is_rounded(text: &str) -> bool {
 
 /// A time that the zone skips or repeats has the offset from before the change, as the boundaries
 /// of buckets have. So a day without a midnight begins with its first instant.
-fn in_zone(civil: DateTime, zone: &TimeZone) -> Dated {
+/// Returns Unix seconds.
+fn in_zone(civil: DateTime, zone: &TimeZone) -> Result<(i64, Option<Warning>), TimeFault> {
     let ambiguous = zone.to_ambiguous_timestamp(civil);
     let warning = match ambiguous.offset() {
         _ if civil.time() == Time::midnight() => None,

@@ -37,7 +37,7 @@ pub(super) fn read(text: &str) -> Result<Moment, TimeFault> {
         // The milliseconds are in UTC, whatever offset follows.
         let digits = inner.split(['+', '-']).next().unwrap_or_default();
         let milliseconds: i64 = digits.parse().or(Err(TimeFault::Form))?;
-        return Ok(Moment::Instant(milliseconds / 1_000));
+        return Ok(Moment::at_ms(milliseconds));
     }
     let inner = between("[", "]").or(between("ISODate(\"", "\")"));
     let text = inner.unwrap_or(&text);
@@ -82,6 +82,7 @@ struct Written {
     weekday: Option<i8>,
     /// Hour, minute and second.
     clock: [i8; 3],
+    millisecond: i32,
     is_afternoon: Option<bool>,
     zone: Option<Zone>,
 }
@@ -154,9 +155,10 @@ impl Written {
         let mut second = "00";
         if let Some(more) = rest.strip_prefix(':') {
             (second, rest) = digits(more);
-            rest = rest
-                .strip_prefix(['.', ','])
-                .map_or(rest, |it| digits(it).1);
+            let fraction;
+            (fraction, rest) = rest.strip_prefix(['.', ',']).map_or(("", rest), digits);
+            let first = fraction.bytes().chain([b'0'; 3]).take(3);
+            self.millisecond = first.fold(0, |sum, digit| sum * 10 + i32::from(digit - b'0'));
         }
         self.clock = [small(hour)?, small(minute)?, small(second)?];
         (minute.len() == 2 && second.len() == 2).then_some(rest)
@@ -194,7 +196,8 @@ impl Written {
             Some(_) => return Err(TimeFault::Impossible),
         };
         // A leap second belongs to the minute that it lengthens.
-        let time = Time::new(hour, minute, if second == 60 { 59 } else { second }, 0).ok();
+        let second = if second == 60 { 59 } else { second };
+        let time = Time::new(hour, minute, second, self.millisecond * 1_000_000).ok();
         let is_on_weekday = |date: &Date| {
             let weekday = date.weekday().to_monday_one_offset();
             self.weekday.is_none_or(|written| written == weekday)

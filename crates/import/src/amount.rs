@@ -1,0 +1,126 @@
+//! Amounts as exports write them: `1,137`, `1.137,50`, `$5.00` and `(5.00)`.
+//!
+//! Invariant: without `--decimal` only a plain number is read, and with it only one whose
+//! separators stand where they belong. No unit is dropped but a currency.
+
+use headcount_model::{Decimal, DecimalError};
+
+/// What stands between groups of digits, apart from a point or a comma.
+const SEPARATORS: [char; 6] = [' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '’'];
+const SYMBOLS: &str = "$€£¥￥₹₩₽₺₪₫₱₴₦฿";
+/// Not any three capitals: `MIO` and `GIB` change what a number means.
+const CURRENCIES: &str = "USD EUR GBP JPY CNY CHF CAD AUD NZD SEK NOK DKK PLN CZK HUF RON INR BRL \
+    MXN SGD HKD KRW ZAR TRY ILS AED US$ CA$ AU$ NZ$ HK$ MX$ A$ C$ R$ S$ kr kr. zł Kč Ft Fr.";
+
+// These continue `value "…"`.
+const NO_NUMBER: &str = "is no number; correct it, or leave such values out with --null TEXT";
+const NEEDS_FLAG: &str = "is no plain number, and is not guessed; name the character before the \
+    decimals with --decimal . or --decimal ,";
+const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
+const TOO_LARGE: &str = "must be above -10^16 and below 10^16; use a larger unit";
+
+/// Reads a number that its format stores as one.
+pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {
+    Decimal::value(text).map_err(|error| match error {
+        DecimalError::Form => NO_NUMBER,
+        DecimalError::TooLarge(_) => TOO_LARGE,
+    })
+}
+
+/// Reads trimmed text with this `point` before its decimals. Also returns its currency, or `""`.
+pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str), &'static str> {
+    let is_plain = |it: u8| it.is_ascii_digit() || b"+-.eE".contains(&it);
+    let is_plain = text.bytes().all(is_plain) && !text.ends_with('-');
+    let read = point.or(is_plain.then_some('.'));
+    let read = read.and_then(|point| as_json(text, point));
+    match (read, point) {
+        (Some((json, currency)), _) => Ok((stored(&json)?, currency)),
+        _ if ['.', ','].iter().all(|it| as_json(text, *it).is_none()) => Err(NO_NUMBER),
+        (None, None) => Err(NEEDS_FLAG),
+        (None, Some(_)) => Err(MISFIT),
+    }
+}
+
+/// Whether a plain number with a point, such as `1.137`, is another one with `--decimal ,`.
+pub(crate) fn is_ambiguous(text: &str) -> bool {
+    as_json(text, ',').is_some()
+}
+
+/// The number as JSON writes it, and its currency.
+fn as_json(text: &str, point: char) -> Option<(String, &str)> {
+    let (is_negative, number, currency) = undressed(text)?;
+    let (number, exponent) = number.split_at(number.find(['e', 'E']).unwrap_or(number.len()));
+    let (whole, fraction) = number.split_once(point).unwrap_or((number, ""));
+    let power = exponent.get(1..).unwrap_or("0");
+    let power = power.strip_prefix(['+', '-']).unwrap_or(power);
+    let has_digits = whole.len() + fraction.len() > 0 && !power.is_empty();
+    if !has_digits || !is_whole(whole, point) || !is_digits(fraction) || !is_digits(power) {
+        return None;
+    }
+    let mut json = String::with_capacity(text.len() + 3);
+    json.extend(is_negative.then_some('-'));
+    let whole = whole.trim_start_matches('0');
+    json.extend(whole.chars().filter(char::is_ascii_digit));
+    json.extend([if whole.is_empty() { "0." } else { "." }, fraction]);
+    json.extend(["0", exponent]);
+    Some((json, currency))
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|it| it.is_ascii_digit())
+}
+
+/// Whether it is digits, in no groups, in groups of three, or in India's: `12,34,567`.
+fn is_whole(text: &str, point: char) -> bool {
+    let Some(separator) = text.chars().find(|it| !it.is_ascii_digit()) else {
+        return true;
+    };
+    let other = if point == '.' { ',' } else { '.' };
+    let groups = Vec::from_iter(text.split(separator));
+    let [first, middle @ .., last] = &groups[..] else {
+        return false;
+    };
+    let are_of = |size| first.len() <= size && middle.iter().all(|it| it.len() == size);
+    (separator == other || SEPARATORS.contains(&separator))
+        && groups.iter().all(|it| is_digits(it))
+        && matches!(first.as_bytes(), [b'1'..=b'9', ..])
+        && last.len() == 3
+        && (are_of(3) || are_of(2))
+}
+
+/// Takes off at most one sign and one currency, in any order: `-$5`, `$ (5)`, `5- EUR`.
+fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
+    let (mut sign, mut currency) = (None, None);
+    loop {
+        let is_bare = |it: Option<char>| it.is_some_and(|it| it.is_ascii_digit());
+        if is_bare(text.chars().next()) && is_bare(text.chars().next_back()) {
+            break;
+        }
+        let rest = if let Some((is_negative, rest)) = without_sign(text) {
+            sign.replace(is_negative).is_none().then_some(rest)?
+        } else if let Some((name, rest)) = without_currency(text) {
+            currency.replace(name).is_none().then_some(rest)?
+        } else {
+            break;
+        };
+        text = rest.trim();
+    }
+    Some((sign == Some(true), text, currency.unwrap_or_default()))
+}
+
+fn without_sign(text: &str) -> Option<(bool, &str)> {
+    const MINUS: [char; 2] = ['-', '\u{2212}'];
+    let inner = text.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+    let negative = inner.or(text.strip_prefix(MINUS));
+    let negative = negative.or(text.strip_suffix(MINUS)).map(|it| (true, it));
+    negative.or(text.strip_prefix('+').map(|it| (false, it)))
+}
+
+fn without_currency(text: &str) -> Option<(&str, &str)> {
+    let symbols = SYMBOLS.split_inclusive(|_| true);
+    // From the end, so that `kr.` comes before `kr`.
+    CURRENCIES.rsplit(' ').chain(symbols).find_map(|name| {
+        let rest = text.strip_prefix(name).or(text.strip_suffix(name))?;
+        Some((name, rest))
+    })
+}

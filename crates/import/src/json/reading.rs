@@ -1,0 +1,120 @@
+//! What a row of JSON has for a reading: its values, its dimensions and its hash.
+//!
+//! Invariant: a row may lack a value or a dimension, but a name that no row has is told.
+
+use serde_json::value::RawValue;
+
+use super::fields::missing;
+use super::object::{self, Members, find, members, objects, only_array};
+use crate::options::Role;
+use crate::row_id::Cells;
+use crate::rows::Rows;
+use crate::value::Value;
+use crate::{Problem, ReadError, Warning};
+
+/// Maximum depth of a row that is hashed.
+const DEPTH_MAX: usize = 32;
+
+/// The fields of values and dimensions in a file's rows.
+#[derive(Default)]
+pub(super) struct More {
+    /// For each, whether a row had it.
+    seen: Vec<bool>,
+    /// The error if no row has any value: with `--null`, every row would be left out.
+    no_value: Option<ReadError>,
+}
+
+impl More {
+    /// The values, then the dimensions of a row.
+    pub(super) fn find<'v, 'r: 'v>(
+        &mut self,
+        object: &Members<'v>,
+        rows: &Rows<'r>,
+    ) -> Vec<Value<'v>> {
+        let (keys, path) = (rows.options.keys(), rows.path);
+        self.seen.resize(rows.wanted.len() - keys, false);
+        let values = (keys..).zip(&mut self.seen).map(|(at, seen)| {
+            let value = match find(object, rows.wanted[at], rows.options.role(at)) {
+                Value::Missing => path.value(rows.wanted[at]),
+                found => found,
+            };
+            *seen |= !matches!(value, Value::Missing);
+            value
+        });
+        values.collect()
+    }
+
+    /// The problem of a row that needs a value which no row so far has had.
+    pub(super) fn check(
+        &mut self,
+        line: u64,
+        object: &Members<'_>,
+        rows: &Rows<'_>,
+    ) -> Option<Problem> {
+        let seen = &self.seen[..rows.spellings.len()];
+        let name = rows.wanted[rows.options.keys() + seen.iter().position(|it| !it)?];
+        let has_any = seen.contains(&true);
+        if rows.options.nulls.is_empty() && !(rows.is_cloud_event && has_any) {
+            return Some(Problem::NoField(missing(name, object, rows)));
+        }
+        if !has_any && self.no_value.is_none() {
+            self.no_value = Some(ReadError::Line(line, missing(name, object, rows)));
+        }
+        None
+    }
+
+    pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+        let has_value = self.seen.iter().take(rows.spellings.len()).any(|it| *it);
+        match (self.no_value, self.seen.iter().position(|it| !it)) {
+            (Some(error), _) if !has_value => Err(error),
+            (_, Some(at)) if rows.has_items => {
+                let name = rows.wanted[rows.options.keys() + at];
+                rows.warn(rows.lines, Warning::NoField, name.as_bytes())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Notes the cells of a row for `--id-from-row`.
+pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    let may_be_around = rows.options.time.is_none() && rows.element.is_none();
+    let array = only_array(object).filter(|_| may_be_around && !rows.is_cloud_event);
+    if array.is_some_and(|it| objects(it).next().is_some()) {
+        let why = "this may be a row, or have the rows in its array; add the --time-column of the \
+                   load, which tells";
+        return Err(ReadError::Line(line, why.to_owned()));
+    }
+    let mut cells = Cells::default();
+    for (name, json) in object {
+        add(name, json, 1, &mut cells);
+    }
+    rows.hash_row(cells);
+    Ok(())
+}
+
+fn add(path: &[u8], json: &str, depth: usize, cells: &mut Cells) {
+    let mut add_inner = |name: &[u8], json: &str| {
+        if cells.has_room(path.len()) {
+            add(&[path, b".", name].concat(), json, depth + 1, cells);
+        }
+    };
+    match json.as_bytes().first() {
+        Some(b'{' | b'[') if depth >= DEPTH_MAX => {
+            cells.fault = Some("can't be made of a row that is nested more than 32 deep");
+        }
+        Some(b'{') => {
+            for (name, json) in members(json).unwrap_or_default() {
+                add_inner(&name, json);
+            }
+        }
+        Some(b'[') => {
+            let elements: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
+            for (number, element) in (1_u32..).zip(elements) {
+                add_inner(number.to_string().as_bytes(), element.get());
+            }
+        }
+        Some(b'"' | b'n') => cells.add(path, &object::of_role(json, Role::Id)),
+        _ => cells.add(path, &Value::Text(json.as_bytes().into())),
+    }
+}

@@ -1,0 +1,248 @@
+//! Makes a reading of a row: its amounts and its dimensions.
+//!
+//! Invariant: the service would accept the reading. A value that `--null` leaves out takes none of
+//! the row's others with it.
+
+use std::borrow::{Borrow, Cow};
+
+use headcount_model::{
+    DIMENSIONS_MAX, Decimal, ReadingError, VALUES_MAX, check_dimension, check_meter_name,
+};
+
+use crate::event::shown;
+use crate::rows::Rows;
+use crate::value::Value;
+use crate::{Event, Problem, ReadError, Warning, amount};
+
+const NO_VALUE: &str = "is empty, null or missing; --null '' leaves such values out";
+const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
+const NO_DIMENSION: &str = "must have at most 128 bytes, and no character U+0000";
+
+/// The value of `--value-column` or `--dimension-column`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedColumn {
+    /// The name of the meter or the dimension.
+    pub name: String,
+    /// The column.
+    pub column: String,
+}
+
+impl NamedColumn {
+    /// Parses `[NAME=]COLUMN`. The default name is the column's, or the last part of a path.
+    ///
+    /// # Errors
+    /// The column is empty, or the name is not valid.
+    pub fn new(text: &str) -> Result<Self, String> {
+        let is_path = |last: &&str| !last.is_empty() && !text.contains(' ');
+        let last = text.rsplit('.').next().filter(is_path).unwrap_or(text);
+        let (name, column) = text.split_once('=').unwrap_or((last, text));
+        let (name, column) = (name.trim().to_owned(), column.to_owned());
+        match check_meter_name(&name) {
+            _ if column.trim().is_empty() => Err("name a column, as in units=Quantity".to_owned()),
+            Ok(()) => Ok(Self { name, column }),
+            Err(why) => Err(format!("it {why}; give it one, as in units=Quantity")),
+        }
+    }
+}
+
+/// How to read rows as readings. Without values, they only name readings, as a void does.
+#[derive(Debug, Clone, Default)]
+pub struct ReadingOptions {
+    /// The meters.
+    pub values: Vec<NamedColumn>,
+    /// The dimensions.
+    pub dimensions: Vec<NamedColumn>,
+    /// The character before the decimals of amounts that are text.
+    pub decimal: Option<char>,
+    /// Whether the id is the hash of the row, which [`crate::RowIds`] completes.
+    pub id_from_row: bool,
+    /// The revision of all readings, in place of a CloudEvent's own.
+    pub revision: Option<u64>,
+}
+
+impl ReadingOptions {
+    /// Checks the number and the names of the columns.
+    ///
+    /// # Errors
+    /// No reading could have them.
+    pub fn check(&self) -> Result<(), String> {
+        for (flag, columns, most) in [
+            ("--value-column", &self.values, VALUES_MAX),
+            ("--dimension-column", &self.dimensions, DIMENSIONS_MAX),
+        ] {
+            if columns.len() > most {
+                return Err(format!("{flag} can be given at most {most} times"));
+            }
+            for (at, NamedColumn { name, .. }) in columns.iter().enumerate() {
+                if columns[..at].iter().any(|it| it.name == *name) {
+                    let why = ReadingError::Repeated;
+                    return Err(format!("{flag} {why}: {name:?}; write NAME=COLUMN"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A valid reading.
+#[derive(Debug, Clone, Copy)]
+pub struct Reading<'a> {
+    /// Its id; with [`ReadingOptions::id_from_row`], the hash of its row.
+    pub id: &'a str,
+    /// Its tenant.
+    pub tenant: &'a str,
+    /// Its time in Unix milliseconds, if [`crate::Options::time`] is set.
+    pub time_ms: Option<i64>,
+    /// Its revision.
+    pub revision: u64,
+    /// An amount for each of [`ReadingOptions::values`], unless it is left out.
+    pub values: &'a [Option<Decimal>],
+    /// A text for each of [`ReadingOptions::dimensions`]; an empty one is absent.
+    pub dimensions: &'a [Cow<'a, str>],
+}
+
+/// What the amounts of one column have shown so far.
+#[derive(Clone, Default)]
+pub(crate) struct Spelling {
+    currency: String,
+    /// The first like `1.137`, with its line.
+    ambiguous: Option<(u64, String)>,
+    /// Whether one like `2.55` has shown that a point stands before decimals.
+    has_point: bool,
+}
+
+impl Rows<'_> {
+    /// Takes a row whose id, tenant and time are checked. `more` has its values, then its
+    /// dimensions.
+    pub(crate) fn reading<'v>(
+        &mut self,
+        line: u64,
+        (id, tenant, time_ms): (&str, &str, Option<i64>),
+        options: &ReadingOptions,
+        more: &[impl Borrow<Value<'v>>],
+    ) -> Result<(), ReadError> {
+        let revision = match (options.revision, self.own_revision) {
+            (None, Err(why)) if !options.values.is_empty() => {
+                return self.invalid(line, &Problem::Unusable("revision", why));
+            }
+            (given, own) => given.or(own.unwrap_or_default()).unwrap_or(0),
+        };
+        let (amounts, texts) = more.split_at(options.values.len());
+        let mut values = Vec::with_capacity(amounts.len());
+        for (at, value) in amounts.iter().enumerate() {
+            match self.amount(line, at, value.borrow(), options.decimal)? {
+                Ok(amount) => values.push(amount),
+                Err(why) => {
+                    let problem = problem("value", &options.values[at], value.borrow(), why);
+                    return self.invalid(line, &problem);
+                }
+            }
+        }
+        if !values.is_empty() && values.iter().all(Option::is_none) {
+            return match self.options.nulls.is_empty() {
+                true => self.invalid(line, &Problem::Unusable("the row", NO_VALUES)),
+                false => self.null(),
+            };
+        }
+        let dimensions = texts.iter().zip(&options.dimensions);
+        let dimensions = dimensions.map(|(value, column)| self.dimension(value.borrow(), column));
+        let dimensions = match dimensions.collect::<Result<Vec<_>, _>>() {
+            Ok(dimensions) => dimensions,
+            Err(problem) => return self.invalid(line, &problem),
+        };
+        for text in &dimensions {
+            if let Some(kind) = self.garbled(text) {
+                self.warn(line, kind, text.as_bytes())?;
+            }
+        }
+        self.note_valid(line, tenant)?;
+        let reading = Reading {
+            id,
+            tenant,
+            time_ms,
+            revision,
+            values: &values,
+            dimensions: &dimensions,
+        };
+        self.tell(Event::Reading { line, reading })
+    }
+
+    /// The amount of the meter with index `at`, or why there is none.
+    fn amount(
+        &mut self,
+        line: u64,
+        at: usize,
+        value: &Value<'_>,
+        point: Option<char>,
+    ) -> Result<Result<Option<Decimal>, &'static str>, ReadError> {
+        let text = match value {
+            _ if self.is_null(value) => return Ok(Ok(None)),
+            Value::Null | Value::Missing if self.is_cloud_event => return Ok(Ok(None)),
+            Value::Null | Value::Missing | Value::Joined(_) => return Ok(Err(NO_VALUE)),
+            Value::Time(_) => return Ok(Err("is a date or a time; format the column as numbers")),
+            Value::Unusable(why) => return Ok(Err(why)),
+            Value::Number(text) => return Ok(amount::stored(text).map(Some)),
+            Value::Text(bytes) => match str::from_utf8(bytes) {
+                Ok(text) => text.trim(),
+                Err(_) => return Ok(Err("is not text; name the file's encoding with --encoding")),
+            },
+        };
+        if self.options.nulls.iter().any(|null| null == text) {
+            return Ok(Ok(None));
+        }
+        let (amount, currency) = match amount::written(text, point) {
+            Err(_) if text.is_empty() => return Ok(Err(NO_VALUE)),
+            Err(why) => return Ok(Err(why)),
+            Ok(read) => read,
+        };
+        let spelling = &mut self.spellings[at];
+        if point.is_none() && !spelling.has_point && text.contains('.') {
+            spelling.has_point = !amount::is_ambiguous(text);
+            (spelling.ambiguous).get_or_insert_with(|| (line, text.to_owned()));
+        }
+        if spelling.currency.is_empty() {
+            spelling.currency.push_str(currency);
+        } else if !currency.is_empty() && spelling.currency != currency {
+            self.warn(line, Warning::Currencies, text.as_bytes())?;
+        }
+        if text.contains("E+") {
+            self.warn(line, Warning::RoundedAmount, text.as_bytes())?;
+        }
+        Ok(Ok(Some(amount)))
+    }
+
+    fn dimension<'v>(
+        &self,
+        value: &'v Value<'_>,
+        column: &NamedColumn,
+    ) -> Result<Cow<'v, str>, Problem> {
+        let refused = |why| problem("dimension", column, value, why);
+        let text: Cow<'_, str> = match value.spelt().map_err(refused)? {
+            _ if self.is_null(value) => "".into(),
+            Cow::Borrowed(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?.into(),
+            Cow::Owned(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
+        };
+        check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
+        Ok(text)
+    }
+
+    /// Warns of a column whose points may all stand between thousands.
+    pub(crate) fn check_points(&mut self) -> Result<(), ReadError> {
+        let doubtful = self.spellings.iter().filter(|it| !it.has_point);
+        match doubtful.filter_map(|it| it.ambiguous.clone()).min() {
+            Some((line, text)) => self.warn(line, Warning::Point, text.as_bytes()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn problem(
+    what: &'static str,
+    column: &NamedColumn,
+    value: &Value<'_>,
+    why: &'static str,
+) -> Problem {
+    let text = value.spelt().ok().filter(|it| !it.is_empty());
+    let text = text.map(|it| shown(it) + " ").unwrap_or_default();
+    Problem::Cell(what, format!("{text}of {}", shown(&column.column)), why)
+}

@@ -1,0 +1,137 @@
+//! The ids of `--id-from-row`: the hash of a row's cells, and its number among the equal rows.
+//!
+//! Invariant: an id depends on no flag but those that cut the file into cells. Its spelling, which
+//! docs/loading.md gives, is frozen: another one would count every row again.
+
+use std::collections::HashMap;
+use std::io::Write;
+
+use headcount_model::BYTE_ORDER_MARK;
+
+use crate::rows::Rows;
+use crate::value::Value;
+use crate::{ROW_BYTES_MAX, ReadError};
+
+/// Maximum number of different rows that a load numbers. Each takes up to 100 bytes.
+pub const NUMBERED_ROWS_MAX: usize = 20_000_000;
+/// Maximum size in bytes of a row's names and texts. JSON repeats the outer names in each path.
+const HASHED_BYTES_MAX: usize = 8 * ROW_BYTES_MAX;
+const HASH_DIGITS: usize = 32;
+
+/// The cells of a row.
+#[derive(Default)]
+pub(crate) struct Cells {
+    /// Names and texts.
+    cells: Vec<(Vec<u8>, Vec<u8>)>,
+    bytes: usize,
+    /// Why the row has no hash.
+    pub fault: Option<&'static str>,
+}
+
+fn plain_name(name: &[u8]) -> Vec<u8> {
+    let name = name
+        .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+        .unwrap_or(name);
+    name.trim_ascii().to_ascii_lowercase()
+}
+
+impl Cells {
+    pub(crate) fn add(&mut self, name: &[u8], value: &Value<'_>) {
+        match value.spelt() {
+            Ok(text) if self.has_room(name.len() + text.len()) => {
+                (self.cells).push((plain_name(name), text.trim_ascii().to_vec()));
+            }
+            Ok(_) => {}
+            Err(why) => self.fault = Some(why),
+        }
+    }
+
+    /// Counts bytes, and returns whether the row may have them.
+    pub(crate) fn has_room(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        if self.bytes > HASHED_BYTES_MAX {
+            self.fault = Some("can't be made of a row with more than 8 MiB of names and cells");
+        }
+        self.fault.is_none()
+    }
+
+    fn hash(mut self) -> Value<'static> {
+        if let Some(why) = self.fault {
+            return Value::Unusable(why);
+        }
+        self.cells.retain(|(_, text)| !text.is_empty());
+        self.cells.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let mut bytes = Vec::with_capacity(self.bytes + 10 * self.cells.len());
+        for part in self.cells.iter().flat_map(|(name, text)| [name, text]) {
+            // Writing to memory can't fail.
+            let _ = write!(bytes, "{}:", part.len());
+            bytes.extend_from_slice(part);
+        }
+        Value::Joined(blake3::hash(&bytes).to_hex().as_bytes()[..HASH_DIGITS].to_vec())
+    }
+}
+
+impl Rows<'_> {
+    /// Notes the cells of the next row. Those of the path are added, unless it has their names.
+    pub(crate) fn hash_row(&mut self, mut cells: Cells) {
+        for (name, value) in self.path.all() {
+            let name = plain_name(name.as_bytes());
+            if cells.cells.iter().all(|(own, _)| *own != name) {
+                cells.add(&name, &value);
+            }
+        }
+        self.row_hash = cells.hash();
+    }
+}
+
+/// How often a row has occurred.
+#[derive(Default)]
+struct Seen {
+    /// The last argument that had it.
+    argument: u32,
+    /// How often that did.
+    times: u32,
+    /// How often any argument did, at most.
+    most: u32,
+}
+
+/// Numbers the equal rows of each argument of a load.
+#[derive(Default)]
+pub struct RowIds {
+    seen: HashMap<[u8; HASH_DIGITS / 2], Seen>,
+    argument: u32,
+}
+
+impl RowIds {
+    /// The following rows are those of another export.
+    pub fn end_argument(&mut self) {
+        self.argument += 1;
+    }
+
+    /// The id of the next row with this hash, and whether an earlier argument had that id.
+    ///
+    /// # Errors
+    /// There are more than [`NUMBERED_ROWS_MAX`] different rows, or 2^32 equal ones.
+    pub fn next(&mut self, line: u64, hash: &str) -> Result<(String, bool), ReadError> {
+        let too_many = || {
+            let why = format!(
+                "--id-from-row numbers at most {NUMBERED_ROWS_MAX} different rows in one run; \
+                 split the rows by time and load each part, which keeps their ids"
+            );
+            ReadError::Line(line, why)
+        };
+        let key = u128::from_str_radix(hash, 16).unwrap_or_default();
+        let key = key.to_be_bytes();
+        if self.seen.len() >= NUMBERED_ROWS_MAX && !self.seen.contains_key(&key) {
+            return Err(too_many());
+        }
+        let seen = self.seen.entry(key).or_default();
+        if seen.argument != self.argument {
+            (seen.argument, seen.times) = (self.argument, 0);
+        }
+        seen.times = seen.times.checked_add(1).ok_or_else(too_many)?;
+        let is_shared = seen.times <= seen.most;
+        seen.most = seen.most.max(seen.times);
+        Ok((format!("{hash}-{}", seen.times), is_shared))
+    }
+}

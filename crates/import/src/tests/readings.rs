@@ -1,0 +1,271 @@
+//! Rows as readings: amounts, dimensions, milliseconds and the ids of rows.
+//!
+//! Invariant: the pinned hashes were computed from the manual's description, not by this code.
+
+use super::*;
+
+const PARQUET: &[u8] = include_bytes!("../../samples/amounts.parquet");
+const XLSX: &[u8] = include_bytes!("../../samples/amounts.xlsx");
+
+/// The manual's example.
+const ROW: &str = "6bbae5bbccd49bbbaa33773899961939";
+
+pub(super) fn set(options: &mut ReadingOptions, key: &str, value: &str) {
+    match key {
+        "value" => options.values.push(NamedColumn::new(value).unwrap()),
+        "by" => options.dimensions.push(NamedColumn::new(value).unwrap()),
+        "decimal" => options.decimal = value.chars().next(),
+        "row" => options.id_from_row = true,
+        "readings" => {}
+        _ => panic!("{key}"),
+    }
+}
+
+/// Such as `a@t +250 5 _ [x]`: the time is in milliseconds after noon of 2025-05-01.
+pub(super) fn told(reading: &Reading<'_>) -> String {
+    let mut text = format!("{}@{}", reading.id, reading.tenant);
+    text.extend((reading.time_ms).map(|ms| format!(" {:+}", ms - 1_746_100_800_000)));
+    for value in reading.values {
+        text += &value.map_or(" _".to_owned(), |it| format!(" {it}"));
+    }
+    text.extend(reading.dimensions.iter().map(|it| format!(" [{it}]")));
+    text.extend((reading.revision > 0).then(|| format!(" r{}", reading.revision)));
+    text
+}
+
+fn amount(text: &str, words: &str) -> String {
+    let words = format!("for=t value=n {words}");
+    let told = events(format!("id;n\na;\"{text}\"\n").as_bytes(), &words);
+    told.join(" ").replace("a@t ", "")
+}
+
+#[test]
+fn amounts_are_read_as_the_flag_says_and_never_guessed() {
+    for (text, point, comma) in [
+        (" 1,137 ", "1137", "1.137"),
+        ("1.137,50", "misfit", "1137.5"),
+        ("1,234,567.5", "1234567.5", "misfit"),
+        ("12,34,567", "1234567", "misfit"),
+        ("1\u{202f}137,5 €", "misfit", "1137.5"),
+        ("CHF 1'137.50", "1137.5", "misfit"),
+        ("$5.00", "5", "misfit"),
+        ("(5.000)", "-5", "-5000"),
+        ("$ (5)", "-5", "-5"),
+        ("\u{2212}R$5", "-5", "-5"),
+        ("5,5-", "misfit", "-5.5"),
+        ("0,125", "misfit", "0.125"),
+        ("1,5e-3", "misfit", "0.0015"),
+    ] {
+        assert!(
+            amount(text, "").ends_with("--decimal . or --decimal ,"),
+            "{text}"
+        );
+        for (flag, expected) in [("decimal=.", point), ("decimal=,", comma)] {
+            let read = amount(text, flag);
+            let is_misfit = read.contains("does not fit --decimal");
+            assert_eq!(if is_misfit { "misfit" } else { &read }, expected, "{text}");
+        }
+    }
+    for (text, read) in [
+        ("+007", "7"),
+        ("-.5", "-0.5"),
+        ("5.", "5"),
+        ("1e-3", "0.001"),
+    ] {
+        assert_eq!(amount(text, ""), read);
+    }
+    for text in [
+        "5%", "5K", "5 MIO", "-(5)", "$5€", "1,2,3", "-", ".", "1e", "NaN", "1-2",
+    ] {
+        assert!(amount(text, "decimal=.").contains("is no number"), "{text}");
+    }
+    assert!(amount("1e16", "").ends_with("use a larger unit"));
+}
+
+#[test]
+fn doubtful_amounts_count_with_a_warning() {
+    assert_eq!(amount("1.137", ""), "1.137 2? Point");
+    assert_eq!(amount("1.137", "decimal=."), "1.137");
+    assert_eq!(amount("1.5E+11", ""), "2? RoundedAmount 150000000000");
+    check(
+        "id,n\na,1.137\nb,2.5\n",
+        "for=t value=n",
+        &["a@t 1.137", "b@t 2.5"],
+    );
+    let told = ["a@t 1", "3? Currencies", "b@t 2"];
+    check("id,n\na,$1\nb,2€\n", "for=t value=n decimal=.", &told);
+}
+
+#[test]
+fn a_null_leaves_out_its_value_alone() {
+    let (rows, words) = (
+        "id,n,m,k\na,1,,x\nb,NA,2,NA\nc,,,\n",
+        "for=t value=n value=m by=k",
+    );
+    let told = ["a@t 1 _ [x]", "b@t _ 2 []", "null"];
+    check(rows, &format!("{words} null= null=NA"), &told);
+    let told = [
+        "2: value of \"m\" is empty…",
+        "3: value \"NA\" of \"n\" is no…",
+        "4: …",
+    ];
+    check(rows, words, &told);
+    let long = format!("id,n,m,k\na,1,2,{}\n", "x".repeat(129));
+    check(long, words, &["2: dimension …and no character U+0000"]);
+}
+
+#[test]
+fn json_has_numbers_to_which_the_flag_does_not_apply() {
+    let rows = r#"{"rows":[{"id":"a","n":1.137,"m":"1.137","k":true},{"id":"b","n":2}]}"#;
+    let words = "for=t value=n value=m by=k decimal=, null=";
+    check(rows, words, &["a@t 1.137 1137 [true]", "b@t 2 _ []"]);
+    let row = r#"{"id":"a","n":1}"#;
+    check(row, "for=t value=n by=k", &["a@t 1 []", "1? NoField"]);
+    check(
+        row,
+        "for=t value=m",
+        &["1: the row has no field m;…'m=COLUMN' --tenant t --dry-run"],
+    );
+    check(
+        row,
+        "for=t value=m null=",
+        &["null", "! line 1: the row has no field m;…"],
+    );
+}
+
+#[test]
+fn a_cloud_event_has_the_id_of_the_route_unless_a_flag_names_another() {
+    let event = r#"{"specversion":"1.0","type":"chat","source":"api","id":"1","subject":"s",
+        "time":"2025-05-01T12:00:00.25Z","data":{"usage":{"total":8,"cached":null},"key":"k"}}"#;
+    let words = "format=json time=time value=data.usage.total value=data.usage.cached by=type";
+    for (flag, name) in [
+        ("", "api 1@s"),
+        ("for=t", "api 1@t"),
+        ("id=data.key", "k@s"),
+    ] {
+        let told = format!("{name} +250 8 _ [chat]");
+        check(event, &format!("{words} {flag}"), &[&told]);
+    }
+    check(event, "format=json readings", &["api 1@s"]);
+    for (revision, told) in [
+        ("7", "… r7"),
+        ("\"7\"", "… r7"),
+        ("-1", "1: revision must…"),
+    ] {
+        let event = event.replacen('{', &format!("{{\"revision\":{revision},"), 1);
+        check(event, words, &[told]);
+    }
+}
+
+#[test]
+fn times_are_cut_to_milliseconds_in_every_form() {
+    for (time, format, ms) in [
+        ("2025-05-01T12:00:00.1239Z", "", 123),
+        ("2025-05-01 12:00:00.9799600", "", 979),
+        ("1746100800123999", "", 123),
+        ("1746100800.5", "", 500),
+        ("May 1, 2025 @ 12:00:00.12", "", 120),
+        ("2025-05-01 14:00:00.123456789 +0200 CEST m=+0.1", "", 123),
+        ("20250501T120000,5Z", "", 500),
+        ("/Date(1746100800007)/", "", 7),
+        ("01.05.2025 12:00:00.0459", "as=%d.%m.%Y_%T%.f", 45),
+        ("01.05.2025 13:00:00.045 +0100", "as=%d.%m.%Y_%T%.f_%z", 45),
+        ("638816976001239999", "as=ticks", 123),
+        ("45778.5000028935", "as=excel", 250),
+        ("45778.4999999884", "as=excel", -1),
+        ("45778.4999999757", "as=excel", 0),
+    ] {
+        let words = format!("for=t readings time=at tz=UTC {format}");
+        check(
+            format!("id;at\na;{time}\n"),
+            &words,
+            &[&format!("a@t {ms:+}")],
+        );
+    }
+    let words = "for=t readings time=at tz=America/Los_Angeles";
+    check("id;at\na;2025-05-01 05:00:00.5 PDT\n", words, &["a@t +500"]);
+}
+
+#[test]
+fn the_hash_of_a_row_is_frozen_and_knows_neither_order_nor_format() {
+    let told = format!("{ROW}@t…");
+    for (content, words) in [
+        ("Time,Units,Note\n2025-05-01,6,\n", "value=units"),
+        (
+            "Sales\n\u{feff}units;TIME\n\" 6 \";2025-05-01\n",
+            "time=time tz=UTC decimal=,",
+        ),
+        (r#"{"units":6,"note":null,"time":"2025-05-01"}"#, "null=6"),
+    ] {
+        check(content, &format!("for=t row {words}"), &[&told]);
+    }
+    let bare = "Sales;;\nTime;Units;Price, net\n2025-05-01;6;\n";
+    check(bare, "for=t row", &["2? GuessedHeader", &told]);
+    let nested = r#"[{"a": {"b": [1.50, true]}, "c": "\u00e9"}]"#;
+    check(nested, "for=t row", &["33b484e3caf5a911f0457fb033e24f57@t"]);
+    check(
+        r#"{"rows":[{"a":1}]}"#,
+        "for=t row",
+        &["! line 1: this may be a row…"],
+    );
+    let deep = format!("{{\"a\":{}{}}}", "[".repeat(40), "]".repeat(40));
+    check(deep, "for=t row", &["1: id can't be made…32 deep"]);
+}
+
+#[test]
+fn the_columns_of_a_folder_are_cells_of_its_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("time=2025-05-01")).unwrap();
+    std::fs::write(dir.path().join("time=2025-05-01/a.csv"), "").unwrap();
+    let found = parts(dir.path().to_str().unwrap()).unwrap();
+    let input = Input {
+        name: "a.csv",
+        bytes: Box::new(&b"units\n6\n"[..]),
+        file: None,
+    };
+    let told = events_of(input, found.first(), "for=t row value=units");
+    assert_eq!(told, [format!("{ROW}@t 6")]);
+}
+
+#[test]
+fn equal_rows_are_numbered_in_each_argument() {
+    let mut ids = RowIds::default();
+    let mut argument = |rows: usize| {
+        let told = Vec::from_iter((0..rows).map(|_| ids.next(1, ROW).unwrap()));
+        ids.end_argument();
+        told
+    };
+    let id = |number, is_shared| (format!("{ROW}-{number}"), is_shared);
+    assert_eq!(argument(2), [id(1, false), id(2, false)]);
+    assert_eq!(argument(1), [id(1, true)]);
+    assert_eq!(argument(3), [id(1, true), id(2, true), id(3, false)]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
+fn parquet_has_the_shortest_decimal_at_each_width() {
+    let words = "for=t row time=at value=f32 value=f64 value=dec value=text by=ok by=day decimal=,";
+    let told = [
+        "32d11361b2f522273642fb2329c367ef@t +123 0.1 0.1 1.5 1137 [true] [2025-05-01]",
+        "… +0 30000000 9500000000000000 -2 0.5 [false] []",
+    ];
+    check(PARQUET, words, &told);
+    check(
+        PARQUET,
+        "for=t row time=day,clock tz=UTC",
+        &["… +250", "2: time is null"],
+    );
+}
+
+#[test]
+#[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
+fn a_sheet_has_numbers_beside_text() {
+    let words = "for=t row time=at tz=UTC value=n by=ok decimal=,";
+    let told = [
+        "ab056a72beb6d028f900c0aa83182fdb@t +250 1.137 [true]",
+        "… +0 1137 []",
+        "… +0 2000000000000000 []",
+        "5: value \"0.5 days\" of \"n\" is no number…",
+    ];
+    check(XLSX, words, &told);
+}

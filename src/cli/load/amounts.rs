@@ -1,0 +1,182 @@
+//! What the readings of a load add up to, and what their repeated ids leave out.
+//!
+//! Invariant: among the first [`COMPARED_MAX`] values the service's own rule picks the one that
+//! counts, so the totals are those that tenants without other readings get.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+
+use headcount_import::{Reading, ReadingOptions};
+use headcount_model::{Decimal, Version};
+use indicatif::HumanCount;
+use serde::Serialize;
+
+/// Maximum number of values that are kept to notice repeated ids. Each takes about 100 bytes.
+const COMPARED_MAX: usize = 900_000;
+
+/// Sums by meter, as decimal strings.
+type Sums = BTreeMap<String, String>;
+
+/// The part of the summary that is about readings.
+#[derive(Serialize)]
+pub(super) struct Told {
+    /// The sums of the valid rows, each id once.
+    totals: Sums,
+    /// Rows that an earlier argument had too.
+    shared: u64,
+    /// Other rows whose id, meter and revision an earlier row had.
+    repeated: u64,
+    /// The sums that do not count for that reason.
+    left_out_by_repeats: Sums,
+    /// Whether all ids were compared with each other.
+    all_compared: bool,
+}
+
+impl Told {
+    pub(super) fn text(&self) -> String {
+        let mut text = format!("Totals: {}", listed(&self.totals));
+        if !self.all_compared {
+            let most = HumanCount(COMPARED_MAX as u64);
+            text += &format!(" (only the ids of the first {most} values are checked for repeats)");
+        }
+        match self.shared {
+            0 => text + "\n",
+            1 => text + "\n1 row is also in an earlier argument, and counts once\n",
+            rows => {
+                let rows = HumanCount(rows);
+                format!("{text}\n{rows} rows are also in an earlier argument, and count once\n")
+            }
+        }
+    }
+}
+
+fn listed(sums: &Sums) -> String {
+    Vec::from_iter(sums.iter().map(|(meter, sum)| format!("{meter} {sum}"))).join(", ")
+}
+
+struct Meter {
+    name: String,
+    total: Decimal,
+    left_out: Decimal,
+}
+
+/// The amounts of a load.
+#[derive(Default)]
+pub(super) struct Amounts {
+    meters: Vec<Meter>,
+    /// By the hash of tenant, id and meter: the version that counts, and the last argument that had
+    /// the id. Dimensions only decide between equal amounts, so it has none.
+    counting: HashMap<u64, (Version, u32)>,
+    hasher: RandomState,
+    argument: u32,
+    is_full: bool,
+    shared: u64,
+    repeated: u64,
+    /// The place and the id of the first repeat.
+    first_repeat: Option<(String, String)>,
+}
+
+impl Amounts {
+    pub(super) fn new(options: Option<&ReadingOptions>) -> Self {
+        let meters = options.iter().flat_map(|it| &it.values).map(|it| Meter {
+            name: it.name.clone(),
+            total: Decimal::ZERO,
+            left_out: Decimal::ZERO,
+        });
+        Self {
+            meters: meters.collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn end_argument(&mut self) {
+        self.argument += 1;
+    }
+
+    /// Adds a reading whose id is made of its row, and so can't repeat within an argument.
+    pub(super) fn add_row(&mut self, reading: &Reading<'_>, is_shared: bool) {
+        self.shared += u64::from(is_shared);
+        for (meter, value) in self.meters.iter_mut().zip(reading.values) {
+            meter.total = meter.total + value.filter(|_| !is_shared).unwrap_or_default();
+        }
+    }
+
+    /// Adds a reading with an id of its own.
+    pub(super) fn add(&mut self, reading: &Reading<'_>, (file, line): (&str, u64)) {
+        let Some(version) = self.version(reading) else {
+            return;
+        };
+        let (mut is_shared, mut is_repeat) = (false, false);
+        for (meter, value) in self.meters.iter_mut().zip(reading.values) {
+            let Some(value) = *value else { continue };
+            let key = (self.hasher).hash_one((reading.tenant, reading.id, &meter.name));
+            let Some((kept, argument)) = self.counting.get_mut(&key) else {
+                meter.total = meter.total + value;
+                self.is_full = self.counting.len() >= COMPARED_MAX;
+                if !self.is_full {
+                    self.counting.insert(key, (version.clone(), self.argument));
+                }
+                continue;
+            };
+            if std::mem::replace(argument, self.argument) != self.argument && *kept == version {
+                is_shared = true;
+                continue;
+            }
+            // A revision is meant to replace the others.
+            let is_meant = kept.parts().revision != reading.revision;
+            let mut lost = value;
+            if version < *kept {
+                lost = kept.parts().value(&meter.name).unwrap_or_default();
+                *kept = version.clone();
+            }
+            meter.total = meter.total + value + -lost;
+            if !is_meant {
+                (meter.left_out, is_repeat) = (meter.left_out + lost, true);
+            }
+        }
+        self.shared += u64::from(is_shared && !is_repeat);
+        self.repeated += u64::from(is_repeat);
+        if is_repeat && self.first_repeat.is_none() {
+            self.first_repeat = Some((format!("{file}, line {line}"), reading.id.to_owned()));
+        }
+    }
+
+    /// `None` if it has no values, as in a void.
+    fn version(&self, reading: &Reading<'_>) -> Option<Version> {
+        let values = self.meters.iter().zip(reading.values);
+        let values = values.filter_map(|(meter, value)| Some((&meter.name, (*value)?)));
+        let rank = (reading.revision, reading.time_ms?.unsigned_abs());
+        Version::new(rank, &mut Vec::from_iter(values), &mut [("", ""); 0]).ok()
+    }
+
+    fn sums(&self, sum: impl Fn(&Meter) -> Decimal) -> Sums {
+        let meters = self.meters.iter();
+        Sums::from_iter(meters.map(|it| (it.name.clone(), sum(it).to_string())))
+    }
+
+    /// The warning about repeated ids, if there are any.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (place, id) = self.first_repeat.as_ref()?;
+        let least = if self.is_full { "at least " } else { "" };
+        let rows = if self.repeated == 1 { "row" } else { "rows" };
+        Some(format!(
+            "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \
+             with {}. If each row is to count, use --id-from-row, or an id of several columns, as \
+             in --id-column invoice,line; if this load was posted, take it back first with \
+             headcount void --readings",
+            HumanCount(self.repeated),
+            listed(&self.sums(|it| it.left_out)),
+        ))
+    }
+
+    /// `None` if no values are read.
+    pub(super) fn told(&self) -> Option<Told> {
+        (!self.meters.is_empty()).then(|| Told {
+            totals: self.sums(|it| it.total),
+            shared: self.shared,
+            repeated: self.repeated,
+            left_out_by_repeats: self.sums(|it| it.left_out),
+            all_compared: !self.is_full,
+        })
+    }
+}

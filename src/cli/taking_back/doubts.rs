@@ -1,0 +1,58 @@
+//! Notices a void that most likely misses: items and readings have separate ids.
+//!
+//! Invariant: it only warns. A void may come before what it takes back, and its key need not read.
+
+use std::time::Duration;
+
+use headcount_client::{CountsRequest, PublicClient};
+
+use crate::cli::target::Target;
+
+/// How long the reads may delay a void.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// What a read before the void shows of a tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Doubt {
+    NoItems,
+    OnlyReadings,
+    NoReadings,
+}
+
+impl Doubt {
+    /// Reads the tenant, before anything of it is voided as `target`.
+    pub(in crate::cli) async fn of(
+        client: &PublicClient,
+        tenant: &str,
+        target: Target,
+    ) -> Option<Self> {
+        let has_readings = async || Some(!client.meters(tenant).await.ok()?.is_empty());
+        let doubt = async {
+            if target == Target::ReadingVoids {
+                return (!has_readings().await?).then_some(Self::NoReadings);
+            }
+            let request = CountsRequest {
+                tenants: vec![tenant.to_owned()],
+                ..CountsRequest::default()
+            };
+            let counts = client.counts(&request).await.ok()?;
+            counts.iter().find(|it| it.exact && it.count == 0)?;
+            Some(match has_readings().await {
+                Some(true) => Self::OnlyReadings,
+                _ => Self::NoItems,
+            })
+        };
+        tokio::time::timeout(WAIT_MAX, doubt).await.ok()?
+    }
+
+    pub(in crate::cli) fn warning(self, tenant: &str) -> String {
+        let what = match self {
+            Self::NoItems => "had no items: check its name",
+            Self::OnlyReadings => {
+                "has only readings, which this leaves as they are: void them with --readings"
+            }
+            Self::NoReadings => "had no readings: check its name, or omit --readings for items",
+        };
+        format!("the tenant {tenant:?} {what}")
+    }
+}
