@@ -34,7 +34,21 @@ const methods = {
   usage: (tenant, from, to, step, tz) => client.usage(tenant, { from, to, step, tz: tz ?? undefined }),
   tenants: (prefix) => all(client.tenants({ prefix, pageSize: 2 })),
   usage_by_tenant: (prefix, from) => all(client.usageByTenant({ prefix, from, pageSize: 2 })),
+  add_reading: ({ time, ...rest }) =>
+    client.addReading({ ...rest, time: time ? new Date(time) : undefined }).catch((error) => {
+      if (error instanceof TypeError || error instanceof RangeError) return { invalid: error.message };
+      throw error;
+    }),
+  void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
+  lookup_reading: (tenant, id) => client.lookupReading(tenant, id),
+  meters: (tenant) => client.meters(tenant),
+  meter: (tenant, { meter, ...rest }) => client.meter(tenant, meter, { ...rest, pageSize: 2 }),
+  meter_by_tenant: (prefix, { meter, at_least: atLeast, ...rest }) =>
+    all(client.meterByTenant(meter, { ...rest, prefix, atLeast, pageSize: 2 })),
+  why: (tenant) => client.meters(tenant).catch((error) => error.message),
 };
+
+const undelivered = ({ item, error, reading }) => [item.id, error.retryable, ...(reading ? [reading.values] : [])];
 
 async function run([method, ...args]) {
   try {
@@ -42,7 +56,7 @@ async function run([method, ...args]) {
   } catch (error) {
     if (error instanceof KeptError) return { kept: error.failures.map((f) => f.item.id).sort() };
     if (error instanceof SpoolError) return { spool: error.message };
-    if (error instanceof DeliveryError) return { undelivered: error.failures.map((f) => [f.item.id, f.error.retryable]) };
+    if (error instanceof DeliveryError) return { undelivered: error.failures.map(undelivered) };
     if (error instanceof InexactError) return { inexact: error.answer };
     if (error instanceof RequestError) return { status: error.status ?? null };
     throw error;

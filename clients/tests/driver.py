@@ -1,13 +1,42 @@
 """Calls the Python client whose class the argument names, as harness.py describes."""
 
+from __future__ import annotations
+
 import asyncio
 import inspect
 import json
 import sys
 from collections.abc import AsyncIterator, Iterator
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any
 
 import headcount
+
+
+async def add_reading(client: Any, given: dict[str, Any]) -> Any:
+    time = given["time"] and datetime.fromtimestamp(0, timezone.utc) + timedelta(milliseconds=given["time"])
+    try:
+        added = client.add_reading(**{**given, "time": time, "revision": int(given.get("revision", 0))})
+        return added and await added
+    except (TypeError, ValueError) as error:
+        return {"invalid": str(error)}
+
+
+async def why(client: Any, tenant: str) -> str | None:
+    try:
+        await run(client, "meters", [tenant])
+    except headcount.RequestError as error:
+        return str(error)
+    return None
+
+
+def meter(given: dict[str, Any]) -> dict[str, Any]:
+    return {"page_size": 2, **{{"from": "start", "to": "end"}.get(name, name): it for name, it in given.items()}}
+
+
+def plain(it: object) -> object:
+    return f"{it:f}" if isinstance(it, Decimal) else getattr(it, "__dict__", str(it))
 
 
 async def run(client, method, args):
@@ -23,6 +52,10 @@ async def run(client, method, args):
         "usage": lambda tenant, start, end, step, tz: client.usage(tenant, start, end, step=step, tz=tz),
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
+        "add_reading": lambda given: add_reading(client, given),
+        "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
+        "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),
+        "why": lambda tenant: why(client, tenant),
     }
     result = (adapters.get(method) or getattr(client, method))(*args)
     if isinstance(result, AsyncIterator):
@@ -46,12 +79,13 @@ async def main():
         except headcount.SpoolError as error:
             result = {"spool": str(error)}
         except headcount.DeliveryError as error:
-            result = {"undelivered": [[f.item.id, f.error.retryable] for f in error.failures]}
+            rows = [[f.item.id, f.error.retryable, *([f.reading.values] if f.reading else [])] for f in error.failures]
+            result = {"undelivered": rows}
         except headcount.InexactError as error:
             result = {"inexact": error.answer}
         except headcount.RequestError as error:
             result = {"status": error.status}
-        print(json.dumps(result, default=lambda it: getattr(it, "__dict__", str(it))), flush=True)
+        print(json.dumps(result, default=plain), flush=True)
 
 
 asyncio.run(main())

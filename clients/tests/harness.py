@@ -2,7 +2,8 @@
 
 A driver reads lines of JSON, `[method, argument, …]`, and answers each with a line: the result,
 `{"undelivered": [[id, retryable], …]}`, `{"kept": [id, …]}`, `{"spool": message}`, `{"inexact": answer}` or
-`{"status": status}`.
+`{"status": status}`. An undelivered reading also has its values, and one that is refused at once is
+`{"invalid": message}`.
 """
 
 import contextlib

@@ -6,13 +6,30 @@
 
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
+import { joined, select, type Page } from "./meters.js";
 import { Queue } from "./queue.js";
+import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { route } from "./routes.js";
 import type { Concern, Sender } from "./sender.js";
 import type { Written } from "./session.js";
 import { SpoolSender } from "./spooled.js";
 import { Transport } from "./transport.js";
-import type { ClientOptions, Id, Lookup, Paging, Period, TenantCount, Usage } from "./types.js";
+import type {
+  ClientOptions,
+  Id,
+  InvoiceQuery,
+  Item,
+  Lookup,
+  MeterNames,
+  MeterQuery,
+  MeterUsage,
+  NewReading,
+  Paging,
+  Period,
+  ReadingLookup,
+  TenantCount,
+  Usage,
+} from "./types.js";
 
 /** Above the length of any valid item. This bounds memory; the service checks the rest. */
 const ITEM_CHARS_MAX = 3072;
@@ -61,13 +78,18 @@ export class Client {
    * @throws {DeliveryError} with this item, if it is far too long, or too many calls wait or failures are uncollected.
    */
   async add(tenant: string, id: Id, time?: Date | string): Promise<void> {
-    this.#checkOpen();
-    const item = { tenant: text(tenant), id: text(id), time: time === undefined ? time : instant(time) };
-    if (item.tenant.length + item.id.length + (item.time?.length ?? 0) > ITEM_CHARS_MAX) {
-      const error = new RequestError("a tenant has at most 256 characters, and an id 512", { status: 422 });
-      throw new DeliveryError([{ item, error }]);
-    }
-    const wait = this.#sender.add(item);
+    const wait = this.#add({ tenant: text(tenant), id: text(id), time: time === undefined ? time : instant(time) });
+    if (wait) await wait;
+  }
+
+  /**
+   * Queues amounts by meter, as `add` queues an item.
+   *
+   * @throws {TypeError | RangeError} for an invalid value, dimension or revision, besides the errors of `add`.
+   */
+  async addReading(reading: NewReading): Promise<void> {
+    const { tenant, id, time = new Date() } = reading;
+    const wait = this.#add({ tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(reading) });
     if (wait) await wait;
   }
 
@@ -95,11 +117,13 @@ export class Client {
    *
    * @throws {DeliveryError} with the ids of this call whose voids were not acknowledged.
    */
-  async void(tenant: string, ids: Id | readonly Id[]): Promise<void> {
-    this.#checkOpen();
-    const items = [ids].flat().map((id) => ({ tenant: text(tenant), id: text(id) }));
-    const failures = failuresOf(await deliver(this.#transport, items, this.#sender.batchSize, { asVoids: true }));
-    if (failures.length > 0) throw new DeliveryError(failures);
+  void(tenant: string, ids: Id | readonly Id[]): Promise<void> {
+    return this.#void("/voids", tenant, ids);
+  }
+
+  /** Takes the readings of one id or many out of all meters, whatever their revision. It throws as `void` does. */
+  voidReadings(tenant: string, ids: Id | readonly Id[]): Promise<void> {
+    return this.#void("/readings/voids", tenant, ids);
   }
 
   /** Sends what is queued, then erases a tenant durably. Its items are invalid from then on. */
@@ -176,6 +200,59 @@ export class Client {
       if (last && !query.has("to")) query.set("to", last.to);
       yield usage;
     }
+  }
+
+  /** Returns what counts of the readings with an id. */
+  async lookupReading(tenant: string, id: Id): Promise<ReadingLookup> {
+    const names = { tenant: encodable(tenant), id: encodable(id) };
+    const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
+    const answer = await this.#read<ReadingLookup>(path, query, is(tenant));
+    return exact(answer, answer);
+  }
+
+  /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
+  async meters(tenant: string): Promise<MeterNames[]> {
+    const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
+    const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, is(tenant));
+    return exact({ exact: answer.exact && !answer.truncated }, answer.meters);
+  }
+
+  /** Returns the amounts of a meter in a period, with the groups of all pages. */
+  async meter(tenant: string, meter: string, { by, where, pageSize, ...period }: MeterQuery): Promise<MeterUsage> {
+    const names = { tenant: encodable(tenant), meter: meterName(meter) };
+    const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
+    const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize })]);
+    select(query, by, where);
+    for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, is(tenant)))) return usage;
+    throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
+  }
+
+  /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
+  async *meterByTenant(meter: string, asked: InvoiceQuery): AsyncGenerator<MeterUsage, void> {
+    const { by, where, pageSize, atLeast, ...rest } = asked;
+    const query = toQuery({ ...rest, limit: pageSize });
+    select(query, by, where);
+    if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
+    const path = `/meters/${encodeURIComponent(meterName(meter))}`;
+    const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
+    yield* joined(meter, query, () => this.#read<Page>(path, query, concerns));
+  }
+
+  /** Returns what to await. */
+  #add(item: Item): Promise<unknown> | undefined {
+    this.#checkOpen();
+    if (item.tenant.length + item.id.length + (item.time?.length ?? 0) > ITEM_CHARS_MAX) {
+      const error = new RequestError("a tenant has at most 256 characters, and an id 512", { status: 422 });
+      throw new DeliveryError([{ item, error }]);
+    }
+    return this.#sender.add(item);
+  }
+
+  async #void(voidAt: "/voids" | "/readings/voids", tenant: string, ids: Id | readonly Id[]): Promise<void> {
+    this.#checkOpen();
+    const items = [ids].flat().map((id) => ({ tenant: text(tenant), id: text(id) }));
+    const failures = failuresOf(await deliver(this.#transport, items, this.#sender.batchSize, { voidAt }));
+    if (failures.length > 0) throw new DeliveryError(failures);
   }
 
   async *#pages<T>(

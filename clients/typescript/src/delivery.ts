@@ -3,6 +3,7 @@
 // Invariant: an item that was not acknowledged is in the result, once.
 
 import { RequestError, type Failure } from "./errors.js";
+import { isReading } from "./readings.js";
 import type { Written } from "./session.js";
 import { isAstray, type Transport } from "./transport.js";
 import type { Item } from "./types.js";
@@ -26,7 +27,8 @@ export interface Result {
 }
 
 interface Mode {
-  asVoids?: boolean;
+  /** Where to post the items as voids, instead of adding them. */
+  voidAt?: "/voids" | "/readings/voids";
   /** The caller retries, so the first error that is no verdict on items ends the delivery. */
   once?: boolean;
   sieve?: Sieve;
@@ -65,7 +67,8 @@ export class Sieve {
 
 /** It never rejects. */
 export async function deliver(transport: Transport, items: Item[], size: number, mode: Mode): Promise<Result> {
-  const groups = partition(items, (item) => item.time !== undefined);
+  const [dated, plain] = partition(items, (item) => item.time !== undefined);
+  const groups = [...partition(dated, isReading), plain];
   const refused: Failure[][] = [];
   for (let group; (group = groups.pop()); ) {
     for (let done = 0; done < group.length; ) {
@@ -80,13 +83,15 @@ export async function deliver(transport: Transport, items: Item[], size: number,
           continue;
         }
         const isForbidden = error.status === 403 && !error.foreign;
+        // A release without readings must go on getting items and events.
+        const lacksPath = error.status === 404 && !error.foreign && batch.some(isReading);
         if (mode.sieve && (await mode.sieve.blamesItems(error))) {
           const halves = mode.sieve.halves(batch);
           if (halves.length > 0) {
             groups.push(group.slice(done + batch.length), ...halves);
             break;
           }
-        } else if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
+        } else if (error.retryable || (mode.once && !isForbidden && !lacksPath && error.status !== 413)) {
           // The other items have waited as long as those that were retried.
           return { refused: refused.flat(), unsent: [group.slice(done), ...groups].flat(), error };
         }
@@ -105,12 +110,14 @@ export function failuresOf({ refused, unsent, error }: Result): Failure[] {
   return error ? refused.concat(unsent.map((item) => ({ item, error }))) : refused;
 }
 
-function partition(items: Item[], test: (item: Item) => boolean): Item[][] {
+function partition(items: Item[], test: (item: Item) => boolean): [Item[], Item[]] {
   return [items.filter(test), items.filter((item) => !test(item))];
 }
 
 /** About twice as fast as `JSON.stringify` of the item. */
-export function line({ tenant, id, time }: Item): string {
+export function line(item: Item): string {
+  if (isReading(item)) return JSON.stringify(item);
+  const { tenant, id, time } = item;
   return `{"tenant":${quote(tenant)},"id":${quote(id)}${time === undefined ? "" : `,"time":${quote(time)}`}}`;
 }
 
@@ -119,10 +126,11 @@ function quote(text: string): string {
 }
 
 /** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[], { asVoids, once }: Mode): Promise<Failure[]> {
+async function post(transport: Transport, batch: Item[], { voidAt, once }: Mode): Promise<Failure[]> {
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
-  const path = asVoids ? "/voids" : batch[0]?.time === undefined ? "/items" : "/events";
+  const [first] = batch;
+  const path = voidAt ?? (first?.time === undefined ? "/items" : isReading(first) ? "/readings" : "/events");
   const held = transport.session.held();
   const extras = { body, held, once, hasHalves: batch.length > 1 };
   const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);

@@ -2,7 +2,8 @@
 //
 // Invariant: each is a `HeadcountError`, and none holds a key or a password.
 
-import type { Item } from "./types.js";
+import { isReading } from "./readings.js";
+import type { Item, Reading } from "./types.js";
 
 /** The base of this package's errors. */
 export class HeadcountError extends Error {
@@ -37,18 +38,19 @@ export class RequestError extends HeadcountError {
 export interface Failure {
   readonly item: Item;
   readonly error: RequestError;
+  /** The reading, if it is one. Pass that to `addReading`: `add` would make it an event. */
+  readonly reading?: Reading;
 }
 
 /** Items were not delivered, and the client no longer tries. */
 export class DeliveryError extends HeadcountError {
   override name = "DeliveryError";
+  readonly failures: readonly Failure[];
 
-  constructor(
-    readonly failures: readonly Failure[],
-    message?: string,
-  ) {
+  constructor(failures: readonly Failure[], message?: string) {
     const cause = failures[0]?.error;
     super(message ?? `${String(failures.length)} item(s) not delivered: ${cause?.message ?? ""}`, { cause });
+    this.failures = failures.map((it) => (isReading(it.item) ? { ...it, reading: it.item } : it));
   }
 }
 

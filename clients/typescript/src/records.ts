@@ -3,7 +3,7 @@
 // Invariant: a record begins and ends with a line feed, so a torn one spoils no other.
 
 import { line } from "./delivery.js";
-import type { Item } from "./types.js";
+import type { Item, Reading } from "./types.js";
 
 /** `zlib.crc32` needs Node.js 20.15. */
 const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
@@ -26,16 +26,26 @@ export function decode(data: string): { items: Item[]; damaged: number } {
   return { items, damaged: records.length - items.length };
 }
 
-function toItem(record: string): Item | undefined {
+function toItem(record: string): Item | Reading | undefined {
   const json = record.slice(9);
   if (!record.startsWith(`${checksum(json)} `)) return undefined;
   try {
-    const { tenant, id, time } = JSON.parse(json) as Record<string, unknown>;
+    const { tenant, id, time, values, dimensions, revision } = JSON.parse(json) as Record<string, unknown>;
     const isItem = typeof tenant === "string" && typeof id === "string";
+    if (values !== undefined) {
+      const isWhole = isItem && typeof time === "string" && typeof revision === "string";
+      return isWhole && isTexts(values) && isTexts(dimensions)
+        ? { tenant, id, time, values, dimensions, revision }
+        : undefined;
+    }
     return isItem && (time === undefined || typeof time === "string") ? { tenant, id, time } : undefined;
   } catch {
     return undefined;
   }
+}
+
+function isTexts(value: unknown): value is Record<string, string> {
+  return typeof value === "object" && value !== null && Object.values(value).every((it) => typeof it === "string");
 }
 
 function checksum(text: string): string {

@@ -5,6 +5,7 @@ import { RequestError } from "./errors.js";
 
 /** What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule. */
 const CHANGES_IN_PATH = /[^ -~\x80-\uffff]|[/\\%?#;]|^ |[ .]$/;
+const OF_METERS = /^\/(?:readings|meters|items\/[^/]+\/(?:readings|meters)|tenant\/(?:reading|meters?))(?:[/?]|$)/;
 
 export interface Route {
   readonly path: string;
@@ -22,11 +23,14 @@ export function route(byPath: string, byQuery: string, names: Record<string, str
   return { path, query: new URLSearchParams() };
 }
 
-/** Explains the 404 of a release that takes names only in paths. */
+/** Explains the 404 of a release that has no meters, or takes names only in paths. */
 export function explain(target: string, error: RequestError): RequestError {
-  if (error.status !== 404 || !/^\/tenant[/?]/.test(target)) return error;
-  const detail =
-    "a proxy could change this name in a path, and the service has no routes below /tenant: " +
-    "upgrade it, or let the proxy pass them";
+  const isOfMeters = OF_METERS.test(target);
+  if (error.status !== 404 || !(isOfMeters || /^\/tenant[/?]/.test(target))) return error;
+  const detail = isOfMeters
+    ? "the release of the service has no readings and meters yet, so upgrade the service; " +
+      "or the URL is not that of a coordinator, or a proxy hides the path"
+    : "a proxy could change this name in a path, and the service has no routes below /tenant: " +
+      "upgrade it, or let the proxy pass them";
   return new RequestError(`404: ${detail}`, { status: error.status, type: error.type, foreign: error.foreign });
 }

@@ -12,6 +12,7 @@ import * as paths from "path";
 
 import { HeadcountError, SpoolError } from "./errors.js";
 import { log } from "./log.js";
+import { isReading } from "./readings.js";
 import { decode, encode } from "./records.js";
 import type { Item } from "./types.js";
 
@@ -26,10 +27,19 @@ export const CLAIM_MS = 5000;
 /** The age at which a temporary file is taken for that of a dead process. */
 const TEMPORARY_AGE_MAX_MS = 60_000;
 /** The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom. */
-const FILE_NAME = /^(items|refused|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
+const FILE_NAME = /^(items|readings|refused|refused\.readings|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
 const STICKY = 0o1000;
 
-export type Kind = "items" | "refused" | "temporary";
+export type Kind = "items" | "readings" | "refused" | "refused.readings" | "temporary";
+
+/**
+ * The kinds that are added to, each with that of its refused records. Readings have files of their own, which a client
+ * without readings leaves alone: it would take their records for events.
+ */
+export const REFUSED: ReadonlyMap<Kind, Kind> = new Map([
+  ["items", "refused"],
+  ["readings", "refused.readings"],
+]);
 
 export interface Content {
   readonly name: string;
@@ -43,7 +53,7 @@ class OpenFile {
   readonly fd: number;
   readonly inode: bigint;
   size: number;
-  /** The size up to which it needs no look at the other files, which grow only when this one is sealed. */
+  /** The size up to which it needs no look at the other files, of which only the open ones grow. */
   sizeMax = 0;
 
   constructor(readonly path: string) {
@@ -68,7 +78,7 @@ export class Spool {
   readonly #bytesMax: number;
   readonly #owner = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER).toString(16);
   #serial = 0;
-  #file: OpenFile | undefined;
+  readonly #files = new Map<Kind, OpenFile>();
   #synced = new Set<string>();
 
   constructor(folder: string, urls: readonly string[], bytesMax: number) {
@@ -112,10 +122,11 @@ export class Spool {
 
   add(item: Item): void {
     const record = encode(item);
+    const kind = isReading(item) ? "readings" : "items";
     try {
-      const file = this.#file;
+      const file = this.#files.get(kind);
       if (file && file.size + record.length <= file.sizeMax && file.append(record)) return;
-      for (let attempts = 0; attempts < RACES_MAX; attempts++) if (this.#open(record).append(record)) return;
+      for (let attempts = 0; attempts < RACES_MAX; attempts++) if (this.#open(kind, record).append(record)) return;
     } catch (error) {
       this.release();
       throw this.explain(error);
@@ -124,10 +135,10 @@ export class Spool {
   }
 
   /** Appends refused items to a file of their own, durably. */
-  async setAside(items: readonly Item[]): Promise<void> {
+  async setAside(kind: Kind, items: readonly Item[]): Promise<void> {
     const records = items.map(encode).join("");
     for (let attempts = 0; attempts < RACES_MAX; attempts++) {
-      const file = new OpenFile(this.#path("refused.open"));
+      const file = new OpenFile(this.#path(`${kind}.open`));
       try {
         if (!file.append(records)) continue;
         await fsync(file.fd);
@@ -135,7 +146,7 @@ export class Spool {
         fs.closeSync(file.fd);
       }
       await sync(this.folder);
-      if (file.size >= FILE_BYTES_MAX) this.seal("refused");
+      if (file.size >= FILE_BYTES_MAX) this.seal(kind);
       return;
     }
     throw this.#contended();
@@ -146,11 +157,13 @@ export class Spool {
     this.release();
   }
 
-  /** Closes the open file, whose descriptor would keep its disk space after it is deleted. */
-  release(): void {
-    const file = this.#file;
-    this.#file = undefined;
-    if (file) fs.closeSync(file.fd);
+  /** Closes the open files, or that of one kind. A descriptor would keep its disk space after it is deleted. */
+  release(only?: Kind): void {
+    for (const [kind, file] of this.#files) {
+      if (only && kind !== only) continue;
+      this.#files.delete(kind);
+      fs.closeSync(file.fd);
+    }
   }
 
   /** Lists the sealed files, without those that other clients have named in the last `claimMs`. */
@@ -161,7 +174,7 @@ export class Spool {
   }
 
   hasRefused(): boolean {
-    return this.#names().some(([, kind]) => kind === "refused");
+    return this.#names().some(([, kind]) => kind?.startsWith("refused"));
   }
 
   /** A file that another client has deleted reads as empty. */
@@ -206,7 +219,7 @@ export class Spool {
   /** Removes a tenant's items from all files, durably. */
   async discard(tenant: string): Promise<void> {
     this.bind();
-    for (const kind of ["items", "refused"] as const) {
+    for (const kind of [...REFUSED.keys(), ...REFUSED.values()]) {
       this.seal(kind);
       for (const name of this.sealed(kind)) await this.#discardFrom(name, tenant);
     }
@@ -259,12 +272,13 @@ export class Spool {
     }
   }
 
-  #open(record: string): OpenFile {
-    this.release();
+  #open(kind: Kind, record: string): OpenFile {
+    this.release(kind);
     this.bind();
-    const path = this.#path("items.open");
-    if ((stat(path)?.size ?? 0) >= FILE_BYTES_MAX) this.seal("items");
-    const file = (this.#file = new OpenFile(path));
+    const path = this.#path(`${kind}.open`);
+    if ((stat(path)?.size ?? 0) >= FILE_BYTES_MAX) this.seal(kind);
+    const file = new OpenFile(path);
+    this.#files.set(kind, file);
     const others = this.#statuses().filter(({ ino }) => ino !== file.inode);
     const room = others.reduce((left, { size }) => left - Number(size), this.#bytesMax);
     file.sizeMax = Math.min(room, FILE_BYTES_MAX);

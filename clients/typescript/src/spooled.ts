@@ -6,7 +6,7 @@
 import { deliver, Sieve, type Result } from "./delivery.js";
 import type { Failure, RequestError } from "./errors.js";
 import { KEPT_LISTED_MAX, Sender, type Outcome } from "./sender.js";
-import { CLAIM_MS, Spool, type Kind } from "./spool.js";
+import { CLAIM_MS, REFUSED, Spool, type Kind } from "./spool.js";
 import type { Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
 
@@ -81,13 +81,14 @@ export class SpoolSender extends Sender {
     spool.release();
     spool.bind();
     spool.sweep();
-    await round.sendItems(isAwaited || this.isExiting ? 0 : CLAIM_MS);
+    for (const kind of REFUSED.keys()) await round.sendAdded(kind, isAwaited || this.isExiting ? 0 : CLAIM_MS);
     if (isAwaited || performance.now() >= this.#refusedDue) {
-      await round.sendRefused();
+      for (const kind of REFUSED.values()) await round.sendRefused(kind);
       this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
     }
     // The client that has sealed a file may die before it has delivered it.
-    const due = spool.sealed("items").length > 0 ? performance.now() + CLAIM_MS : Infinity;
+    const hasSealed = [...REFUSED.keys()].some((kind) => spool.sealed(kind).length > 0);
+    const due = hasSealed ? performance.now() + CLAIM_MS : Infinity;
     return spool.hasRefused() ? Math.min(due, this.#refusedDue) : due;
   }
 }
@@ -105,20 +106,20 @@ class Round {
     private readonly giveUp: (failures: Failure[]) => void,
   ) {}
 
-  async sendItems(claimMs: number): Promise<void> {
+  async sendAdded(kind: Kind, claimMs: number): Promise<void> {
     // The open file comes last, so that it fills up during an outage.
-    await this.#sendSealed("items", claimMs);
-    this.spool.seal("items");
-    await this.#sendSealed("items", claimMs);
+    await this.#sendSealed(kind, claimMs);
+    this.spool.seal(kind);
+    await this.#sendSealed(kind, claimMs);
   }
 
-  async sendRefused(): Promise<void> {
+  async sendRefused(kind: Kind): Promise<void> {
     // Sealing the open file at every retry would leave ever more small ones.
-    const { items } = this.spool.read("refused.open");
+    const { items } = this.spool.read(`${kind}.open`);
     const { refused, error } = await this.#try(items);
     if (error) throw error;
-    if (refused.length < items.length) this.spool.seal("refused");
-    await this.#sendSealed("refused", 0);
+    if (refused.length < items.length) this.spool.seal(kind);
+    await this.#sendSealed(kind, 0);
   }
 
   async #sendSealed(kind: Kind, claimMs: number): Promise<void> {
@@ -134,8 +135,9 @@ class Round {
   async #sendFile(kind: Kind, name: string): Promise<void> {
     const content = this.spool.read(name);
     const { refused, invalid, unsent, error } = await this.#try(content.items);
-    const setsAside = refused.length > 0 && kind === "items" && this.spool.isCurrent(content);
-    if (setsAside) await this.spool.setAside(refused);
+    const aside = REFUSED.get(kind);
+    const setsAside = refused.length > 0 && aside !== undefined && this.spool.isCurrent(content);
+    if (setsAside) await this.spool.setAside(aside, refused);
     const rest = setsAside ? unsent : unsent.concat(refused);
     if (rest.length === 0 || rest.length < content.items.length) await this.spool.reduce(content, rest);
     this.giveUp(invalid);
@@ -156,7 +158,7 @@ class Round {
     const refused: Item[] = [];
     const invalid: Failure[] = [];
     for (const failure of failures.concat(known)) {
-      if (failure.error.status === 403 || failure.error.foreign) {
+      if (failure.error.status === 403 || failure.error.status === 404 || failure.error.foreign) {
         refused.push(failure.item);
         this.refused.set(failure.item.tenant, failure.error);
         this.#list(failure);

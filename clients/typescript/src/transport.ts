@@ -148,7 +148,8 @@ export function isAstray(error: RequestError): boolean {
 
 function parse(text: string): { detail?: string; type?: string } | null {
   try {
-    const value: unknown = JSON.parse(text);
+    // A revision may have too many digits for a number. Within a string, the second quote would be escaped.
+    const value: unknown = JSON.parse(text.replace(/"revision":\s*(\d+)/g, '"revision":"$1"'));
     return typeof value === "object" ? value : null;
   } catch {
     return null;

@@ -91,3 +91,98 @@ export interface Usage {
   /** Present if the tenant is erased. */
   erased?: true;
 }
+
+/** A number stands for the shortest decimal that reads back as it. A string is a number as JSON writes them. */
+export type Amount = string | number | bigint;
+
+/** An integer or a boolean stands for its text. An empty string is absent, like null. */
+export type Dimension = Id | boolean | null | undefined;
+
+/** Amounts that count once for their id. The ids of readings are apart from those of items. */
+export interface NewReading {
+  tenant: string;
+  id: Id;
+  /** The amounts by meter. Null is absent. */
+  values: Readonly<Record<string, Amount | null | undefined>>;
+  /** Default for revision 0: the time of the call. */
+  time?: Date | string | undefined;
+  dimensions?: Readonly<Record<string, Dimension>> | undefined;
+  /** Of the readings with one id, the greatest revision counts. Above 0 it needs `time`. Default: 0. */
+  revision?: string | number | bigint | undefined;
+}
+
+/** A reading as it is sent. */
+export interface Reading extends Item {
+  readonly time: string;
+  readonly values: Readonly<Record<string, string>>;
+  readonly dimensions: Readonly<Record<string, string>>;
+  readonly revision: string;
+}
+
+/** What an id adds to one meter. */
+export interface MeterValue {
+  value: string;
+  /** In RFC 3339. */
+  time: string;
+  /** Its digits, which may be too many for a number. */
+  revision: string;
+  dimensions: Record<string, string>;
+}
+
+export interface ReadingLookup {
+  /** What counts, by meter. */
+  meters: Record<string, MeterValue>;
+  /** Whether the id is voided, and so never counts. */
+  voided: boolean;
+  /** Present if the tenant is erased. */
+  erased?: true;
+}
+
+/** A meter of a tenant, and the names of the dimensions of its readings. */
+export interface MeterNames {
+  meter: string;
+  dimensions: string[];
+}
+
+export interface MeterQuery extends Omit<Period, "measure"> {
+  /** Default: the sum. */
+  measure?: "sum" | "count" | "max" | "latest";
+  /** The dimensions to group by. */
+  by?: string | readonly string[];
+  /** For each name, the dimension that a reading must have, or several of which it must have one. Null is none. */
+  where?: Readonly<Record<string, NonNullable<Dimension> | null | readonly (NonNullable<Dimension> | null)[]>>;
+  /** The most tenants, and the most groups, in a response. */
+  pageSize?: number;
+}
+
+export interface InvoiceQuery extends MeterQuery, Paging {
+  /** The least total of a tenant that is listed. */
+  atLeast?: Amount;
+}
+
+/** A part of a period. Its value is a decimal; without readings, `max` and `latest` have none. */
+export interface MeterBucket {
+  from: string;
+  to: string;
+  value: string | null;
+}
+
+/** The readings that agree in the dimensions of `by`. A missing one is null. */
+export interface MeterGroup {
+  dimensions: Record<string, string | null>;
+  total: string | null;
+  buckets: MeterBucket[];
+}
+
+export interface MeterUsage {
+  tenant: string;
+  /** A decimal. Without readings, `max` and `latest` have none. */
+  total: string | null;
+  buckets: MeterBucket[];
+  /** Empty without `by`. */
+  groups: MeterGroup[];
+  /** What the service finds doubtful about the period. */
+  warnings: string[];
+  /** Present if the tenant is erased. */
+  erased?: true;
+}

@@ -6,7 +6,8 @@ use std::io::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
 use headcount_client::{
-    Client, ClientError, DeliveryError, Item, Options, Pages, ReadError, UsageRequest,
+    Client, ClientError, DeliveryError, Item, MeterRequest, Options, Pages, ReadError, Reading,
+    UsageRequest,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -94,8 +95,86 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         "usage" => json!(client.usage(tenant, &period).await.map_err(failed)?),
         "tenants" => all(client.tenants(tenant).page_size(2)).await?,
         "usage_by_tenant" => all(client.usage_by_tenant(tenant, &period).page_size(2)).await?,
+        _ => run_on_meters(client, call).await?,
+    })
+}
+
+async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
+    let [method, tenant, id] = [0, 1, 2].map(|at| call[at].as_str().unwrap_or_default());
+    Ok(match method {
+        "add_reading" => match client.add_reading(reading(&call[1])).await {
+            Ok(()) => Value::Null,
+            Err(error) => json!({"invalid": error.to_string()}),
+        },
+        "void_readings" => {
+            let voided = client.void_readings(tenant, texts(&call[2])).await;
+            voided.map_err(undelivered)?.into()
+        }
+        "lookup_reading" => json!(client.lookup_reading(tenant, id).await.map_err(failed)?),
+        "meters" => json!(client.meters(tenant).await.map_err(failed)?),
+        "meter" => json!(
+            client
+                .meter(tenant, &meter(&call[2]))
+                .await
+                .map_err(failed)?
+        ),
+        "meter_by_tenant" => {
+            let at_least = call[2]["at_least"].as_str();
+            let mut pages = client.meter_by_tenant(tenant, at_least, &meter(&call[2]));
+            let mut rows = Vec::new();
+            while let Some(page) = pages.next_page().await.map_err(failed)? {
+                rows.extend(page);
+            }
+            json!(rows)
+        }
+        "why" => json!(client.meters(tenant).await.err().map(|it| it.to_string())),
         _ => json!("unknown method"),
     })
+}
+
+/// The fields of an object that are not null, as text.
+fn fields(object: &Value) -> impl Iterator<Item = (String, String)> {
+    let present = object
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|it| !it.1.is_null());
+    present.map(|(name, it)| {
+        (
+            name.clone(),
+            it.as_str().map_or_else(|| it.to_string(), str::to_owned),
+        )
+    })
+}
+
+fn reading(given: &Value) -> Reading {
+    let text = |name: &str| given[name].as_str().unwrap_or_default();
+    let mut reading = Reading::new(text("tenant"), text("id"));
+    reading.values.extend(fields(&given["values"]));
+    reading.dimensions.extend(fields(&given["dimensions"]));
+    let since = given["time"].as_u64().map(Duration::from_millis);
+    reading.time = since.map(|it| SystemTime::UNIX_EPOCH + it);
+    reading.revision(text("revision").parse().unwrap_or(0))
+}
+
+fn meter(given: &Value) -> MeterRequest {
+    let text = |name: &str| given[name].as_str().map(str::to_owned);
+    let filters = given["where"].as_object().into_iter().flatten();
+    let filters =
+        filters.flat_map(|(name, any)| texts(any).map(move |it| (name.clone(), it.to_owned())));
+    MeterRequest {
+        meter: text("meter").unwrap_or_default(),
+        period: UsageRequest {
+            from: text("from").unwrap_or_default(),
+            to: text("to"),
+            step: text("step"),
+            measure: text("measure"),
+            ..UsageRequest::default()
+        },
+        by: texts(&given["by"]).map(str::to_owned).collect(),
+        filters: filters.collect(),
+        limit: Some(2),
+    }
 }
 
 async fn all<T: Serialize>(mut pages: Pages<T>) -> Result<Value, Value> {
@@ -108,7 +187,10 @@ async fn all<T: Serialize>(mut pages: Pages<T>) -> Result<Value, Value> {
 
 fn undelivered(error: DeliveryError) -> Value {
     let failures = error.failures().iter();
-    let failures = failures.map(|it| json!([it.item.id, it.error.is_retryable()]));
+    let failures = failures.map(|it| match &it.reading {
+        Some(reading) => json!([it.item.id, it.error.is_retryable(), reading.values]),
+        None => json!([it.item.id, it.error.is_retryable()]),
+    });
     json!({"undelivered": failures.collect::<Value>()})
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::SystemTime;
 
-use headcount_client::{Client, UsageRequest};
+use headcount_client::{Client, MeterRequest, Reading, UsageRequest};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -27,6 +27,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(page) = pages.next_page().await? {
         assert_eq!(page[0].tenant, "acme");
     }
+
+    let reading = Reading::new("acme", "req-1").value("cost", "0.0125");
+    let reading = reading.dimension("model", "large");
+    client.add_reading(reading).await?; // batched, and dated now
+    let request = MeterRequest {
+        meter: "cost".into(),
+        period,
+        by: vec!["model".into()],
+        ..MeterRequest::default()
+    };
+    let cost = client.meter("acme", &request).await?;
+    assert_eq!(cost.groups[0].total.as_deref(), Some("0.0125"));
 
     client.add("acme", "").await?;
     if let Err(error) = client.flush().await {

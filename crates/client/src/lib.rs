@@ -6,9 +6,11 @@
 mod batching;
 mod error;
 mod flagged;
+mod meters;
 mod node_url;
 mod post;
 mod public;
+mod reading;
 mod retries;
 mod route;
 mod taking_back;
@@ -16,15 +18,20 @@ mod tenants;
 mod usage;
 
 pub use batching::{
-    Client, Count, DeliveryError, Failure, Item, Lookup, Options, Pages, ReadError,
+    Client, Count, DeliveryError, Failure, Item, Lookup, MeterPages, MeterValue, Options, Pages,
+    ReadError, ReadingLookup,
 };
 pub use error::ClientError;
 pub use flagged::FlaggedItems;
+pub use meters::{
+    MeterBucket, MeterGroup, MeterNames, MeterPage, MeterRequest, MeterTenants, MeterUsage,
+};
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, PostOutcome};
 pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
 };
+pub use reading::Reading;
 pub use retries::Retries;
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};

@@ -1,4 +1,4 @@
-//! Posts items and events.
+//! Posts items, events and readings.
 //!
 //! Invariant: the items of a failed post may count, unless the failure proves that they do not.
 
@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::error::{ClientError, ItemError, TYPE_PREFIX, by_index, no_answer};
 use super::public::{Answer, PublicClient, endpoint};
+use super::route::explain;
 
 /// The types of 503 with which a coordinator accepts nothing.
 const REJECTIONS: [&str; 7] = [
@@ -83,6 +84,47 @@ impl PublicClient {
         let posted = self.post_to(url, body, partial).await;
         posted.map_err(|failed| FailedPost {
             error: failed.error.needing_events("POST /events"),
+            ..failed
+        })
+    }
+
+    /// Posts readings in NDJSON, as [`Self::try_post`] posts items.
+    ///
+    /// # Errors
+    /// [`FailedPost`]; also if the release of the coordinator has no readings.
+    pub async fn post_readings(
+        &self,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<PostOutcome, FailedPost> {
+        self.post_of_readings("readings", body, partial).await
+    }
+
+    /// Takes the readings with the ids of items in NDJSON out of all meters, for ever.
+    ///
+    /// # Errors
+    /// Those of [`Self::post_readings`].
+    pub async fn post_reading_voids(
+        &self,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<PostOutcome, FailedPost> {
+        self.post_of_readings("readings/voids", body, partial).await
+    }
+
+    async fn post_of_readings(
+        &self,
+        path: &str,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<PostOutcome, FailedPost> {
+        let url = endpoint(&self.base, path).map_err(|error| FailedPost {
+            error,
+            may_count: false,
+        })?;
+        let posted = self.post_to(url, body, partial).await;
+        posted.map_err(|failed| FailedPost {
+            error: explain(path, failed.error),
             ..failed
         })
     }

@@ -101,6 +101,9 @@ pub struct CounterStatus {
     /// Its part of `memory-mb` that would keep posts fast, in bytes, if it has outgrown its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_wanted_bytes: Option<u64>,
+    /// Readings since its start that repeated a revision with other values or dimensions, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conflicting_readings: Option<u64>,
     /// Its release.
     pub version: Option<String>,
 }

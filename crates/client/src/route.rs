@@ -9,6 +9,9 @@ use super::error::ClientError;
 
 const NEEDS_UPGRADE: &str = "a proxy could change this name in a path, and the service has no \
                              routes below /tenant: upgrade it, or let the proxy pass them";
+const NEEDS_METERS: &str = "the release of the service has no readings and meters yet, so upgrade \
+                            the service; or the URL is not that of a coordinator, or a proxy \
+                            hides the path";
 
 /// The target of a request, relative to the address of a coordinator.
 pub(super) struct Route {
@@ -40,6 +43,38 @@ impl Route {
         Ok(Self::of(&[tenant], format!("items/{name}/usage"), by_query))
     }
 
+    pub(super) fn reading(tenant: &str, id: &str) -> Result<Self, ClientError> {
+        let (name, reading) = (encoded(tenant)?, encoded(id)?);
+        let by_path = format!("items/{name}/readings/{reading}");
+        let by_query = format!("tenant/reading?tenant={name}&id={reading}");
+        Ok(Self::of(&[tenant, id], by_path, by_query))
+    }
+
+    pub(super) fn meters(tenant: &str) -> Result<Self, ClientError> {
+        let name = encoded(tenant)?;
+        let by_query = format!("tenant/meters?tenant={name}");
+        Ok(Self::of(
+            &[tenant],
+            format!("items/{name}/meters"),
+            by_query,
+        ))
+    }
+
+    pub(super) fn meter(tenant: &str, meter: &str) -> Result<Self, ClientError> {
+        let (name, of) = (encoded(tenant)?, encoded(meter)?);
+        let by_path = format!("items/{name}/meters/{of}");
+        let by_query = format!("tenant/meter?tenant={name}&meter={of}");
+        Ok(Self::of(&[tenant, meter], by_path, by_query))
+    }
+
+    /// This one has no twin with a query, so its caller checks the name in the answer.
+    pub(super) fn meter_of_all(meter: &str) -> Result<Self, ClientError> {
+        Ok(Self {
+            target: format!("meters/{}", encoded(meter)?),
+            is_by_query: false,
+        })
+    }
+
     pub(super) fn erase(tenant: &str) -> Result<Self, ClientError> {
         let name = encoded(tenant)?;
         let by_query = format!("tenant?tenant={name}");
@@ -62,16 +97,22 @@ impl Route {
     }
 }
 
-/// Explains the 404 with which a release that takes names only in paths answers at `target`.
+/// Explains the 404 at `target` of a release that has no meters, or takes names only in paths.
 pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
     if let ClientError::Refused {
         status: 404,
         detail,
         ..
     } = &mut error
-        && (target.starts_with("tenant/") || target.starts_with("tenant?"))
     {
-        NEEDS_UPGRADE.clone_into(detail);
+        let path = target.split('?').next().unwrap_or_default();
+        match Vec::from_iter(path.split('/'))[..] {
+            ["readings" | "meters", ..]
+            | ["items", _, "readings" | "meters", ..]
+            | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
+            ["tenant", ..] => NEEDS_UPGRADE.clone_into(detail),
+            _ => {}
+        }
     }
     error
 }

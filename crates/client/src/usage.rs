@@ -12,7 +12,10 @@ use super::route::{Route, explain};
 use super::tenants::check_cursor;
 
 /// Timeout of a read of usage. A scan may take a minute, after the wait of any other read.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The parameters of a read. A name may repeat.
+pub(super) type Query = Vec<(&'static str, String)>;
 
 /// A period, and what to count in it.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -31,6 +34,32 @@ pub struct UsageRequest {
     pub consistency: Option<String>,
     /// A token that the answer must cover to be exact.
     pub after: Option<String>,
+}
+
+impl UsageRequest {
+    pub(super) fn query(&self) -> Query {
+        let Self {
+            from,
+            to,
+            step,
+            tz,
+            measure,
+            consistency,
+            after,
+        } = self.clone();
+        [
+            ("from", Some(from)),
+            ("to", to),
+            ("step", step),
+            ("tz", tz),
+            ("measure", measure),
+            ("consistency", consistency),
+            ("after", after),
+        ]
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
+    }
 }
 
 /// Which page of tenants to read.

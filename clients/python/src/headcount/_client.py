@@ -5,23 +5,41 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from datetime import date, datetime
 from typing import TypeVar
 
 import httpx
 
-from . import _reads
+from . import _meters, _reads
 from ._delivery import Row, deliver, failure
 from ._names import text, texts
 from ._queue import Queue
+from ._readings import amounts
 from ._routes import Route
 from ._sender import Sender
 from ._session import with_one_token
 from ._spool import Spool
 from ._spooled import SpoolSender
 from ._transport import Json, Transport
-from ._types import DeliveryError, InexactError, Lookup, Measure, Name, RequestError, Step, TenantCount, Usage
+from ._types import (
+    Amount,
+    DeliveryError,
+    Dimension,
+    InexactError,
+    Lookup,
+    Measure,
+    MeterMeasure,
+    MeterNames,
+    MeterUsage,
+    Name,
+    ReadingLookup,
+    RequestError,
+    Step,
+    TenantCount,
+    Usage,
+    Where,
+)
 
 # Above the length of any valid tenant and id together. This bounds memory; the service checks the rest.
 ITEM_CHARS_MAX = 3072
@@ -92,9 +110,9 @@ class _Base:
             "timeout": self._transport.timeout + (SCAN_TIMEOUT_S if "from" in params else 0),
         }
 
-    def _void(self, rows: list[Row]) -> None:
+    def _void(self, rows: list[Row], path: str = "/voids") -> None:
         self._sender.check_open()
-        if failures := deliver(self._transport, rows, self._batch_size, void=True).failures():
+        if failures := deliver(self._transport, rows, self._batch_size, void=path).failures():
             raise DeliveryError(failures)
 
     def _tenant_route(self, tenant: Name, action: str = "") -> Route:
@@ -265,6 +283,81 @@ class Client(_Base):
         """Iterate over the usage of all tenants in one period, reading page by page."""
         return self._pages(_reads.usage_by_tenant(prefix, page_size, _reads.period(start, end, step, tz, measure)))
 
+    def add_reading(
+        self,
+        tenant: Name,
+        id: Name,
+        values: Mapping[str, Amount | None],
+        time: datetime | None = None,
+        dimensions: Mapping[str, Dimension] | None = None,
+        revision: int = 0,
+    ) -> None:
+        """Queue amounts by meter, as `add` queues an item. Of those with one id, the greatest revision counts.
+
+        Without `time`, revision 0 gets the present one, and a greater revision is an error. Raises `TypeError` or
+        `ValueError` for an invalid value, dimension or revision.
+        """
+        tenant, id, _ = _row(tenant, id, time)
+        row = tenant, id, amounts(values, time, dimensions, revision)
+        while has_room := self._sender.offer(row):
+            self._sender.wait(has_room)
+
+    def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
+        """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
+        self._void(_voids(tenant, ids), "/readings/voids")
+
+    def lookup_reading(self, tenant: Name, id: Name) -> ReadingLookup:
+        """Return what counts of the readings with an id."""
+        return self._read(_meters.lookup(tenant, id))
+
+    def meters(self, tenant: Name) -> list[MeterNames]:
+        """Return the meters of a tenant. A list that the service has cut short is inexact."""
+        return self._read(_meters.meters(tenant))
+
+    def meter(
+        self,
+        tenant: Name,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: MeterMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        page_size: int | None = None,
+    ) -> MeterUsage:
+        """Return the amounts of a meter in a period, which is given as for `usage`, with the groups of all pages.
+
+        `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
+        """
+        period = _reads.period(start, end, step, tz, measure)
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
+        usage = self._read(read)
+        while read.has_more:
+            usage.groups.extend(self._read(read).groups)
+        return usage
+
+    def meter_by_tenant(
+        self,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: MeterMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        at_least: Amount | None = None,
+        prefix: Name = "",
+        page_size: int | None = None,
+    ) -> Iterator[MeterUsage]:
+        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
+        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection))
+
     def _pages(self, read: _reads.Read[list[T]]) -> Iterator[T]:
         while read.has_more:
             yield from self._read(read)
@@ -406,6 +499,81 @@ class AsyncClient(_Base):
     ) -> AsyncIterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
         return self._pages(_reads.usage_by_tenant(prefix, page_size, _reads.period(start, end, step, tz, measure)))
+
+    async def add_reading(
+        self,
+        tenant: Name,
+        id: Name,
+        values: Mapping[str, Amount | None],
+        time: datetime | None = None,
+        dimensions: Mapping[str, Dimension] | None = None,
+        revision: int = 0,
+    ) -> None:
+        """Queue amounts by meter, as `add` queues an item. Of those with one id, the greatest revision counts.
+
+        Without `time`, revision 0 gets the present one, and a greater revision is an error. Raises `TypeError` or
+        `ValueError` for an invalid value, dimension or revision.
+        """
+        tenant, id, _ = _row(tenant, id, time)
+        row = tenant, id, amounts(values, time, dimensions, revision)
+        while has_room := self._sender.offer(row):
+            await self._sender.async_wait(has_room)
+
+    async def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
+        """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
+        await asyncio.to_thread(self._void, _voids(tenant, ids), "/readings/voids")
+
+    async def lookup_reading(self, tenant: Name, id: Name) -> ReadingLookup:
+        """Return what counts of the readings with an id."""
+        return await self._read(_meters.lookup(tenant, id))
+
+    async def meters(self, tenant: Name) -> list[MeterNames]:
+        """Return the meters of a tenant. A list that the service has cut short is inexact."""
+        return await self._read(_meters.meters(tenant))
+
+    async def meter(
+        self,
+        tenant: Name,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: MeterMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        page_size: int | None = None,
+    ) -> MeterUsage:
+        """Return the amounts of a meter in a period, which is given as for `usage`, with the groups of all pages.
+
+        `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
+        """
+        period = _reads.period(start, end, step, tz, measure)
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
+        usage = await self._read(read)
+        while read.has_more:
+            usage.groups.extend((await self._read(read)).groups)
+        return usage
+
+    def meter_by_tenant(
+        self,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: MeterMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        at_least: Amount | None = None,
+        prefix: Name = "",
+        page_size: int | None = None,
+    ) -> AsyncIterator[MeterUsage]:
+        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
+        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection))
 
     async def _pages(self, read: _reads.Read[list[T]]) -> AsyncIterator[T]:
         while read.has_more:

@@ -12,8 +12,9 @@ from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
 from typing import NamedTuple, Optional, Union, cast
 
+from ._readings import Amounts, Pairs
 from ._transport import Transport, is_astray
-from ._types import Failure, Item, RequestError
+from ._types import Failure, Item, Reading, RequestError
 
 # The default limit of nginx.
 BODY_BYTES_MAX = 1024 * 1024
@@ -21,7 +22,8 @@ BODY_BYTES_MAX = 1024 * 1024
 REFUSALS_MAX = 32
 
 # An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
-Row = tuple[str, str, Union[datetime, str, None]]
+# A reading has its `Amounts` in place of the time.
+Row = tuple[str, str, Union[datetime, str, Amounts, None]]
 
 
 class Result(NamedTuple):
@@ -72,12 +74,18 @@ def deliver(
     rows: list[Row],
     size: int,
     *,
-    void: bool = False,
+    void: str | None = None,
     once: bool = False,
     sieve: Sieve | None = None,
 ) -> Result:
-    """With `once`, the caller retries, so the first error that is no verdict on items ends the delivery."""
-    groups = [[row for row in rows if row[2] is not None], [row for row in rows if row[2] is None]]
+    """Add items, or post them to the path `void`.
+
+    With `once`, the caller retries, so the first error that is no verdict on items ends the delivery.
+    """
+    dated = [row for row in rows if row[2] is not None]
+    readings = [row for row in dated if type(row[2]) is Amounts]
+    events = [row for row in dated if type(row[2]) is not Amounts] if readings else dated
+    groups = [readings, events, [row for row in rows if row[2] is None]]
     refused: list[tuple[Row, RequestError]] = []
     while groups:
         group, done = groups.pop(), 0
@@ -93,11 +101,13 @@ def deliver(
                 # A traceback would keep all items in memory for as long as this error.
                 error.with_traceback(None)
                 is_forbidden = error.status == 403 and not error.foreign
+                # A release without readings must go on getting items and events.
+                lacks_path = error.status == 404 and not error.foreign and type(batch[0][2]) is Amounts
                 if sieve and sieve.blames_items(error):
                     if halves := sieve.halves(batch):
                         groups += [group[done + len(batch) :], *halves]
                         break
-                elif error.retryable or (once and not is_forbidden and error.status != 413):
+                elif error.retryable or (once and not (is_forbidden or lacks_path) and error.status != 413):
                     # The other items have waited as long as those that were retried.
                     return Result(refused, [row for rest in (group[done:], *groups) for row in rest], error)
                 if is_forbidden and (half := set(sorted({row[0] for row in batch})[1::2])):
@@ -113,12 +123,17 @@ def fail(rows: Iterable[Row], error: RequestError) -> list[Failure]:
 
 
 def failure(row: Row, error: RequestError) -> Failure:
-    tenant, id, time = row
+    tenant, id, rest = row
+    time = rest.time if isinstance(rest, Amounts) else rest
     if isinstance(time, str):
         # Node.js spools any text as a time. Dropping one that is none would make the event an item.
         with contextlib.suppress(ValueError):
             time = datetime.fromisoformat(time.replace("Z", "+00:00"))
-    return Failure(Item(tenant, id, cast(Optional[datetime], time)), error)
+    item = Item(tenant, id, cast(Optional[datetime], time))
+    if not isinstance(rest, Amounts):
+        return Failure(item, error)
+    reading = Reading(tenant, id, dict(rest.values), cast(datetime, time), dict(rest.dimensions), rest.revision)
+    return Failure(item, error, reading)
 
 
 def line(row: Row) -> str:
@@ -126,19 +141,29 @@ def line(row: Row) -> str:
     tenant, id, time = row
     if time is None:
         return f'{{"tenant":{quote(tenant)},"id":{quote(id)}}}'
+    more = ""
+    if isinstance(time, Amounts):
+        # All are strings, so that Node.js reads them from a spool with all their digits.
+        more = f',"values":{_object(time.values)},"dimensions":{_object(time.dimensions)},"revision":"{time.revision}"'
+        time = time.time
     text = time if isinstance(time, str) else time.isoformat()
-    return f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)}}}'
+    return f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)}{more}}}'
 
 
-def _post(transport: Transport, batch: list[Row], void: bool, once: bool) -> list[tuple[Row, RequestError]]:
+def _object(pairs: Pairs) -> str:
+    return "{" + ",".join([f"{quote(name)}:{quote(text)}" for name, text in pairs]) + "}"
+
+
+def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) -> list[tuple[Row, RequestError]]:
     """Return the invalid items. The others are durable."""
     body = "\n".join(map(line, batch)) + "\n"
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
-    path = ("/voids" if void else "/items" if batch[0][2] is None else "/events") + "?partial=true"
+    rest = batch[0][2]
+    path = void or ("/items" if rest is None else "/readings" if type(rest) is Amounts else "/events")
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
     receipt = transport.request(
-        "POST", path, "accepted", has_halves=len(batch) > 1, once=once, content=body, headers=headers
+        "POST", f"{path}?partial=true", "accepted", has_halves=len(batch) > 1, once=once, content=body, headers=headers
     )
     if receipt.get("token"):
         transport.session.record(headers, receipt)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import contextlib
+import re
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import date, datetime
 from typing import Generic, TypeVar
@@ -11,7 +13,7 @@ from urllib.parse import urlencode
 from ._names import text, texts
 from ._routes import Route, choose
 from ._transport import Json
-from ._types import Bucket, InexactError, Lookup, Measure, Name, RequestError, Step, TenantCount, Usage
+from ._types import Bucket, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
 
 # The length of the names in one query. With the tokens, that stays below the 8 KiB that nginx takes.
 NAMES_BYTES_MAX = 3500
@@ -30,11 +32,9 @@ class Read(Generic[T]):
 
     def accept(self, answer: Json) -> T:
         """Return the result if it is exact, and move to the next page."""
-        try:
+        with understood():
             result = self.decode(answer)
-        except (LookupError, TypeError, ValueError) as error:
-            raise RequestError("the response is not from Headcount", 200, foreign=True) from error
-        if answer.get("exact") is not True:
+        if answer.get("exact") is not True or answer.get("truncated"):
             raise InexactError(result)
         cursor = answer.get("next_cursor")
         self.has_more = cursor is not None
@@ -43,14 +43,23 @@ class Read(Generic[T]):
                 raise RequestError("a page repeats; check that no proxy ignores the query", 200)
             self.params["cursor"] = cursor
             # The default end of a period moves every quarter of an hour.
-            if answer["tenants"] and (buckets := answer["tenants"][0].get("buckets")):
+            if (rows := answer.get("tenants", [answer])) and (buckets := rows[0].get("buckets")):
                 self.params["to"] = buckets[-1]["to"]
         return result
 
 
+@contextlib.contextmanager
+def understood() -> Iterator[None]:
+    """Take an answer of another shape for that of something else."""
+    try:
+        yield
+    except (LookupError, TypeError, ValueError, ArithmeticError) as error:
+        raise RequestError("the response is not from Headcount", 200, foreign=True) from error
+
+
 def count(tenant: Name) -> Read[int]:
     path, names = route("/items/{tenant}/count", "/counts", tenant=tenant)
-    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names}, _is(tenant))
+    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names}, is_tenant(tenant))
 
 
 def counts(tenants: Iterable[Name]) -> list[Read[list[TenantCount]]]:
@@ -59,7 +68,7 @@ def counts(tenants: Iterable[Name]) -> list[Read[list[TenantCount]]]:
         raise TypeError("give a list of tenants, or call count()")
     parts: list[list[str]] = []
     room = 0
-    for name in map(_encodable, texts(tenants)):
+    for name in map(encodable, texts(tenants)):
         size = len(urlencode({"tenant": name})) + len("&")
         if size > room:
             parts.append([])
@@ -80,25 +89,25 @@ def merge(parts: list[list[TenantCount] | InexactError]) -> list[TenantCount]:
 
 def lookup(tenant: Name, id: Name) -> Read[Lookup]:
     path, names = route("/items/{tenant}/ids/{id}", "/tenant/item", tenant=tenant, id=id)
-    return Read(path, _lookup, {**names}, _is(tenant))
+    return Read(path, _lookup, {**names}, is_tenant(tenant))
 
 
 def usage(tenant: Name, period: Json) -> Read[Usage]:
     path, names = route("/items/{tenant}/usage", "/tenant/usage", tenant=tenant)
-    return Read(path, _usage, {**names, **period}, _is(tenant))
+    return Read(path, _usage, {**names, **period}, is_tenant(tenant))
 
 
 def tenants(prefix: Name, limit: int | None) -> Read[list[TenantCount]]:
-    params = {"prefix": _encodable(prefix), "limit": limit}
-    return Read("/tenants", lambda page: _counts(page["tenants"]), params, _begins_with(prefix))
+    params = {"prefix": encodable(prefix), "limit": limit}
+    return Read("/tenants", lambda page: _counts(page["tenants"]), params, begins_with(prefix))
 
 
 def usage_by_tenant(prefix: Name, limit: int | None, period: Json) -> Read[list[Usage]]:
-    params = {**period, "prefix": _encodable(prefix), "limit": limit}
-    return Read("/usage", _usages, params, _begins_with(prefix))
+    params = {**period, "prefix": encodable(prefix), "limit": limit}
+    return Read("/usage", _usages, params, begins_with(prefix))
 
 
-def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: Measure) -> Json:
+def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: str) -> Json:
     first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
     if tz is None:
         # A start with an offset of its own decides alone.
@@ -115,15 +124,15 @@ def _zone(at: date | str | None) -> str | None:
     return name.removeprefix("posix/").removeprefix("right/") if name and name != "localtime" else None
 
 
-def _is(tenant: Name) -> Callable[[str], bool]:
+def is_tenant(tenant: Name) -> Callable[[str], bool]:
     return lambda other: other == text(tenant)
 
 
-def _begins_with(prefix: Name) -> Callable[[str], bool]:
+def begins_with(prefix: Name) -> Callable[[str], bool]:
     return lambda tenant: tenant.startswith(text(prefix))
 
 
-def _encodable(name: Name) -> str:
+def encodable(name: Name) -> str:
     try:
         return text(name).encode().decode()
     except UnicodeEncodeError:
@@ -131,7 +140,7 @@ def _encodable(name: Name) -> str:
 
 
 def route(by_path: str, by_query: str, **names: Name) -> Route:
-    return choose(by_path, by_query, **{key: _encodable(name) for key, name in names.items()})
+    return choose(by_path, by_query, **{key: encodable(name) for key, name in names.items()})
 
 
 def _lookup(answer: Json) -> Lookup:
@@ -143,7 +152,7 @@ def _counts(rows: list[Json]) -> list[TenantCount]:
 
 
 def _usage(row: Json) -> Usage:
-    buckets = [Bucket(_instant(it["from"]), _instant(it["to"]), it["count"]) for it in row["buckets"]]
+    buckets = [Bucket(instant(it["from"]), instant(it["to"]), it["count"]) for it in row["buckets"]]
     return Usage(row["tenant"], row["total"], buckets, row.get("erased", False), row.get("warnings", []))
 
 
@@ -151,5 +160,8 @@ def _usages(page: Json) -> list[Usage]:
     return [_usage({"warnings": list(page.get("warnings", ())), **row}) for row in page["tenants"]]
 
 
-def _instant(rfc3339: str) -> datetime:
+def instant(rfc3339: str) -> datetime:
+    if "." in rfc3339:
+        # Before Python 3.11, a fraction needs three or six digits.
+        rfc3339 = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), rfc3339)
     return datetime.fromisoformat(rfc3339.replace("Z", "+00:00"))

@@ -6,9 +6,14 @@ Invariant: a record begins and ends with a line feed, so a torn one spoils no ot
 from __future__ import annotations
 
 import json
+from typing import Any
 from zlib import crc32
 
 from ._delivery import Row, line
+from ._readings import Amounts
+
+# What a row has in third place, unless it is a plain item.
+THIRDS = (str, Amounts)
 
 
 def encode(row: Row) -> bytes:
@@ -26,7 +31,18 @@ def decode(data: bytes) -> tuple[list[Row], int]:
 def _parse(texts: list[bytes]) -> list[Row]:
     """Parse all at once, which is three times as fast, and one by one if any is no item."""
     try:
-        rows = [(item["tenant"], item["id"], item.get("time")) for item in json.loads(b"[%b]" % b",".join(texts))]
+        rows = [
+            (item["tenant"], item["id"], _amounts(item) if "values" in item else item.get("time"))
+            for item in json.loads(b"[%b]" % b",".join(texts))
+        ]
     except (ValueError, LookupError, TypeError):
         return [row for text in texts for row in _parse([text])] if len(texts) > 1 else []
-    return [row for row in rows if type(row[0]) is type(row[1]) is str and (row[2] is None or type(row[2]) is str)]
+    return [row for row in rows if type(row[0]) is type(row[1]) is str and (row[2] is None or type(row[2]) in THIRDS)]
+
+
+def _amounts(item: dict[str, Any]) -> Amounts:
+    values, dimensions = (tuple(dict(item[field]).items()) for field in ("values", "dimensions"))
+    texts = [item["time"], item["revision"], *(text for pair in values + dimensions for text in pair)]
+    if any(type(text) is not str for text in texts):
+        raise TypeError("all fields of a reading are text")
+    return Amounts(item["time"], values, dimensions, int(item["revision"]))

@@ -13,6 +13,7 @@ from ._types import RequestError
 
 # What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule.
 CHANGES_IN_PATH = re.compile(r"[\x00-\x1f\x7f/\\%?#;]|\A |[ .]\Z")
+OF_METERS = re.compile(r"/(?:readings|meters|items/[^/]+/(?:readings|meters)|tenant/(?:reading|meters?))(?:[/?]|\Z)")
 
 
 class Route(NamedTuple):
@@ -31,7 +32,12 @@ def choose(by_path: str, by_query: str, **names: str) -> Route:
 
 
 def explain(path: str, status: int, detail: str) -> str:
-    """Explain the 404 of a release that takes names only in paths."""
+    """Explain the 404 of a release that has no meters, or takes names only in paths."""
+    if status == 404 and OF_METERS.match(path):
+        return (
+            "the release of the service has no readings and meters yet, so upgrade the service; "
+            "or the URL is not that of a coordinator, or a proxy hides the path"
+        )
     if status != 404 or path.split("/")[1] != "tenant":
         return detail
     return (

@@ -24,6 +24,7 @@ from typing import Literal, NamedTuple
 from . import _records
 from ._delivery import Row
 from ._log import log
+from ._readings import Amounts
 from ._types import SpoolError
 
 VERSION = 1
@@ -37,9 +38,12 @@ CLAIM_S = 5
 # The age at which a temporary file is taken for that of a dead process.
 TEMPORARY_AGE_MAX_S = 60
 # The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom.
-FILE_NAME = re.compile(r"(items|refused|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)")
+FILE_NAME = re.compile(r"(items|readings|refused|refused\.readings|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)")
 
-Kind = Literal["items", "refused", "temporary"]
+Kind = Literal["items", "readings", "refused", "refused.readings", "temporary"]
+# The kinds that are added to, each with that of its refused records. Readings have files of their own, which a client
+# without readings leaves alone: it would take their records for events.
+REFUSED: dict[Kind, Kind] = {"items": "refused", "readings": "refused.readings"}
 
 
 class Content(NamedTuple):
@@ -60,7 +64,7 @@ class _OpenFile:
         weakref.finalize(self, os.close, self.fd).atexit = False
         status = os.fstat(self.fd)
         self.inode, self.size = status.st_ino, status.st_size
-        # The size up to which it needs no look at the other files, which grow only when this one is sealed.
+        # The size up to which it needs no look at the other files, of which only the open ones grow.
         self.size_max = 0
 
     def append(self, records: bytes) -> bool:
@@ -92,7 +96,7 @@ class Spool:
         """Become another client, as after a fork."""
         self._owner = os.urandom(8).hex()
         self._serials = itertools.count()
-        self._file: _OpenFile | None = None
+        self._files: dict[Kind, _OpenFile] = {}
 
     def bind(self) -> None:
         """Create the spool if it is missing. Raise unless it has this version and these URLs."""
@@ -119,28 +123,29 @@ class Spool:
 
     def add(self, row: Row) -> None:
         record = _records.encode(row)
+        kind: Kind = "readings" if type(row[2]) is Amounts else "items"
         try:
-            file = self._file
+            file = self._files.get(kind)
             if file and file.size + len(record) <= file.size_max and file.append(record):
                 return
             for _ in range(RACES_MAX):
-                file = self._file = self._open(record)
+                file = self._files[kind] = self._open(kind, record)
                 if file.append(record):
                     return
         except OSError as error:
             raise self._explain(error) from error
         raise self._contended()
 
-    def set_aside(self, rows: list[Row]) -> None:
+    def set_aside(self, kind: Kind, rows: list[Row]) -> None:
         """Append refused items to a file of their own, durably."""
         records = b"".join(map(_records.encode, rows))
         for _ in range(RACES_MAX):
-            file = _OpenFile(self._path("refused.open"))
+            file = _OpenFile(self._path(f"{kind}.open"))
             if file.append(records):
                 os.fsync(file.fd)
                 _sync(self.folder)
                 if file.size >= FILE_BYTES_MAX:
-                    self.seal("refused")
+                    self.seal(kind)
                 return
         raise self._contended()
 
@@ -148,7 +153,7 @@ class Spool:
         with contextlib.suppress(FileNotFoundError):
             os.rename(self._path(f"{kind}.open"), self._path(self._new_name(kind)))
         # A descriptor would keep the disk space of a deleted file.
-        self._file = None
+        self._files = {}
 
     def sealed(self, kind: Kind, claim_s: float = 0) -> list[str]:
         """List the sealed files, without those that other clients have named in the last `claim_s` seconds."""
@@ -160,7 +165,7 @@ class Spool:
         ]
 
     def has_refused(self) -> bool:
-        return any(name[1] == "refused" for name in self._names())
+        return any(name[1] in REFUSED.values() for name in self._names())
 
     def read(self, name: str) -> Content:
         """A file that another client has deleted reads as empty."""
@@ -198,7 +203,7 @@ class Spool:
     def discard(self, tenant: str) -> None:
         """Remove a tenant's items from all files, durably."""
         self.bind()
-        for kind in ("items", "refused"):
+        for kind in (*REFUSED, *REFUSED.values()):
             self.seal(kind)
             for name in self.sealed(kind):
                 if not any(self._try_to_discard(name, tenant) for _ in range(RACES_MAX)):
@@ -247,11 +252,11 @@ class Spool:
                 os.link(temporary, self._path(MANIFEST))
         _sync(self.folder)
 
-    def _open(self, record: bytes) -> _OpenFile:
+    def _open(self, kind: Kind, record: bytes) -> _OpenFile:
         self.bind()
-        file = _OpenFile(self._path("items.open"))
+        file = _OpenFile(self._path(f"{kind}.open"))
         if file.size >= FILE_BYTES_MAX:
-            self.seal("items")
+            self.seal(kind)
             file = _OpenFile(file.path)
         room = self._bytes_max - sum(status.st_size for _, status in self._statuses() if status.st_ino != file.inode)
         file.size_max = min(room, FILE_BYTES_MAX)

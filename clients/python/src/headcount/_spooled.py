@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from ._delivery import Result, Row, Sieve, deliver, failure
 from ._sender import KEPT_LISTED_MAX, NEVER, Outcome, Sender
-from ._spool import CLAIM_S, Kind, Spool
+from ._spool import CLAIM_S, REFUSED, Kind, Spool
 from ._transport import Transport
 from ._types import Failure, HeadcountError, RequestError, SpoolError
 
@@ -67,13 +67,15 @@ class SpoolSender(Sender):
             with spool.explained():
                 spool.bind()
                 spool.sweep()
-                this.send_items(claim_s)
+                for kind in REFUSED:
+                    this.send_added(kind, claim_s)
                 if with_refused:
-                    this.send_refused()
+                    for kind in REFUSED.values():
+                        this.send_refused(kind)
                     self._refused_due = time.monotonic() + REFUSED_RETRY_S
                 due = self._refused_due if spool.has_refused() else NEVER
                 # Their client may die before it has delivered them.
-                if spool.sealed("items"):
+                if any(map(spool.sealed, REFUSED)):
                     due = min(due, time.monotonic() + CLAIM_S)
         except HeadcountError as stop:
             error = stop.with_traceback(None)
@@ -111,21 +113,21 @@ class _Round:
         self.kept: dict[Row, Failure] = {}
         self.refused: dict[str, RequestError] = {}
 
-    def send_items(self, claim_s: float) -> None:
+    def send_added(self, kind: Kind, claim_s: float) -> None:
         # The open file comes last, so that it fills up during an outage.
-        self._send_sealed("items", claim_s)
-        self._spool.seal("items")
-        self._send_sealed("items", claim_s)
+        self._send_sealed(kind, claim_s)
+        self._spool.seal(kind)
+        self._send_sealed(kind, claim_s)
 
-    def send_refused(self) -> None:
+    def send_refused(self, kind: Kind) -> None:
         # Sealing the open file at every retry would leave ever more small ones.
-        rows = self._spool.read("refused.open").rows
+        rows = self._spool.read(f"{kind}.open").rows
         again, _, result = self._try(rows)
         if result.error:
             raise result.error
         if len(again) < len(rows):
-            self._spool.seal("refused")
-        self._send_sealed("refused", 0)
+            self._spool.seal(kind)
+        self._send_sealed(kind, 0)
 
     def _send_sealed(self, kind: Kind, claim_s: float) -> None:
         names = [name for name in self._spool.sealed(kind, claim_s) if name not in self._tried]
@@ -139,8 +141,8 @@ class _Round:
         content = self._spool.read(name)
         refused, invalid, result = self._try(content.rows)
         rest = result.unsent
-        if refused and kind == "items" and self._spool.is_current(content):
-            self._spool.set_aside(refused)
+        if refused and kind in REFUSED and self._spool.is_current(content):
+            self._spool.set_aside(REFUSED[kind], refused)
         else:
             rest = rest + refused
         if not rest or len(rest) < len(content.rows):
@@ -158,7 +160,7 @@ class _Round:
             raise SpoolError("this round is the parent's")
         refused, invalid = [], []
         for row, error in result.refused + [(row, forbidden[row[0]]) for row in rows if row[0] in forbidden]:
-            if error.status == 403 or error.foreign:
+            if error.status in (403, 404) or error.foreign:
                 refused.append(row)
                 self.refused[row[0]] = error
                 self._list(row, error)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
+from decimal import Decimal
 from typing import Any, Literal, NamedTuple, SupportsIndex, Union
 from uuid import UUID
 
@@ -11,6 +13,13 @@ from uuid import UUID
 Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
+MeterMeasure = Literal["sum", "count", "max", "latest"]
+# A float stands for its `repr`, the shortest decimal that reads back as it.
+Amount = Union[Decimal, SupportsIndex, float, str]
+# A bool stands for "true" or "false". None and "" are absent.
+Dimension = Union[Name, bool, None]
+# For each name, the dimension that a reading must have, or several of which it must have one.
+Where = Mapping[str, Union[Dimension, Iterable[Dimension]]]
 
 
 class Item(NamedTuple):
@@ -21,12 +30,25 @@ class Item(NamedTuple):
     time: datetime | None = None
 
 
+class Reading(NamedTuple):
+    """The arguments of `add_reading`, with amounts as text: `client.add_reading(*reading)` adds it again."""
+
+    tenant: str
+    id: str
+    values: dict[str, str]
+    time: datetime
+    dimensions: dict[str, str]
+    revision: int
+
+
 @dataclass(frozen=True)
 class Failure:
     """An item that was not acknowledged. It may count nevertheless; adding it again is safe."""
 
     item: Item
     error: RequestError
+    # The reading, if it is one. Add that again, and not `item`, which would be an event.
+    reading: Reading | None = None
 
 
 @dataclass(frozen=True)
@@ -66,6 +88,67 @@ class Usage:
     tenant: str
     total: int
     buckets: list[Bucket]
+    erased: bool = False
+    # What the service finds doubtful about the period.
+    warnings: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class MeterValue:
+    """What an id adds to one meter."""
+
+    value: Decimal
+    time: datetime
+    revision: int
+    dimensions: dict[str, str]
+
+
+@dataclass(frozen=True)
+class ReadingLookup:
+    """What counts of the readings with one id, by meter. It is true if anything does."""
+
+    meters: dict[str, MeterValue]
+    voided: bool = False
+    erased: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.meters)
+
+
+@dataclass(frozen=True)
+class MeterNames:
+    """A meter of a tenant, and the names of the dimensions of its readings."""
+
+    meter: str
+    dimensions: list[str]
+
+
+@dataclass(frozen=True)
+class MeterBucket:
+    """The amount of a part of a period, which excludes `end`. Without readings, `max` and `latest` have none."""
+
+    start: datetime
+    end: datetime
+    value: Decimal | None
+
+
+@dataclass(frozen=True)
+class MeterGroup:
+    """The readings that agree in the dimensions of `by`. A missing one is None."""
+
+    dimensions: dict[str, str | None]
+    total: Decimal | None
+    buckets: list[MeterBucket]
+
+
+@dataclass(frozen=True)
+class MeterUsage:
+    """The amounts of a tenant in a meter. Without readings, `max` and `latest` have no total."""
+
+    tenant: str
+    total: Decimal | None
+    buckets: list[MeterBucket]
+    groups: list[MeterGroup] = field(default_factory=list)
     erased: bool = False
     # What the service finds doubtful about the period.
     warnings: list[str] = field(default_factory=list)

@@ -9,11 +9,18 @@ use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use super::transport::Transport;
-use super::types::{Failure, Item};
+use super::types::{Entry, Failure};
 use crate::error::{ClientError, ItemError, by_index};
 
 /// The default limit of nginx.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Where each [`kind`] is added. The last is delivered first.
+const PATHS: [&str; 3] = [
+    "readings?partial=true",
+    "events?partial=true",
+    "items?partial=true",
+];
 
 #[derive(Deserialize)]
 struct Receipt {
@@ -29,11 +36,18 @@ struct Receipt {
 pub(super) enum Action {
     Add,
     Void,
+    VoidReadings,
 }
 
-pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item]) -> Vec<Failure> {
-    let (events, plain): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.time.is_some());
-    let (mut groups, mut failures) = (vec![events, plain], Vec::new());
+pub(super) async fn deliver(
+    transport: &Transport,
+    action: Action,
+    items: &[Entry],
+) -> Vec<Failure> {
+    let (mut groups, mut failures) = (vec![Vec::new(); PATHS.len()], Vec::new());
+    for item in items {
+        groups[kind(item)].push(item);
+    }
     let mut size = transport.options.batch_size;
     let mut outage: Option<ClientError> = None;
     while let Some(group) = groups.pop() {
@@ -53,15 +67,12 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item
                 }
                 Err(error @ ClientError::Refused { status: 403, .. })
                     if !error.is_foreign()
-                        && batch.iter().any(|item| item.tenant != batch[0].tenant) =>
+                        && batch.iter().any(|item| item.tenant() != batch[0].tenant()) =>
                 {
                     groups.extend(halve_tenants(batch));
                 }
                 Err(error) => {
-                    failures.extend(batch.iter().map(|&item| Failure {
-                        item: item.clone(),
-                        error: error.clone(),
-                    }));
+                    failures.extend(batch.iter().map(|&item| item.clone().failed(error.clone())));
                     outage = error.is_retryable().then_some(error);
                 }
             }
@@ -71,17 +82,25 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Item
     failures
 }
 
-fn halve_tenants<'a>(batch: &[&'a Item]) -> [Vec<&'a Item>; 2] {
-    let tenants: BTreeSet<_> = batch.iter().map(|item| &item.tenant).collect();
+fn kind(item: &Entry) -> usize {
+    match item {
+        Entry::Reading(_) => 0,
+        Entry::Item(item) if item.time.is_some() => 1,
+        Entry::Item(_) => 2,
+    }
+}
+
+fn halve_tenants<'a>(batch: &[&'a Entry]) -> [Vec<&'a Entry>; 2] {
+    let tenants: BTreeSet<_> = batch.iter().map(|item| item.tenant()).collect();
     let half: BTreeSet<_> = tenants.into_iter().step_by(2).collect();
     batch
         .iter()
-        .partition(|item| half.contains(&item.tenant))
+        .partition(|item| half.contains(item.tenant()))
         .into()
 }
 
 /// Returns a body, and the first items, which fit into it.
-fn encode<'a, 'b>(items: &'a [&'b Item]) -> (Bytes, &'a [&'b Item]) {
+fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     let mut body = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let before = body.len();
@@ -101,12 +120,12 @@ async fn post(
     transport: &Transport,
     action: Action,
     body: Bytes,
-    batch: &[&Item],
+    batch: &[&Entry],
 ) -> Result<Vec<Failure>, ClientError> {
-    let path = match (action, batch[0].time) {
-        (Action::Void, _) => "voids?partial=true",
-        (Action::Add, Some(_)) => "events?partial=true",
-        (Action::Add, None) => "items?partial=true",
+    let path = match action {
+        Action::Add => PATHS[kind(batch[0])],
+        Action::Void => "voids?partial=true",
+        Action::VoidReadings => "readings/voids?partial=true",
     };
     let held = transport.session.lock().held();
     let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;
@@ -122,7 +141,7 @@ async fn post(
     }
     let invalid: Vec<_> = BTreeMap::from_iter(by_index(receipt.errors))
         .into_iter()
-        .filter_map(|(index, why)| Some(Failure::invalid((*batch.get(index)?).clone(), why)))
+        .filter_map(|(index, why)| Some((*batch.get(index)?).clone().invalid(why)))
         .collect();
     if receipt.accepted != batch.len() - invalid.len() {
         return Err(ClientError::Unexpected(

@@ -3,6 +3,7 @@
 //! Invariant: an added item becomes durable or comes back in a [`DeliveryError`].
 
 mod delivery;
+mod meters;
 mod queue;
 mod reads;
 mod session;
@@ -14,12 +15,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+pub use meters::{MeterPages, MeterValue, ReadingLookup};
 pub use reads::{Count, Lookup, Pages};
 pub use types::{DeliveryError, Failure, Item, Options, ReadError};
 
 use crate::error::ClientError;
+use crate::reading::Reading;
 use queue::Queue;
 use transport::Transport;
+use types::Entry;
 
 /// A client of one service, for use on Tokio. Clones share one queue.
 ///
@@ -83,7 +87,20 @@ impl Client {
     /// # Errors
     /// As [`add`](Self::add).
     pub async fn add_item(&self, item: Item) -> Result<(), DeliveryError> {
-        self.queue.add(item).await
+        self.queue.add(Entry::Item(item)).await
+    }
+
+    /// Queues a reading. Without a time, revision 0 gets the present one.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add), and at once for an invalid value, dimension or revision.
+    pub async fn add_reading(&self, mut reading: Reading) -> Result<(), DeliveryError> {
+        let prepared = reading.prepare(SystemTime::now());
+        let entry = Entry::Reading(Box::new(reading));
+        match prepared {
+            Ok(()) => self.queue.add(entry).await,
+            Err(why) => Err(DeliveryError([entry.invalid(why)].into())),
+        }
     }
 
     /// Waits until everything added so far is durable. Cancelling it loses nothing.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::delivery::{Action, deliver};
 use super::transport::Transport;
-use super::types::{DeliveryError, Failure, Item};
+use super::types::{DeliveryError, Entry, Failure};
 use crate::error::ClientError;
 
 /// No valid tenant and id are longer together. This bounds memory; the service checks the rest.
@@ -20,7 +20,7 @@ const ITEM_BYTES_MAX: usize = 4 * (256 + 512);
 
 #[derive(Default)]
 struct State {
-    items: Vec<Item>,
+    items: Vec<Entry>,
     oldest: Option<Instant>,
     is_due: bool,
     has_sender: bool,
@@ -64,10 +64,11 @@ impl Queue {
         }
     }
 
-    pub(super) async fn add(self: &Arc<Self>, mut item: Item) -> Result<(), DeliveryError> {
-        if item.tenant.len() + item.id.len() > ITEM_BYTES_MAX {
+    pub(super) async fn add(self: &Arc<Self>, mut item: Entry) -> Result<(), DeliveryError> {
+        let (tenant, id) = item.names();
+        if tenant.len() + id.len() > ITEM_BYTES_MAX {
             let why = "a tenant has at most 256 characters, and an id 512".to_owned();
-            return Err(DeliveryError([Failure::invalid(item, why)].into()));
+            return Err(DeliveryError([item.invalid(why)].into()));
         }
         // A loop of `add` must let the sender run on the same thread.
         tokio::task::coop::consume_budget().await;
@@ -79,12 +80,12 @@ impl Queue {
     }
 
     /// Returns the item if there is no room.
-    fn offer(self: &Arc<Self>, item: Item) -> Result<Option<Item>, DeliveryError> {
+    fn offer(self: &Arc<Self>, item: Entry) -> Result<Option<Entry>, DeliveryError> {
         let options = &self.transport.options;
         let mut state = self.state.lock();
         if state.failures.len() >= options.max_pending {
             let error = ClientError::NoAnswer("not sent, after too many failures".to_owned());
-            state.failures.push(Failure { item, error });
+            state.failures.push(item.failed(error));
             return Err(state.report());
         }
         if !self.has_room(&state) {
@@ -156,7 +157,7 @@ impl Queue {
 
 struct Sender {
     queue: Arc<Queue>,
-    items: Vec<Item>,
+    items: Vec<Entry>,
     is_done: bool,
 }
 
@@ -205,10 +206,7 @@ impl Drop for Sender {
         let failures: Vec<_> = self
             .items
             .drain(..)
-            .map(|item| Failure {
-                item,
-                error: error.clone(),
-            })
+            .map(|item| item.failed(error.clone()))
             .collect();
         self.settle(&mut state, failures.len(), failures);
     }

@@ -14,12 +14,11 @@ use crate::error::ClientError;
 use crate::public::{TenantCount, requests};
 use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
-use crate::usage::{self, TenantUsage, UsagePage, UsageRequest};
+use crate::usage::{self, Query, TenantUsage, UsagePage, UsageRequest};
 
 /// How long the service may scan for a read of usage.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
-type Query = Vec<(&'static str, String)>;
 type Decode<T> = fn(&Value) -> Result<T, ClientError>;
 
 /// What the service knows of an id.
@@ -104,7 +103,7 @@ impl Client {
         period: &UsageRequest,
     ) -> Result<TenantUsage, ReadError<TenantUsage>> {
         let route = Route::usage(tenant)?;
-        exact(&self.read(&route.target, query(period)).await?, decode)
+        exact(&self.read(&route.target, period.query()).await?, decode)
     }
 
     /// Lists the tenants that begin with `prefix`, with their counts.
@@ -114,7 +113,7 @@ impl Client {
 
     /// Lists the usage of the tenants that begin with `prefix`. All pages have the same period.
     pub fn usage_by_tenant(&self, prefix: &str, period: &UsageRequest) -> Pages<TenantUsage> {
-        self.pages("usage", prefix, query(period), |page| {
+        self.pages("usage", prefix, period.query(), |page| {
             Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
         })
     }
@@ -137,7 +136,11 @@ impl Client {
         }
     }
 
-    async fn read<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
+    pub(super) async fn read<T>(
+        &self,
+        path: &str,
+        mut query: Query,
+    ) -> Result<Value, ReadError<T>> {
         self.flush().await?;
         let transport = &self.queue.transport;
         let (mut tokens, needs_strong) = {
@@ -248,39 +251,15 @@ fn has(query: &Query, parameter: &str) -> bool {
     query.iter().any(|(name, _)| *name == parameter)
 }
 
-fn query(period: &UsageRequest) -> Query {
-    let UsageRequest {
-        from,
-        to,
-        step,
-        tz,
-        measure,
-        consistency,
-        after,
-    } = period.clone();
-    [
-        ("from", Some(from)),
-        ("to", to),
-        ("step", step),
-        ("tz", tz),
-        ("measure", measure),
-        ("consistency", consistency),
-        ("after", after),
-    ]
-    .into_iter()
-    .filter_map(|(name, value)| Some((name, value?)))
-    .collect()
-}
-
 fn counts(answer: &Value) -> Result<Vec<TenantCount>, ClientError> {
     Ok(TenantsPage::from(decode::<tenants::Listed>(answer)?).tenants)
 }
 
-fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientError> {
+pub(super) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientError> {
     T::deserialize(answer).map_err(|error| ClientError::Unexpected(error.to_string()))
 }
 
-fn exact<T>(answer: &Value, decode: Decode<T>) -> Result<T, ReadError<T>> {
+pub(super) fn exact<T>(answer: &Value, decode: Decode<T>) -> Result<T, ReadError<T>> {
     match answer["exact"] == true {
         true => Ok(decode(answer)?),
         false => Err(ReadError::Inexact(decode(answer)?)),

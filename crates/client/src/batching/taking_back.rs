@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::Client;
 use super::delivery::{Action, deliver};
-use super::types::{DeliveryError, Item};
+use super::types::{DeliveryError, Entry, Item};
 use crate::error::ClientError;
 use crate::route::Route;
 
@@ -46,8 +46,32 @@ impl Client {
         tenant: &str,
         ids: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<(), DeliveryError> {
-        let items = Vec::from_iter(ids.into_iter().map(|id| Item::new(tenant, id, None)));
-        let failures = deliver(&self.queue.transport, Action::Void, &items).await;
+        self.void_as(Action::Void, tenant, ids).await
+    }
+
+    /// Takes the readings with these ids out of all meters, durably, whatever their revision.
+    ///
+    /// # Errors
+    /// As [`void_many`](Self::void_many).
+    pub async fn void_readings(
+        &self,
+        tenant: &str,
+        ids: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<(), DeliveryError> {
+        self.void_as(Action::VoidReadings, tenant, ids).await
+    }
+
+    async fn void_as(
+        &self,
+        action: Action,
+        tenant: &str,
+        ids: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<(), DeliveryError> {
+        let items = Vec::from_iter(
+            ids.into_iter()
+                .map(|id| Entry::Item(Item::new(tenant, id, None))),
+        );
+        let failures = deliver(&self.queue.transport, action, &items).await;
         match failures.is_empty() {
             true => Ok(()),
             false => Err(DeliveryError(failures.into())),

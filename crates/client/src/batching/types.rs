@@ -10,6 +10,7 @@ use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use crate::error::ClientError;
+use crate::reading::Reading;
 
 /// The settings of a [`Client`](crate::Client).
 #[derive(Clone)]
@@ -90,20 +91,53 @@ fn seconds<S: Serializer>(time: &Option<SystemTime>, serializer: S) -> Result<S:
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The item as it was added.
+    /// The item as it was added. Of a reading, only its tenant, id and time.
     pub item: Item,
+    /// The reading, if it is one. Add that again, and not `item`, which would be an event.
+    pub reading: Option<Reading>,
     /// Why. [`ClientError::is_retryable`] tells whether adding it again can help.
     pub error: ClientError,
 }
 
-impl Failure {
-    pub(super) fn invalid(item: Item, detail: String) -> Self {
-        let error = ClientError::Refused {
+/// What waits for its post.
+#[derive(Clone, Serialize)]
+#[serde(untagged)]
+pub(super) enum Entry {
+    Item(Item),
+    Reading(Box<Reading>),
+}
+
+impl Entry {
+    pub(super) fn tenant(&self) -> &str {
+        self.names().0
+    }
+
+    /// Its tenant and its id.
+    pub(super) fn names(&self) -> (&str, &str) {
+        match self {
+            Self::Item(item) => (&item.tenant, &item.id),
+            Self::Reading(reading) => (&reading.tenant, &reading.id),
+        }
+    }
+
+    pub(super) fn failed(self, error: ClientError) -> Failure {
+        let (item, reading) = match self {
+            Self::Item(item) => (item, None),
+            Self::Reading(it) => (Item::new(&it.tenant, &it.id, it.time), Some(*it)),
+        };
+        Failure {
+            item,
+            reading,
+            error,
+        }
+    }
+
+    pub(super) fn invalid(self, detail: String) -> Failure {
+        self.failed(ClientError::Refused {
             status: 422,
             detail,
             item_errors: Vec::new(),
-        };
-        Self { item, error }
+        })
     }
 }
 
@@ -122,9 +156,11 @@ impl DeliveryError {
 impl fmt::Display for DeliveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} item(s) not delivered", self.0.len())?;
-        self.0.first().map_or(Ok(()), |Failure { item, error }| {
-            write!(f, ", first {:?} of {:?}: {error}", item.id, item.tenant)
-        })
+        self.0
+            .first()
+            .map_or(Ok(()), |Failure { item, error, .. }| {
+                write!(f, ", first {:?} of {:?}: {error}", item.id, item.tenant)
+            })
     }
 }
 

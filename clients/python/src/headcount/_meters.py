@@ -1,0 +1,115 @@
+"""The requests about readings and meters, and what their answers mean.
+
+Invariant: an amount never passes through a float, and a tenant comes once, with all its groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from decimal import Decimal
+from urllib.parse import quote
+
+from . import _readings
+from ._reads import Read, begins_with, encodable, instant, is_tenant, route, understood
+from ._transport import Json
+from ._types import (
+    Amount,
+    MeterBucket,
+    MeterGroup,
+    MeterNames,
+    MeterUsage,
+    MeterValue,
+    Name,
+    ReadingLookup,
+    RequestError,
+    Where,
+)
+
+
+@dataclass
+class _InvoiceRun(Read[list[MeterUsage]]):
+    # The last tenant so far, whose groups may continue.
+    last: MeterUsage | None = None
+
+    def accept(self, answer: Json) -> list[MeterUsage]:
+        begun = super().accept(answer)
+        with understood():
+            for row in filter(_continues, answer["tenants"]):
+                if self.last is None or self.last.tenant != row["tenant"]:
+                    raise RequestError("a page continues a tenant that has not begun", 200)
+                self.last.groups.extend(_groups(row))
+        whole = [self.last, *begun] if self.last else begun
+        self.last = whole.pop() if whole and self.has_more else None
+        return whole
+
+
+def lookup(tenant: Name, id: Name) -> Read[ReadingLookup]:
+    path, names = route("/items/{tenant}/readings/{id}", "/tenant/reading", tenant=tenant, id=id)
+    return Read(path, _lookup, {**names}, is_tenant(tenant))
+
+
+def meters(tenant: Name) -> Read[list[MeterNames]]:
+    path, names = route("/items/{tenant}/meters", "/tenant/meters", tenant=tenant)
+    return Read(path, _names, {**names}, is_tenant(tenant))
+
+
+def meter(tenant: Name, name: str, params: Json) -> Read[MeterUsage]:
+    path, names = route("/items/{tenant}/meters/{meter}", "/tenant/meter", tenant=tenant, meter=_readings.name(name))
+    return Read(path, lambda page: _usage(page, page), {**names, **params}, is_tenant(tenant))
+
+
+def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Json) -> Read[list[MeterUsage]]:
+    def decode(page: Json) -> list[MeterUsage]:
+        # This path has no twin with a query.
+        if page["meter"] != name:
+            raise RequestError("the response has another meter; check the proxy's paths", 200)
+        return [_usage(row, page) for row in page["tenants"] if not _continues(row)]
+
+    least = None if at_least is None else _readings.decimal("at_least", at_least)
+    params = {**params, "prefix": encodable(prefix), "at_least": least}
+    return _InvoiceRun(f"/meters/{quote(_readings.name(name), safe='')}", decode, params, begins_with(prefix))
+
+
+def selection(period: Json, by: str | Iterable[str], where: Where | None, limit: int | None) -> Json:
+    filters: list[str] = []
+    for name, given in (where or {}).items():
+        texts = [given] if isinstance(given, (str, bytes)) or not isinstance(given, Iterable) else list(given)
+        if not texts:
+            raise ValueError(f"where needs a value for {name!r}; without one it would select every reading")
+        filters += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
+    names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
+    return {**period, "by": names or None, "where": filters, "limit": limit}
+
+
+def _continues(row: Json) -> bool:
+    return "continued" in row and row["continued"] is True
+
+
+def _lookup(answer: Json) -> ReadingLookup:
+    values = {
+        name: MeterValue(Decimal(it["value"]), instant(it["time"]), int(it["revision"]), it["dimensions"])
+        for name, it in dict(answer["meters"]).items()
+    }
+    return ReadingLookup(values, answer["voided"], answer.get("erased", False))
+
+
+def _names(answer: Json) -> list[MeterNames]:
+    return [MeterNames(it["meter"], it["dimensions"]) for it in answer["meters"]]
+
+
+def _usage(row: Json, page: Json) -> MeterUsage:
+    total, warnings = _amount(row["total"]), list(page.get("warnings", ()))
+    return MeterUsage(row["tenant"], total, _buckets(row), _groups(row), row.get("erased", False), warnings)
+
+
+def _groups(row: Json) -> list[MeterGroup]:
+    return [MeterGroup(it["dimensions"], _amount(it["total"]), _buckets(it)) for it in row.get("groups", ())]
+
+
+def _buckets(row: Json) -> list[MeterBucket]:
+    return [MeterBucket(instant(it["from"]), instant(it["to"]), _amount(it["value"])) for it in row["buckets"]]
+
+
+def _amount(text: str | None) -> Decimal | None:
+    return None if text is None else Decimal(text)

@@ -1,0 +1,171 @@
+//! The reads of meters of the batching client. Each flushes first.
+//!
+//! Invariant: `Ok` is exact, and a tenant comes once, with all its groups.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Client;
+use super::reads::{decode, exact};
+use super::types::ReadError;
+use crate::error::ClientError;
+use crate::meters::{MeterNames, MeterRequest, MeterTenants, MeterUsage, Meters};
+use crate::route::Route;
+use crate::usage::Query;
+
+/// What counts of the readings with one id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReadingLookup {
+    /// By meter. It is empty if the id is unknown or voided.
+    pub meters: BTreeMap<String, MeterValue>,
+    /// Whether the id is voided, and so never counts.
+    pub voided: bool,
+    /// Whether its tenant is erased.
+    #[serde(default)]
+    pub erased: bool,
+}
+
+/// What an id adds to one meter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeterValue {
+    /// The amount, as a decimal.
+    pub value: String,
+    /// Its time, in RFC 3339.
+    pub time: String,
+    /// Its revision.
+    pub revision: u64,
+    /// Its dimensions by name.
+    pub dimensions: BTreeMap<String, String>,
+}
+
+impl Client {
+    /// Looks up the id of a reading.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn lookup_reading(
+        &self,
+        tenant: &str,
+        id: &str,
+    ) -> Result<ReadingLookup, ReadError<ReadingLookup>> {
+        let route = Route::reading(tenant, id)?;
+        exact(&self.read(&route.target, Query::new()).await?, decode)
+    }
+
+    /// Returns the meters of a tenant, with the names of their dimensions.
+    ///
+    /// # Errors
+    /// [`ReadError`]. A list that the service has cut short is inexact.
+    pub async fn meters(
+        &self,
+        tenant: &str,
+    ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
+        let route = Route::meters(tenant)?;
+        let answer = self.read(&route.target, Query::new()).await?;
+        let Meters { meters } = decode(&answer)?;
+        match answer["exact"] == true && answer["truncated"] != true {
+            true => Ok(meters),
+            false => Err(ReadError::Inexact(meters)),
+        }
+    }
+
+    /// Returns the amounts of a tenant in a meter, with the groups of all pages.
+    ///
+    /// # Errors
+    /// [`ReadError`]. An inexact answer has the groups so far.
+    pub async fn meter(
+        &self,
+        tenant: &str,
+        request: &MeterRequest,
+    ) -> Result<MeterUsage, ReadError<MeterUsage>> {
+        let mut pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), request);
+        let only = |mut all: Vec<MeterUsage>| {
+            let usage = all.pop();
+            usage.ok_or_else(|| ClientError::Unexpected("it has no tenant".to_owned()))
+        };
+        match pages.next_page().await {
+            Ok(all) => Ok(only(all.unwrap_or_default())?),
+            Err(ReadError::Inexact(all)) => Err(ReadError::Inexact(only(all)?)),
+            Err(ReadError::Delivery(error)) => Err(error.into()),
+            Err(ReadError::Request(error)) => Err(error.into()),
+        }
+    }
+
+    /// The invoice run: lists the amounts of the tenants that begin with `prefix` and have the
+    /// meter, or of those whose total is `at_least` a decimal. All pages have the same period.
+    pub fn meter_by_tenant(
+        &self,
+        prefix: &str,
+        at_least: Option<&str>,
+        request: &MeterRequest,
+    ) -> MeterPages {
+        let (prefix, at_least) = (prefix.to_owned(), at_least.map(str::to_owned));
+        self.meter_pages(MeterTenants::All { prefix, at_least }, request)
+    }
+
+    fn meter_pages(&self, tenants: MeterTenants, request: &MeterRequest) -> MeterPages {
+        MeterPages {
+            client: self.clone(),
+            tenants,
+            request: request.clone(),
+            cursor: None,
+            open: None,
+            is_done: false,
+        }
+    }
+}
+
+/// The amounts of tenants in byte order, read page by page.
+#[derive(Debug)]
+#[must_use = "nothing is read before `next_page`"]
+pub struct MeterPages {
+    client: Client,
+    tenants: MeterTenants,
+    request: MeterRequest,
+    cursor: Option<String>,
+    /// The last tenant so far, whose groups may continue.
+    open: Option<MeterUsage>,
+    is_done: bool,
+}
+
+impl MeterPages {
+    /// Returns the next tenants, each with all its groups, or `None` after the last.
+    ///
+    /// # Errors
+    /// [`ReadError`]. The next call asks for the same page.
+    pub async fn next_page(
+        &mut self,
+    ) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
+        while !self.is_done {
+            let cursor = self.cursor.as_deref();
+            let (target, query) = self.request.target(&self.tenants, cursor)?;
+            let answer = self.client.read(&target, query).await?;
+            let page = self.request.page(&self.tenants, cursor, &answer)?;
+            page.check_after(self.open.as_ref().map(|it| it.tenant.as_str()))?;
+            self.request.keep_period_of(&page);
+            let mut open = match page.exact {
+                true => self.open.take(),
+                false => self.open.clone(),
+            };
+            if let (Some(open), Some((_, groups))) = (&mut open, page.continued) {
+                open.groups.extend(groups);
+            }
+            let mut whole = Vec::from_iter(open.into_iter().chain(page.tenants));
+            if !page.exact {
+                return Err(ReadError::Inexact(whole));
+            }
+            self.is_done = page.next_cursor.is_none();
+            self.cursor = page.next_cursor;
+            if !self.is_done {
+                self.open = whole.pop();
+            }
+            if !whole.is_empty() {
+                return Ok(Some(whole));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,265 @@
+//! The meters of a tenant, and the amounts of one meter page by page.
+//!
+//! Invariant: an amount stays the text that the service wrote, and no total is in two pages.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::error::ClientError;
+use super::public::{PublicClient, endpoint};
+use super::reading::check_name;
+use super::route::{Route, explain};
+use super::usage::{Query, USAGE_TIMEOUT, UsageRequest};
+
+/// A meter of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeterNames {
+    /// Its name.
+    pub meter: String,
+    /// The names of the dimensions of its readings.
+    pub dimensions: Vec<String>,
+}
+
+/// What to read of a meter.
+#[derive(Debug, Clone, Default)]
+pub struct MeterRequest {
+    /// Its name.
+    pub meter: String,
+    /// The period. Its `measure` is `sum`, `count`, `max` or `latest` here; `sum` if absent.
+    pub period: UsageRequest,
+    /// The dimensions to group by.
+    pub by: Vec<String>,
+    /// Names of dimensions with their texts: OR within a name, AND between names. An empty text
+    /// asks for a missing dimension.
+    pub filters: Vec<(String, String)>,
+    /// Maximum number of tenants, and of groups, in a page; the coordinator's default if absent.
+    pub limit: Option<usize>,
+}
+
+/// Whose meter to read.
+#[derive(Debug, Clone)]
+pub enum MeterTenants {
+    /// That of this tenant.
+    One(String),
+    /// Those of all tenants that have the meter.
+    All {
+        /// What the names begin with.
+        prefix: String,
+        /// The least total of a tenant that is listed, as a decimal.
+        at_least: Option<String>,
+    },
+}
+
+/// A part of a period.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeterBucket {
+    /// Its beginning in RFC 3339, with the offset of the zone.
+    pub from: String,
+    /// Its end, which is excluded.
+    pub to: String,
+    /// Its amount, as a decimal. Without readings, `max` and `latest` have none.
+    pub value: Option<String>,
+}
+
+/// The readings that agree in the dimensions of [`MeterRequest::by`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeterGroup {
+    /// Those dimensions by name, with `None` for a missing one.
+    pub dimensions: BTreeMap<String, Option<String>>,
+    /// The amount of the whole period.
+    pub total: Option<String>,
+    /// All buckets in order.
+    pub buckets: Vec<MeterBucket>,
+}
+
+/// The amounts of a tenant in a meter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeterUsage {
+    /// The tenant.
+    pub tenant: String,
+    /// The amount of the whole period, as a decimal, or none as in a bucket.
+    pub total: Option<String>,
+    /// All buckets in order, also those without readings.
+    pub buckets: Vec<MeterBucket>,
+    /// The groups, in the order of the bytes of their dimensions; none without `by`.
+    #[serde(default)]
+    pub groups: Vec<MeterGroup>,
+    /// Whether the tenant is erased.
+    #[serde(default)]
+    pub erased: bool,
+    /// Why the buckets may not be those that were meant.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// A page of a meter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MeterPage {
+    /// The time zone.
+    pub tz: String,
+    /// The last tenant of the earlier pages, with more of its groups.
+    pub continued: Option<(String, Vec<MeterGroup>)>,
+    /// The tenants that begin here. The groups of the last may continue on the next page.
+    pub tenants: Vec<MeterUsage>,
+    /// The cursor of the next page. Only its absence marks the last page: any may be empty.
+    pub next_cursor: Option<String>,
+    /// Whether the page includes everything that the read requires.
+    pub exact: bool,
+    /// The partitions whose readings are not included, because none of their counters answered.
+    pub missing_partitions: Vec<u16>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Meters {
+    pub meters: Vec<MeterNames>,
+}
+
+#[derive(Deserialize)]
+struct Head {
+    meter: String,
+    tz: String,
+    next_cursor: Option<String>,
+    exact: bool,
+    #[serde(default)]
+    missing_partitions: Vec<u16>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Continued {
+    tenant: String,
+    #[serde(default)]
+    groups: Vec<MeterGroup>,
+}
+
+impl PublicClient {
+    /// Returns the meters of a tenant, with the names of their dimensions. The list may lack some:
+    /// unlike [`Client::meters`](crate::Client::meters), this takes an answer that is not exact.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no readings.
+    pub async fn meters(&self, tenant: &str) -> Result<Vec<MeterNames>, ClientError> {
+        let route = Route::meters(tenant)?;
+        let request = self.http.get(endpoint(&self.base, &route.target)?);
+        let asked = self.ask::<Meters>(request).await;
+        Ok(asked.map_err(|it| explain(&route.target, it))?.meters)
+    }
+
+    /// Returns the first page of a meter, or that of a `cursor`. Give each page the same `to`: its
+    /// default moves every quarter of an hour.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no readings.
+    pub async fn meter_page(
+        &self,
+        tenants: &MeterTenants,
+        request: &MeterRequest,
+        cursor: Option<&str>,
+    ) -> Result<MeterPage, ClientError> {
+        let (target, query) = request.target(tenants, cursor)?;
+        let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
+        let asked = self.ask(get.timeout(USAGE_TIMEOUT)).await;
+        let answer: Value = asked.map_err(|it| explain(&target, it))?;
+        request.page(tenants, cursor, &answer)
+    }
+}
+
+impl MeterRequest {
+    /// Ends the period where a page ends it, unless it has an end.
+    pub fn keep_period_of(&mut self, page: &MeterPage) {
+        if let Some(last) = page.tenants.first().and_then(|it| it.buckets.last()) {
+            self.period.to.get_or_insert_with(|| last.to.clone());
+        }
+    }
+
+    pub(super) fn target(
+        &self,
+        tenants: &MeterTenants,
+        cursor: Option<&str>,
+    ) -> Result<(String, Query), ClientError> {
+        // A comma or a colon in a name would ask another question.
+        let mut names =
+            (self.by.iter().chain([&self.meter])).chain(self.filters.iter().map(|(name, _)| name));
+        let checked = names.try_for_each(|name| check_name(name));
+        checked.map_err(|detail| ClientError::Refused {
+            status: 400,
+            detail,
+            item_errors: Vec::new(),
+        })?;
+        let mut query = self.period.query();
+        query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
+        let filters = self.filters.iter();
+        query.extend(filters.map(|(name, text)| ("where", format!("{name}:{text}"))));
+        query.extend(cursor.map(|it| ("cursor", it.to_owned())));
+        query.extend(self.limit.map(|it| ("limit", it.to_string())));
+        let route = match tenants {
+            MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
+            MeterTenants::All { prefix, at_least } => {
+                query.push(("prefix", prefix.clone()));
+                query.extend(at_least.clone().map(|it| ("at_least", it)));
+                Route::meter_of_all(&self.meter)?
+            }
+        };
+        Ok((route.target, query))
+    }
+
+    pub(super) fn page(
+        &self,
+        tenants: &MeterTenants,
+        cursor: Option<&str>,
+        answer: &Value,
+    ) -> Result<MeterPage, ClientError> {
+        let unexpected = |why: &str| ClientError::Unexpected(why.to_owned());
+        let malformed = |error: serde_json::Error| unexpected(&error.to_string());
+        let head = Head::deserialize(answer).map_err(malformed)?;
+        if head.meter != self.meter {
+            return Err(unexpected("it has another meter; check the proxy's paths"));
+        } else if cursor.is_some() && head.next_cursor.as_deref() == cursor {
+            let why = "it repeats a page; check that no proxy ignores the query";
+            return Err(unexpected(why));
+        }
+        let (rows, is_continued) = match (tenants, answer["tenants"].as_array()) {
+            (MeterTenants::One(_), _) => (std::slice::from_ref(answer), cursor.is_some()),
+            (_, Some(rows)) => (&rows[..], answer["tenants"][0]["continued"] == true),
+            (_, None) => return Err(unexpected("it has no tenants")),
+        };
+        let mut rows = rows.iter();
+        let continued = is_continued.then(|| rows.next()).flatten();
+        let continued = continued.map(Continued::deserialize).transpose();
+        let tenants = rows.map(|row| {
+            let warnings = head.warnings.clone();
+            MeterUsage::deserialize(row).map(|usage| MeterUsage { warnings, ..usage })
+        });
+        let tenants = tenants.collect::<Result<_, _>>().map_err(malformed)?;
+        Ok(MeterPage {
+            tz: head.tz,
+            continued: (continued.map_err(malformed)?).map(|it| (it.tenant, it.groups)),
+            tenants,
+            next_cursor: head.next_cursor,
+            exact: head.exact,
+            missing_partitions: head.missing_partitions,
+        })
+    }
+}
+
+impl MeterPage {
+    /// Checks that the page continues no other tenant than the `last` of the earlier pages.
+    ///
+    /// # Errors
+    /// If it does, as its groups would then be billed to the wrong tenant.
+    pub fn check_after(&self, last: Option<&str>) -> Result<(), ClientError> {
+        match &self.continued {
+            Some((tenant, _)) if Some(tenant.as_str()) != last => Err(ClientError::Unexpected(
+                "a page continues a tenant that has not begun".to_owned(),
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! A reading as an application adds it, and the rules that a client checks at once.
+//!
+//! Invariant: an amount is sent as the text that it was given, and a checked reading has a time and
+//! a bounded size. The clients for Python and TypeScript have the same rules.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use serde::{Serialize, Serializer};
+
+const VALUES_MAX: usize = 16;
+const DIMENSIONS_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 64;
+const DIMENSION_BYTES_MAX: usize = 128;
+/// The most digits of a value before its point.
+const VALUE_DIGITS_MAX: i64 = 16;
+/// This bounds memory. Every float is shorter.
+const VALUE_CHARS_MAX: usize = 1_024;
+/// The service would take a smaller number of milliseconds for seconds.
+const UNIX_MS_MIN: u128 = 100_000_000_000;
+
+/// Amounts that count once for their id. It serializes as the API takes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Reading {
+    /// Whose it is.
+    pub tenant: String,
+    /// What counts once. The ids of readings are apart from those of items.
+    pub id: String,
+    /// When it happened. If absent, revision 0 gets the time at which it is added.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "unix_ms")]
+    pub time: Option<SystemTime>,
+    /// The amounts by meter, each a decimal as JSON writes them.
+    pub values: BTreeMap<String, String>,
+    /// The dimensions by name. An empty one is absent.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dimensions: BTreeMap<String, String>,
+    /// Of the readings with one id, the greatest revision counts. Above 0 it needs a time.
+    pub revision: u64,
+}
+
+impl Reading {
+    /// Creates a reading of revision 0, which needs at least one [`value`](Self::value).
+    pub fn new(tenant: impl Into<String>, id: impl Into<String>) -> Self {
+        Self {
+            tenant: tenant.into(),
+            id: id.into(),
+            time: None,
+            values: BTreeMap::new(),
+            dimensions: BTreeMap::new(),
+            revision: 0,
+        }
+    }
+
+    /// Sets the amount of a meter: an integer, a text like `"0.0125"`, or a type that prints so. A
+    /// float stands for the shortest decimal that reads back as it.
+    #[must_use]
+    pub fn value(mut self, meter: impl Into<String>, amount: impl ToString) -> Self {
+        self.values.insert(meter.into(), amount.to_string());
+        self
+    }
+
+    /// Sets a dimension.
+    #[must_use]
+    pub fn dimension(mut self, name: impl Into<String>, text: impl ToString) -> Self {
+        self.dimensions.insert(name.into(), text.to_string());
+        self
+    }
+
+    /// Sets the time, which is cut to milliseconds.
+    #[must_use]
+    pub fn at(mut self, time: impl Into<SystemTime>) -> Self {
+        self.time = Some(time.into());
+        self
+    }
+
+    /// Sets the revision, which is below 2^63.
+    #[must_use]
+    pub fn revision(mut self, revision: u64) -> Self {
+        self.revision = revision;
+        self
+    }
+
+    /// Checks the reading, and gives it the time `now` if it may lack one.
+    pub(super) fn prepare(&mut self, now: SystemTime) -> Result<(), String> {
+        self.dimensions.retain(|_, text| !text.is_empty());
+        if !(1..=VALUES_MAX).contains(&self.values.len()) {
+            return Err(format!("a reading needs 1 to {VALUES_MAX} values"));
+        } else if self.dimensions.len() > DIMENSIONS_MAX {
+            return Err(format!("a reading has at most {DIMENSIONS_MAX} dimensions"));
+        } else if i64::try_from(self.revision).is_err() {
+            return Err("a revision must be below 2^63".to_owned());
+        } else if self.revision > 0 && self.time.is_none() {
+            let why = "a revision above 0 needs a time, or it would move the amount to today";
+            return Err(why.to_owned());
+        }
+        for (meter, amount) in &self.values {
+            check_name(meter)?;
+            check_value(amount).map_err(|why| format!("the value of {meter:?} {why}"))?;
+        }
+        for (name, text) in &self.dimensions {
+            check_name(name)?;
+            if text.len() > DIMENSION_BYTES_MAX || text.contains('\0') {
+                return Err(format!(
+                    "the dimension {name:?} must have at most {DIMENSION_BYTES_MAX} bytes, and no \
+                     U+0000"
+                ));
+            }
+        }
+        self.time.get_or_insert(now);
+        Ok(())
+    }
+}
+
+/// Checks the name of a meter or a dimension.
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    let is_reserved = |it: char| it.is_control() || ",:/=".contains(it);
+    let fits = name.len() <= NAME_BYTES_MAX && !matches!(name, "" | "." | "..");
+    match fits && !name.contains(is_reserved) {
+        true => Ok(()),
+        false => Err(format!(
+            "{name:?} can't name a meter or a dimension: use 1 to {NAME_BYTES_MAX} bytes, without \
+             control characters and any of ,:/="
+        )),
+    }
+}
+
+fn check_value(text: &str) -> Result<(), &'static str> {
+    let is_digits = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
+    let number = text.strip_prefix('-').unwrap_or(text);
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
+    let power = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+    let is_number = [whole, fraction, power].into_iter().all(is_digits);
+    let is_padded = whole.len() > 1 && whole.starts_with('0');
+    if text.len() > VALUE_CHARS_MAX || is_padded || !is_number {
+        return Err("must be a number like 820, -0.0125 or 1.5e3, without separators or a unit");
+    }
+    let power = i64::from(power.parse().unwrap_or(u32::MAX));
+    let power = if exponent.starts_with('-') {
+        -power
+    } else {
+        power
+    };
+    let first = whole
+        .bytes()
+        .chain(fraction.bytes())
+        .position(|it| it != b'0');
+    match first.is_some_and(|first| whole.len() as i64 - first as i64 + power > VALUE_DIGITS_MAX) {
+        true => Err("must be above -10^16 and below 10^16; use a larger unit"),
+        false => Ok(()),
+    }
+}
+
+/// A time that is too early becomes 0, which the service refuses like any other before 1980.
+fn unix_ms<S: Serializer>(time: &Option<SystemTime>, serializer: S) -> Result<S::Ok, S::Error> {
+    let since = time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let ms = since
+        .map(|it| it.as_millis())
+        .filter(|it| *it >= UNIX_MS_MIN);
+    serializer.serialize_u128(ms.unwrap_or(0))
+}
