@@ -3,17 +3,25 @@
 //! Invariant: a flag means what the parameter with its name means in the API. Only `--from` has a
 //! default of its own.
 
-use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
 use headcount_calendar::{Step, zone};
-use headcount_client::UsageRequest;
-use headcount_model::{Measure, TenantName};
+use headcount_client::{MeterRequest, MeterTenants, UsageRequest};
+use headcount_model::{Decimal, Measure, TenantName, check_meter_name};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::cli::ListArgs;
 
 const PERIOD: &str = "Period";
+const METERS: &str = "Meters";
+/// The measures of a meter with their meanings. The first is the default.
+const AGGREGATES: [(&str, &str); 4] = [
+    ("sum", "with --meter, the sum of the amounts"),
+    ("count", "with --meter, their number"),
+    ("max", "with --meter, the greatest"),
+    ("latest", "with --meter, that with the latest time"),
+];
 
 /// The arguments of `headcount usage`.
 #[derive(Debug, Args)]
@@ -25,9 +33,10 @@ pub struct UsageArgs {
     /// Which tenants to list.
     #[command(flatten)]
     pub list: ListArgs,
-    /// What to count.
+    /// What to count. With --meter, the default is sum.
     #[arg(long, value_name = "WHAT", default_value = Measure::default().as_str(),
-          value_parser = measures())]
+          default_value_if("meter", ArgPredicate::IsPresent, AGGREGATES[0].0),
+          requires_ifs = AGGREGATES.map(|(name, _)| (name, "meter")), value_parser = measures())]
     pub measure: String,
     /// Format of the output.
     #[arg(
@@ -54,11 +63,44 @@ pub struct UsageArgs {
     /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
     #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
     pub tz: Option<TimeZone>,
+    /// Print the amounts of this meter instead of a count of ids.
+    #[arg(long, value_name = "NAME", help_heading = METERS, value_parser = name)]
+    pub meter: Option<String>,
+    /// Dimensions to group by, with commas between them.
+    #[arg(long, value_name = "NAMES", help_heading = METERS, requires = "meter",
+          value_delimiter = ',', value_parser = name)]
+    pub by: Vec<String>,
+    /// Take only readings with this dimension, or without it if VALUE is empty. Repeat it for OR
+    /// within a name, and AND between names.
+    #[arg(long = "where", value_name = "NAME:VALUE", help_heading = METERS, requires = "meter",
+          value_parser = filter)]
+    pub filters: Vec<(String, String)>,
+    /// List only tenants whose total has reached this amount.
+    #[arg(long, value_name = "AMOUNT", help_heading = METERS, requires = "meter",
+          allow_negative_numbers = true, value_parser = amount)]
+    pub at_least: Option<Decimal>,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_meter_name(text).map_err(|why| format!("a meter or a dimension {why}"))?;
+    Ok(text.to_owned())
+}
+
+fn filter(text: &str) -> Result<(String, String), String> {
+    let (dimension, value) = text
+        .split_once(':')
+        .ok_or("it needs a colon, as in model:large")?;
+    Ok((name(dimension)?, value.to_owned()))
+}
+
+fn amount(text: &str) -> Result<Decimal, String> {
+    Decimal::sum(text).map_err(|why| format!("it {why}"))
 }
 
 fn measures() -> PossibleValuesParser {
     let value = |it: &Measure| PossibleValue::new(it.as_str()).help(it.meaning());
-    PossibleValuesParser::new(Measure::ALL.iter().map(value))
+    let of_meters = AGGREGATES.map(|(name, meaning)| PossibleValue::new(name).help(meaning));
+    PossibleValuesParser::new(Measure::ALL.iter().map(value).chain(of_meters))
 }
 
 /// A format of `headcount usage`.
@@ -66,7 +108,7 @@ fn measures() -> PossibleValuesParser {
 pub enum UsageFormat {
     /// Counts with bars, for people.
     Table,
-    /// A header, and a row for each tenant and bucket.
+    /// A header, and a row for each tenant, group and bucket.
     Csv,
     /// One JSON object.
     Json,
@@ -76,6 +118,39 @@ pub enum UsageFormat {
 }
 
 impl UsageArgs {
+    /// The format to write.
+    pub(super) fn layout(&self) -> UsageFormat {
+        match (self.json, self.format) {
+            (false, format) if format != UsageFormat::Json => format,
+            // One object, without a list around it.
+            _ if self.tenant.is_some() && self.at_least.is_none() => UsageFormat::Ndjson,
+            _ => UsageFormat::Json,
+        }
+    }
+
+    /// What to ask of a meter when the clock shows `now`.
+    pub(super) fn meter_request(
+        &self,
+        meter: &str,
+        now: Timestamp,
+    ) -> (MeterTenants, MeterRequest) {
+        let tenants = match &self.tenant {
+            Some(tenant) => MeterTenants::One(tenant.as_str().to_owned()),
+            None => MeterTenants::All {
+                prefix: self.list.prefix.clone().unwrap_or_default(),
+                at_least: self.at_least.map(|it| it.to_string()),
+            },
+        };
+        let request = MeterRequest {
+            meter: meter.to_owned(),
+            period: self.request(now),
+            by: self.by.clone(),
+            filters: self.filters.clone(),
+            limit: None,
+        };
+        (tenants, request)
+    }
+
     /// What to ask for when the clock shows `now`.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
         let zone = self.tz.clone().unwrap_or(TimeZone::UTC);

@@ -25,15 +25,9 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub(super) fn new(args: &'a UsageArgs, terminal: bool) -> Self {
-        let format = match (args.json, args.format) {
-            (false, format) if format != UsageFormat::Json => format,
-            // One object, without a list around it.
-            _ if args.tenant.is_some() => UsageFormat::Ndjson,
-            _ => UsageFormat::Json,
-        };
         Self {
             args,
-            format,
+            format: args.layout(),
             terminal,
             listed: 0,
             has_begun: false,

@@ -1,10 +1,13 @@
-//! `headcount usage`: the ids of a period, for one tenant or for all.
+//! `headcount usage`: the ids or the amounts of a period, for one tenant or for all.
 //!
 //! Invariant: all pages have one period, and one page is in memory at a time. The exit status is 0
 //! only if the answer is complete, and as exact as asked for.
 
 mod args;
 mod layout;
+mod meter;
+mod meter_layout;
+mod meter_table;
 mod table;
 
 use std::collections::BTreeSet;
@@ -22,7 +25,8 @@ use super::export::progress_bar;
 use super::print::print;
 use super::retry::{Retry, remedy, warn};
 
-/// Tenants in a page; the limit of the API, which makes pages of many buckets smaller itself.
+/// Tenants or groups in a page; the limit of the API, which makes pages of many buckets smaller
+/// itself.
 const PAGE_TENANTS_MAX: usize = 1_000;
 /// By how much a page shrinks if the service can't scan it.
 const PAGE_DIVISOR: usize = 10;
@@ -52,6 +56,9 @@ pub enum UsageError {
          the command again"
     )]
     Partial(Vec<u16>),
+    /// This measure was asked of a meter.
+    #[error("--measure {0} counts ids; with --meter, use sum, count, max or latest")]
+    MeasureOfIds(String),
 }
 
 /// Prints the usage of a tenant, or of all. Returns whether all of it was written.
@@ -63,19 +70,26 @@ pub async fn usage(args: &UsageArgs) -> Result<bool, UsageError> {
         Some(_) => ProgressBar::hidden(),
         None => progress_bar(),
     };
-    let printed = print_pages(args, &progress).await;
+    let printed = match &args.meter {
+        Some(meter) => meter::print_pages(args, meter, &progress).await,
+        None => print_pages(args, &progress).await,
+    };
     progress.finish_and_clear();
     printed
 }
 
 async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, UsageError> {
-    let mut pages = Pages::new(args)?;
+    let (mut pager, mut cursor) = (Pager::new(args)?, None);
+    let mut request = args.request(Timestamp::now());
     let mut layout = Layout::new(args, std::io::stdout().is_terminal());
     let tell = |text: &str| progress.suspend(|| warn(text, args.json));
     let (mut exact, mut missing, mut has_events) = (true, BTreeSet::new(), false);
     let mut is_erased = false;
     loop {
-        let page = pages.next(tell).await.map_err(|it| match layout.listed() {
+        let read = pager.next(tell, async |client, limit| {
+            read(args, client, &request, cursor.clone(), limit).await
+        });
+        let page = read.await.map_err(|it| match layout.listed() {
             0 => UsageError::Client(it),
             listed => UsageError::Incomplete(listed, it),
         })?;
@@ -89,7 +103,12 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
         has_events |= page.tenants.iter().any(|tenant| tenant.total > 0);
         is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
         missing.extend(page.missing_partitions);
-        if page.next_cursor.is_none() {
+        // The default end moves with the clock of the service.
+        if let Some(last) = page.tenants.first().and_then(|it| it.buckets.last()) {
+            request.to.get_or_insert_with(|| last.to.clone());
+        }
+        cursor = page.next_cursor;
+        if cursor.is_none() {
             break;
         }
         progress.set_position(layout.listed());
@@ -100,39 +119,44 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
     } else if exact && !has_events && args.format == UsageFormat::Table && !args.json {
         tell(NO_EVENTS);
     }
+    verdict(args, exact, missing).map(|()| is_written)
+}
+
+/// Checks that a complete answer is as exact as asked for.
+fn verdict(args: &UsageArgs, exact: bool, missing: BTreeSet<u16>) -> Result<(), UsageError> {
     let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
     match (missing.is_empty(), exact || may_be_inexact) {
         (false, _) => Err(UsageError::Partial(missing.into_iter().collect())),
         (true, false) => Err(UsageError::NotExact),
-        (true, true) => Ok(is_written),
+        (true, true) => Ok(()),
     }
 }
 
-/// The pages of an answer. The usage of one tenant is a single page.
-struct Pages<'a> {
+/// Sizes and retries the pages of an answer.
+struct Pager<'a> {
     args: &'a UsageArgs,
     client: PublicClient,
-    request: UsageRequest,
-    cursor: Option<String>,
     limit: usize,
 }
 
-impl<'a> Pages<'a> {
+impl<'a> Pager<'a> {
     fn new(args: &'a UsageArgs) -> Result<Self, ClientError> {
         Ok(Self {
             args,
             client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
-            request: args.request(Timestamp::now()),
-            cursor: None,
             limit: PAGE_TENANTS_MAX,
         })
     }
 
     /// Reads the next page. Pages shrink around tenants with many events, and grow again.
-    async fn next(&mut self, tell: impl Fn(&str)) -> Result<UsagePage, ClientError> {
+    async fn next<T>(
+        &mut self,
+        tell: impl Fn(&str),
+        read: impl AsyncFn(&PublicClient, usize) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let mut retry = Retry::new(self.args.list.retry);
         let page = loop {
-            let error = match self.read().await {
+            let error = match read(&self.client, self.limit).await {
                 Ok(page) => break page,
                 Err(error) => error,
             };
@@ -145,31 +169,33 @@ impl<'a> Pages<'a> {
             retry.after(error, &tell).await?;
         };
         self.limit = PAGE_TENANTS_MAX.min(2 * self.limit);
-        self.cursor.clone_from(&page.next_cursor);
-        // The default end moves with the clock of the service.
-        if let Some(last) = page.tenants.first().and_then(|it| it.buckets.last()) {
-            self.request.to.get_or_insert_with(|| last.to.clone());
-        }
         Ok(page)
     }
+}
 
-    async fn read(&self) -> Result<UsagePage, ClientError> {
-        let Some(tenant) = &self.args.tenant else {
-            let page = UsagePageRequest {
-                prefix: self.args.list.prefix.clone(),
-                cursor: self.cursor.clone(),
-                limit: Some(self.limit),
-            };
-            return self.client.usage_page(&self.request, &page).await;
+/// Reads a page of ids. The usage of one tenant is a single page.
+async fn read(
+    args: &UsageArgs,
+    client: &PublicClient,
+    request: &UsageRequest,
+    cursor: Option<String>,
+    limit: usize,
+) -> Result<UsagePage, ClientError> {
+    let Some(tenant) = &args.tenant else {
+        let page = UsagePageRequest {
+            prefix: args.list.prefix.clone(),
+            cursor,
+            limit: Some(limit),
         };
-        let usage = self.client.usage(tenant.as_str(), &self.request).await?;
-        Ok(UsagePage {
-            next_cursor: None,
-            exact: usage.exact,
-            missing_partitions: usage.missing_partitions.clone(),
-            tenants: vec![usage],
-        })
-    }
+        return client.usage_page(request, &page).await;
+    };
+    let usage = client.usage(tenant.as_str(), request).await?;
+    Ok(UsagePage {
+        next_cursor: None,
+        exact: usage.exact,
+        missing_partitions: usage.missing_partitions.clone(),
+        tenants: vec![usage],
+    })
 }
 
 /// A scan of too many events is refused, and one that takes too long ends with 5xx.

@@ -55,14 +55,18 @@ pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> Str
 fn period(usage: &TenantUsage, step: Option<&str>) -> String {
     let from = usage.buckets.first().map_or("", |it| &it.from);
     let to = usage.buckets.last().map_or("", |it| &it.to);
-    let [from, to] = [from, to].map(|it| date(it).unwrap_or(it));
+    format!("{} ids{}", usage.measure, span([from, to], step, &usage.tz))
+}
+
+/// The end of a heading: the step, the period and the zone.
+pub(super) fn span(ends: [&str; 2], step: Option<&str>, tz: &str) -> String {
+    let [from, to] = ends.map(|it| date(it).unwrap_or(it));
     let by = step.map(|step| format!(" by {step}")).unwrap_or_default();
-    let TenantUsage { measure, tz, .. } = usage;
-    format!("{measure} ids{by} from {from} to {to} (excluded), {tz}")
+    format!("{by} from {from} to {to} (excluded), {tz}")
 }
 
 /// The date of a boundary that is at midnight.
-fn date(boundary: &str) -> Option<&str> {
+pub(super) fn date(boundary: &str) -> Option<&str> {
     boundary.split_once("T00:00:00").map(|(date, _)| date)
 }
 
@@ -71,12 +75,18 @@ fn lines(rows: &[Row], exact: bool, terminal: bool) -> String {
     let largest = with_bars.map(|(_, count, _)| *count).max().unwrap_or(0);
     let cells = rows.iter().map(|(label, count, has_bar)| {
         let bar = has_bar.then(|| bar(*count, largest)).unwrap_or_default();
-        (
-            visible(label, terminal),
-            HumanCount(*count).to_string(),
-            bar,
-        )
+        (label.as_str(), HumanCount(*count).to_string(), bar)
     });
+    aligned(cells, exact, terminal)
+}
+
+/// Lines of a label, a number and a bar.
+pub(super) fn aligned<'l>(
+    cells: impl Iterator<Item = (&'l str, String, String)>,
+    exact: bool,
+    terminal: bool,
+) -> String {
+    let cells = cells.map(|(label, count, bar)| (visible(label, terminal), count, bar));
     let cells: Vec<_> = cells.collect();
     let labels = cells.iter().map(|(label, ..)| label.chars().count()).max();
     let labels = labels.unwrap_or(0).min(LABEL_COLUMNS_MAX);
@@ -91,7 +101,7 @@ fn lines(rows: &[Row], exact: bool, terminal: bool) -> String {
     text
 }
 
-fn bar(count: u64, largest: u64) -> String {
+pub(super) fn bar(count: u64, largest: u64) -> String {
     let eighths = (u128::from(count) * BAR_COLUMNS * 8).div_ceil(largest.max(1).into()) as usize;
     "█".repeat(eighths / 8) + PARTS[eighths % 8]
 }

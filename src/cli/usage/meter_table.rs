@@ -1,0 +1,126 @@
+//! The amounts of a meter as tables with bars.
+//!
+//! Invariant: an amount keeps all its digits. Only those above 0 have bars, and only where all that
+//! share a scale are in one page.
+
+use headcount_client::{MeterBucket, MeterGroup, MeterPage, MeterUsage};
+
+use super::args::UsageArgs;
+use super::table::{aligned, bar, date, span};
+use crate::cli::listing::visible;
+
+/// The steps in which the share of the largest amount is measured.
+const SCALE: u32 = 1_000_000;
+
+/// A line: its label, its amount, and whether it has a bar.
+type Row<'r> = (String, Option<&'r str>, bool);
+
+/// Writes the parts of one page.
+pub(super) struct MeterTable<'a> {
+    pub args: &'a UsageArgs,
+    pub meter: &'a str,
+    pub page: &'a MeterPage,
+    pub terminal: bool,
+}
+
+impl MeterTable<'_> {
+    /// The totals of the page's tenants.
+    pub(super) fn of_totals(&self, is_first: bool) -> String {
+        let has_bars = is_first && self.page.next_cursor.is_none();
+        let tenants = self.page.tenants.iter();
+        let rows = tenants.map(|it| (it.tenant.clone(), it.total.as_deref(), has_bars));
+        let heading = self.page.tenants.first().filter(|_| is_first);
+        let heading = heading.map(|usage| self.heading(&self.period(usage)));
+        heading.unwrap_or_default() + &self.lines(rows.collect())
+    }
+
+    /// A tenant's buckets, and its total.
+    pub(super) fn of_tenant(&self, usage: &MeterUsage) -> String {
+        let heading = self.heading(&format!("{}: {}", usage.tenant, self.period(usage)));
+        heading + &self.buckets(&usage.buckets, usage.total.as_deref())
+    }
+
+    /// A line for each group, or with steps a table; `is_whole` if the tenant has no others.
+    pub(super) fn of_groups(&self, groups: &[MeterGroup], is_whole: bool) -> String {
+        if self.args.step.is_none() {
+            let rows = groups
+                .iter()
+                .map(|it| (self.label(it), it.total.as_deref(), is_whole));
+            return self.lines(rows.collect());
+        }
+        let table = |group: &MeterGroup| {
+            let lines = self.buckets(&group.buckets, group.total.as_deref());
+            format!("\n{}{lines}", self.heading(&self.label(group)))
+        };
+        groups.iter().map(table).collect()
+    }
+
+    fn heading(&self, text: &str) -> String {
+        format!("{}\n", visible(text, self.terminal))
+    }
+
+    /// What is measured, and when.
+    fn period(&self, usage: &MeterUsage) -> String {
+        let from = usage.buckets.first().map_or("", |it| &it.from);
+        let to = usage.buckets.last().map_or("", |it| &it.to);
+        let span = span([from, to], self.args.step.as_deref(), &self.page.tz);
+        format!("{} of {}{span}", self.args.measure, self.meter)
+    }
+
+    fn label(&self, group: &MeterGroup) -> String {
+        let part = |name: &String| match group.dimensions.get(name) {
+            Some(Some(text)) => format!("{name}={text}"),
+            _ => format!("no {name}"),
+        };
+        Vec::from_iter(self.args.by.iter().map(part)).join(", ")
+    }
+
+    fn buckets(&self, buckets: &[MeterBucket], total: Option<&str>) -> String {
+        let buckets = buckets.iter().filter(|_| self.args.step.is_some());
+        let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
+        let rows = buckets.map(|it| {
+            let label = date(&it.from).filter(|_| are_dates).unwrap_or(&it.from);
+            (label.to_owned(), it.value.as_deref(), true)
+        });
+        self.lines(rows.chain([("total".to_owned(), total, false)]).collect())
+    }
+
+    fn lines(&self, rows: Vec<Row<'_>>) -> String {
+        // A float is good enough for the length of a bar.
+        let size = |(_, amount, has_bar): &Row<'_>| {
+            let size = amount.filter(|_| *has_bar).and_then(|it| it.parse().ok());
+            f64::max(size.unwrap_or(0.0), 0.0)
+        };
+        let largest = rows.iter().map(size).fold(f64::MIN_POSITIVE, f64::max);
+        let decimals = rows
+            .iter()
+            .map(|row| parts(row.1).1.len())
+            .max()
+            .unwrap_or(0);
+        let cells = rows.iter().map(|row| {
+            let (whole, fraction) = parts(row.1);
+            let amount = format!("{}{fraction:<decimals$}", with_commas(whole));
+            let share = (size(row) / largest * f64::from(SCALE)).ceil() as u64;
+            let amount = visible(&amount, self.terminal).into_owned();
+            (row.0.as_str(), amount, bar(share, SCALE.into()))
+        });
+        aligned(cells, self.page.exact, self.terminal)
+    }
+}
+
+/// An amount before its point, and from there.
+fn parts(amount: Option<&str>) -> (&str, &str) {
+    let amount = amount.unwrap_or("none");
+    amount.split_at(amount.find('.').unwrap_or(amount.len()))
+}
+
+fn with_commas(whole: &str) -> String {
+    let mut text = String::new();
+    for (at, char) in whole.char_indices() {
+        if text.ends_with(|it: char| it.is_ascii_digit()) && (whole.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(char);
+    }
+    text
+}

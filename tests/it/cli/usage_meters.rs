@@ -1,0 +1,173 @@
+//! `headcount usage --meter` against a real node and against fake servers.
+//!
+//! Invariant: amounts keep their digits and stay numbers, dimensions stay text, and no total is
+//! printed twice.
+
+use headcount_client::PublicClient;
+use serde_json::{Value, json};
+
+use super::export::{at, failure, output, parsed, problem, scripted};
+use crate::node::Node;
+
+const MAY: &str = "--from 2025-05-01 --to 2025-05-03";
+const PERIOD: &str = "from 2025-05-01 to 2025-05-03 (excluded), UTC";
+
+/// Posts readings of `cost`, each with its tenant, its day in May, its amount and its model.
+async fn fill(node: &Node, readings: impl IntoIterator<Item = (&str, u32, &str, String)>) {
+    let lines = readings.into_iter().enumerate().map(|(id, (tenant, day, cost, model))| {
+        let time = format!("2025-05-{day:02}T12:00:00Z");
+        let (values, dimensions) = (json!({"cost": cost}), json!({"model": model}));
+        let reading = json!({
+            "tenant": tenant, "id": id, "time": time, "values": values, "dimensions": dimensions,
+        });
+        reading.to_string() + "\n"
+    });
+    let client = PublicClient::new(node.url()).expect("a URL");
+    let posted = client.post_readings(lines.collect::<String>().into(), false);
+    posted.await.expect("accepted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_format_has_the_amounts_of_the_api() {
+    let node = Node::start(&["--partitions", "2"]);
+    let readings = [
+        ("a", 1, "1200.5", "large"),
+        ("a", 1, "-0.25", "=1+1\u{1b}"),
+        ("a", 2, "600.25", ""),
+        ("b", 2, "-3", "large"),
+    ];
+    fill(
+        &node,
+        readings.map(|it| (it.0, it.1, it.2, it.3.to_owned())),
+    )
+    .await;
+    let out = |flags: &str| output(node.url(), &format!("usage --meter cost {MAY} {flags}"));
+    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let models = format!(
+        "a: sum of cost {PERIOD}\ntotal  1,800.5\nno model            600.25  {half}\n\
+         model==1+1\\u001b     -0.25\nmodel=large       1,200.5   {full}\n"
+    );
+    assert_eq!(out("a --by model"), models);
+    let totals = format!("max of cost {PERIOD}\na  1,200.5  {full}\nb     -3\n");
+    assert_eq!(out("--measure max"), totals);
+    let days = "\nmodel=large\n2025-05-01  none\n2025-05-02    -3\ntotal         -3\n";
+    assert!(out("b --step day --by model --measure latest").ends_with(days));
+    let times = "2025-05-01T00:00:00Z,2025-05-03T00:00:00Z";
+    let csv = format!(
+        "tenant,meter,measure,model,dimension:to,from,to,value,exact\n\
+         a,cost,sum,,,{times},600.25,true\na,cost,sum,\"'=1+1\\u001b\",,{times},-0.25,true\n"
+    );
+    assert_eq!(
+        out("a --by model,to --where model: --where model:=1+1\u{1b} --format csv"),
+        csv
+    );
+    let asked = "/items/a/meters/cost?from=2025-05-01&to=2025-05-03&step=day&by=model";
+    let api = parsed(&node.get(asked).await.text);
+    assert_eq!(parsed(&out("a --step day --by model --json")), api);
+    let all = json!({"tenants": [api], "exact": true});
+    for whose in ["--at-least -2.5", "a --at-least 1800.5"] {
+        assert_eq!(
+            parsed(&out(&format!("{whose} --step day --by model --json"))),
+            all
+        );
+    }
+    let none = json!({"tenants": [], "exact": true});
+    assert_eq!(parsed(&out("a --at-least 1800.51 --json")), none);
+    for (flags, hint) in [
+        ("a --meter costs", "no meter \"costs\"; it has \"cost\"\n"),
+        (
+            "a --meter cost --by modl",
+            "no dimension \"modl\"; it has \"model\"\n",
+        ),
+        ("--meter costs", "no tenant has such readings"),
+    ] {
+        let ran = at(node.url(), &format!("usage {MAY} {flags}"));
+        assert!(
+            ran.status.success() && ran.stderr.contains(hint),
+            "{}",
+            ran.stderr
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_of_several_pages_are_joined() {
+    let node = Node::start(&[]);
+    let tenant = |n: u32| if n < 1_200 { "a" } else { "b" };
+    fill(
+        &node,
+        (0..1_205).map(|n| (tenant(n), 1, "0.1", format!("m{n:04}"))),
+    )
+    .await;
+    let out = |flags: &str| {
+        output(
+            node.url(),
+            &format!("usage --meter cost --by model {flags}"),
+        )
+    };
+    let summary = |line: &str| {
+        let usage = parsed(line);
+        json!([usage["total"], usage["groups"].as_array().map(Vec::len)])
+    };
+    let all = out("--from 2025-05-01 --format ndjson");
+    assert_eq!(
+        Value::from_iter(all.lines().map(summary)),
+        json!([["120", 1_200], ["0.5", 5]])
+    );
+    assert_eq!(
+        summary(&out("a --from 2025-05-01 --json")),
+        json!(["120", 1_200])
+    );
+    assert_eq!(
+        out("--from 2025-05-01 --format csv").lines().count(),
+        1 + 1_205
+    );
+    assert_eq!(out("a --from 2025-05-01").lines().count(), 2 + 1_200);
+}
+
+#[test]
+fn mistakes_and_incomplete_answers_fail() {
+    let page = |tenant: Value, exact: bool, next_cursor: Option<&str>| {
+        let page = json!({
+            "meter": "m", "tz": "UTC", "tenants": [tenant], "exact": exact,
+            "next_cursor": next_cursor,
+        });
+        (200, page)
+    };
+    let first = page(
+        json!({"tenant": "a", "total": "1", "buckets": []}),
+        true,
+        Some("z"),
+    );
+    let rest = |tenant, exact| page(json!({"tenant": tenant, "continued": true}), exact, None);
+    for (second, why) in [
+        (rest("a", false), "is not exact"),
+        (rest("b", true), "has not begun"),
+        (first.clone(), "repeats a page"),
+        (problem(403), "incomplete after 1 tenants"),
+    ] {
+        let (url, _) = scripted(vec![first.clone(), second]);
+        let printed = failure(&url, "usage --meter m --by d --format ndjson", why);
+        assert!(!printed.contains("\"exact\":true"), "{printed}");
+    }
+    let (url, _) = scripted(vec![problem(404)]);
+    for flags in [
+        "--measure sum",
+        "--by a",
+        "--meter a:b",
+        "--meter m --where a",
+        "--meter m --at-least 1,5",
+    ] {
+        assert_eq!(
+            at(&url, &format!("usage {flags}")).status.code(),
+            Some(2),
+            "{flags}"
+        );
+    }
+    failure(
+        &url,
+        "usage --meter m --measure new",
+        "sum, count, max or latest",
+    );
+    failure(&url, "usage a --meter m", "upgrade the service");
+}
