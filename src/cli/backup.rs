@@ -24,6 +24,7 @@ struct Told<'a> {
     counter: &'a str,
     tenants: u64,
     items: u64,
+    readings: u64,
     bytes: u64,
     received_bytes: u64,
     taken_at_ms: u64,
@@ -35,6 +36,7 @@ impl<'a> From<&'a BackupSummary> for Told<'a> {
             counter: &summary.counter,
             tenants: summary.tenants,
             items: summary.items,
+            readings: summary.reading_ids,
             bytes: summary.bytes,
             received_bytes: summary.received_bytes,
             taken_at_ms: summary.taken_at_ms,
@@ -110,9 +112,10 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
         print_error(&format!("warning: {warning}"));
     }
     Ok(print(&format!(
-        "Restored {} to {}, as of {}. Items that were acknowledged later are missing: post them \
-         again, no item counts twice. Later voids, erasures and reopenings are undone, unless a \
-         counter that has them is left: repeat them first.\n{}\n",
+        "Restored {} to {}, as of {}. Items that were acknowledged later are missing, as are \
+         readings and corrections: post them again, no item counts twice. Later voids, erasures \
+         and reopenings are undone, unless a counter that has them is left: repeat them \
+         first.\n{}\n",
         content(&copied),
         args.store.dir.data_dir.display(),
         date(copied.total().taken_at_ms),
@@ -166,6 +169,9 @@ pub(super) fn start_of(whole: &Path, count: u16) -> String {
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
 
+const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
+    were any, post all of them again, which is safe.\n";
+
 /// The warning after a loss in a store that has taken something back.
 const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
                             again. Void and erase them again; to repeat that does no harm.\n";
@@ -205,7 +211,11 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     if events > 0 {
         let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
     }
-    let lost = salvaged.items_lost.saturating_sub(restored);
+    if salvaged.may_lack_readings {
+        text.push_str(READINGS_LOST);
+    }
+    let found_again = restored + salvaged.reading_ids_restored;
+    let lost = salvaged.items_lost.saturating_sub(found_again);
     if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
         text.push_str(BROUGHT_BACK);
     }
@@ -214,26 +224,32 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
         true => "items or events",
         false => "items",
     };
-    let loss = loss(lost, kind, !salvaged.damaged.is_empty(), events > 0);
+    let others = match (salvaged.may_lack_readings, events) {
+        (true, _) => "readings",
+        (false, 0) => "",
+        (false, _) => "events",
+    };
+    let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
     let start = match node::whole_of(&args.to) {
         None => format!("`headcount serve --data-dir {}`", args.to.display()),
         Some(_) => "the service, with this partition in the place of the damaged one".to_owned(),
     };
     let to = args.to.display();
     let (items, tenants) = (found.items, found.tenants);
+    let readings = and_readings(found.reading_ids);
     let _ = writeln!(
         text,
-        "{to} has {items} items of {tenants} tenants; {loss} {start}."
+        "{to} has {items} items of {tenants} tenants{readings}; {loss} {start}."
     );
     Ok(print(&text))
 }
 
 /// What a salvaged directory lacks and what to do about it, up to the word "start".
-fn loss(lost: u64, kind: &str, lacks_commits: bool, lacks_events: bool) -> String {
+fn loss(lost: u64, kind: &str, lacks_commits: bool, others: &str) -> String {
     const LATER: &str = "is lost with what was committed later";
     let what = match (lost, lacks_commits) {
-        (0, false) if !lacks_events => return "nothing is missing. Start".to_owned(),
-        (0, false) => "only events are lost".to_owned(),
+        (0, false) if others.is_empty() => return "nothing is missing. Start".to_owned(),
+        (0, false) => format!("only {others} are lost"),
         (0, true) => format!("an unknown number more {LATER}"),
         (_, false) => format!("{lost} {kind} could not be read"),
         (_, true) => format!("{lost} {kind} could not be read, and an unknown number more {LATER}"),
@@ -242,9 +258,18 @@ fn loss(lost: u64, kind: &str, lacks_commits: bool, lacks_events: bool) -> Strin
 }
 
 fn content(copied: &Copied) -> String {
-    match &*copied.stores {
+    let items = match &*copied.stores {
         [only] => format!("{} items of {} tenants", only.items, only.tenants),
         all => format!("{} items in {} partitions", copied.total().items, all.len()),
+    };
+    items + &and_readings(copied.total().reading_ids)
+}
+
+/// Continues a summary of items, if there are readings too.
+pub(super) fn and_readings(ids: u64) -> String {
+    match ids {
+        0 => String::new(),
+        _ => format!(", and {ids} readings"),
     }
 }
 
@@ -267,8 +292,8 @@ mod tests {
 
     #[test]
     fn salvage_asks_to_post_again_only_if_something_is_lost() {
-        assert_eq!(loss(0, "items", false, false), "nothing is missing. Start");
-        for (lost, commits, events) in [(5, false, false), (0, true, false), (0, false, true)] {
+        assert_eq!(loss(0, "items", false, ""), "nothing is missing. Start");
+        for (lost, commits, events) in [(5, false, ""), (0, true, ""), (0, false, "events")] {
             let told = loss(lost, "items", commits, events);
             assert!(told.contains("Post") && !told.contains("0 items"), "{told}");
         }

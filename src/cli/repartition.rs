@@ -34,9 +34,10 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
         print_error(&format!("warning: {note}"));
     }
     Ok(print(&format!(
-        "{} has all {} items, checksum {:016x}. Start {}, and do not use {} any more.\n",
+        "{} has all {} items{}, checksum {:016x}. Start {}, and do not use {} any more.\n",
         args.to.display(),
         found.items,
+        super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),
         args.store.dir.data_dir.display()

@@ -21,7 +21,7 @@ use crate::config::{CommonArgs, Reload};
 use headcount_http::{self as http, AccessLimits, Routes};
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;
-use headcount_store::disk::is_converted_at_start;
+use headcount_store::disk::{DiskOptions, check_space_to_convert, is_converted_at_start};
 
 /// How long clients wait for a conversion before they get an answer. Probes wait a second.
 const QUIET_CONVERSION: Duration = Duration::from_millis(500);
@@ -80,9 +80,13 @@ impl Lifecycle {
 impl Server {
     /// Runs `open`, which opens the stores in `data_dir` and blocks. If it converts one, another
     /// thread answers `/healthz` meanwhile. Otherwise early clients wait, and get no 503.
-    pub(super) fn while_opening<T>(&self, data_dir: &Path, open: impl FnOnce() -> T) -> T {
-        let mut dirs = part_dirs(data_dir).into_iter().chain([data_dir.to_owned()]);
-        if !dirs.any(|dir| is_converted_at_start(&dir)) {
+    pub(super) fn while_opening<T>(
+        &self,
+        data_dir: &Path,
+        open: impl FnOnce() -> Result<T, NodeError>,
+    ) -> Result<T, NodeError> {
+        let parts = part_dirs(data_dir);
+        if !is_converted_at_start(data_dir) && !parts.iter().any(|it| is_converted_at_start(it)) {
             return open();
         }
         let (runtime, Endpoints { all, probes, .. }) = (Handle::current(), &self.endpoints);
@@ -100,6 +104,7 @@ impl Server {
             // Without that thread, clients wait as they do at any start.
             let _ = std::thread::Builder::new().spawn_scoped(scope, || runtime.block_on(answer));
             let _opening = opening;
+            check_space_to_convert(&parts, &DiskOptions::default())?;
             open()
         })
     }
@@ -234,6 +239,7 @@ mod tests {
         };
         let old = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/a7b70edb/folder");
         let ask = || ["GET /healthz", "GET /readyz", "POST /items"].map(status);
-        assert_eq!(server.while_opening(&old, ask), ["200", "503", "503"]);
+        let answers = server.while_opening(&old, || Ok(ask())).expect("has space");
+        assert_eq!(answers, ["200", "503", "503"]);
     }
 }

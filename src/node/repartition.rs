@@ -266,7 +266,8 @@ fn copy_items(
     let mut read = Recount::default();
     for source in sources {
         let expected = read.keys() + source.reader.committed().keys();
-        for group in source.reader.snapshot()?.items {
+        let snapshot = source.reader.snapshot()?;
+        for group in snapshot.items.chain(snapshot.readings) {
             let group = group?;
             read.add(&group, source.part);
             if !erased.contains(group.tenant.tenant().as_str()) {

@@ -155,7 +155,8 @@ pub struct Schedule {
 }
 
 const LOCAL_MIDNIGHT: &str = "from looks like a local midnight that was turned into UTC, so later \
-    boundaries may be hours or days off. Give tz, such as tz=Europe/Berlin; tz=UTC if UTC is meant.";
+    boundaries may be hours or days off. Give tz, such as tz=Europe/Berlin; tz=UTC if UTC is \
+    meant.";
 
 const TWO_OFFSETS: &str = "from and to have different offsets, and the boundaries between them \
     have that of from. Give tz, such as tz=Europe/Berlin, to follow daylight saving time.";

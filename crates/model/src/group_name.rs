@@ -25,6 +25,7 @@ use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
 use super::{CheckedTenant, NameError, Quarter, TenantName, Version};
+use crate::reading::meters_in;
 
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
@@ -190,6 +191,12 @@ impl GroupName {
     #[must_use]
     pub fn version(&self) -> Option<Version> {
         version_of(&self.0).map(Version::trusted)
+    }
+
+    /// The number of values of a group of readings.
+    #[inline]
+    pub(crate) fn values(&self) -> Option<usize> {
+        version_of(&self.0).map(|text| meters_in(text).count())
     }
 
     /// The group that has the ids of its keys.

@@ -47,6 +47,18 @@ impl TenantItems {
     pub fn kind(&self) -> GroupKind {
         self.tenant.kind()
     }
+
+    /// About half the memory that its readings take in a store, in bytes: each has a record, and
+    /// rows for each of its values. That can be thousands of times their size in a post or batch.
+    #[inline]
+    #[must_use]
+    pub fn readings_weight(&self) -> usize {
+        /// Half of what a row takes besides its text.
+        const ROW_BYTES: usize = 64;
+        self.tenant.values().map_or(0, |values| {
+            self.hashes.len() * (1 + values) * (ROW_BYTES + self.tenant.as_str().len())
+        })
+    }
 }
 
 /// Whether there are groups, and all of them are marks.

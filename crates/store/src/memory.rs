@@ -107,7 +107,7 @@ impl Items {
     fn meters(&self) -> Meters {
         let mut meters = Meters::default();
         for ((tenant, hash), versions) in &self.readings {
-            for version in versions.as_slice().iter().cloned() {
+            for version in versions.all().into_iter().cloned() {
                 meters.keep(&Fact {
                     tenant: tenant.clone(),
                     hash: *hash,

@@ -58,6 +58,7 @@ impl Copied {
             tenants: each(|it| it.tenants).max().unwrap_or_default(),
             items: each(|it| it.items).sum(),
             sightings: each(|it| it.sightings).sum(),
+            reading_ids: each(|it| it.reading_ids).sum(),
             erased: self
                 .stores
                 .iter()

@@ -376,6 +376,7 @@ fn copy(
         tenants: before.tenants,
         items: before.items,
         sightings: before.sightings,
+        reading_ids: before.reading_ids,
         bytes,
         received_bytes: bytes,
     })

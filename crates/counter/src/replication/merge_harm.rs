@@ -12,7 +12,7 @@ use super::anti_entropy::AntiEntropyOptions;
 use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
 use headcount_model::{
     Epoch, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash, Mark, Partition, Position,
-    RESTORED_EPOCH, TenantName, history_mark,
+    RESTORED_EPOCH, TenantName, Version, Versions, history_mark,
 };
 use headcount_rpc::{Peer, QueryError, SnapshotStream, erased_tenants};
 
@@ -134,6 +134,15 @@ impl MergeHarm {
                 found.add(harm, group.tenant().into(), keys);
             }
         }
+        // The same ids may have been posted again, with other amounts.
+        while let Some((id, versions)) = earlier.next_reading().await? {
+            let held = later.versions_of(&id).await?;
+            let wins = |version| held.yields_to(version);
+            let is_held = !held.is_empty() && !later.erased.contains(id.0.as_str());
+            if is_held && versions.all().into_iter().any(wins) {
+                found.add(Harm::RevivesReadings, id.0, 1);
+            }
+        }
         Ok(found)
     }
 
@@ -201,8 +210,12 @@ struct Keys {
     rest: Option<(GroupName, VecDeque<ItemHash>)>,
     /// The marks so far. They come first.
     erased: ErasedTenants,
+    /// The readings that were read and not yet passed. They follow the keys, and ascend by id.
+    readings: VecDeque<(ReadingId, Version)>,
     has_ended: bool,
 }
+
+type ReadingId = (TenantName, ItemHash);
 
 fn broken(error: SnapshotError) -> QueryError {
     QueryError::Unreachable(error.to_string())
@@ -215,6 +228,7 @@ impl Keys {
             decoder: SnapshotDecoder::default(),
             rest: None,
             erased: ErasedTenants::default(),
+            readings: VecDeque::new(),
             has_ended: false,
         };
         match keys.part().await? {
@@ -240,21 +254,53 @@ impl Keys {
 
     /// The next keys of one group.
     async fn next(&mut self) -> Result<Option<(GroupName, VecDeque<ItemHash>)>, QueryError> {
-        if self.rest.is_some() || self.has_ended {
-            return Ok(self.rest.take());
+        if self.rest.is_none() && self.readings.is_empty() && !self.has_ended {
+            self.read().await?;
         }
-        let (tenant, hashes) = match self.part().await? {
-            // Readings come last, and not in the order of their groups. Their ids stand for them.
-            Part::Keys { tenant, hashes } if tenant.kind() != GroupKind::Readings => {
-                (tenant, hashes)
-            }
-            _ => {
-                self.has_ended = true;
-                return Ok(None);
-            }
+        Ok(self.rest.take())
+    }
+
+    /// Reads the next part.
+    async fn read(&mut self) -> Result<(), QueryError> {
+        let Part::Keys { tenant, hashes } = self.part().await? else {
+            self.has_ended = true;
+            return Ok(());
         };
         self.erased.extend(tenant.erased());
-        Ok(Some((tenant, hashes.into())))
+        match tenant.version() {
+            Some(version) => {
+                let reading = |hash| ((tenant.tenant().into(), hash), version.clone());
+                self.readings.extend(hashes.into_iter().map(reading));
+            }
+            None => self.rest = Some((tenant, hashes.into())),
+        }
+        Ok(())
+    }
+
+    /// The id of the next reading. All keys are passed.
+    async fn peek_reading(&mut self) -> Result<Option<&ReadingId>, QueryError> {
+        while self.readings.is_empty() && !self.has_ended {
+            self.read().await?;
+        }
+        Ok(self.readings.front().map(|(id, _)| id))
+    }
+
+    /// The versions of an id. Each call must ask for a later one.
+    async fn versions_of(&mut self, id: &ReadingId) -> Result<Versions, QueryError> {
+        let mut versions = Versions::default();
+        while self.peek_reading().await?.is_some_and(|next| next <= id) {
+            let next = self.readings.pop_front().filter(|(its, _)| its == id);
+            versions.extend(next.map(|(_, version)| version));
+        }
+        Ok(versions)
+    }
+
+    async fn next_reading(&mut self) -> Result<Option<(ReadingId, Versions)>, QueryError> {
+        let Some(id) = self.peek_reading().await?.cloned() else {
+            return Ok(None);
+        };
+        let versions = self.versions_of(&id).await?;
+        Ok(Some((id, versions)))
     }
 
     /// Those of `hashes` that `group` does not have. Each call must ask for later keys.
@@ -381,6 +427,35 @@ mod tests {
         for epochs in [[RESTORED_EPOCH], [Epoch(1)]] {
             assert_eq!(harm(&old, &counter(&epochs, &after)).await, "");
         }
+    }
+
+    #[tokio::test]
+    async fn amounts_and_voids_from_before_a_reopening_do_not_replace_those_of_the_same_ids() {
+        let store = |epochs: &[Epoch], parts: &[(Range<u32>, Option<i64>)]| {
+            let tenant = name("t");
+            let of = |(range, amount): &(Range<u32>, Option<i64>)| {
+                let version = amount.map_or_else(Version::void, |it| {
+                    let no_dimensions: &mut [(&str, &str)] = &mut [];
+                    Version::new((0, 0), &mut [("m", it.into())], no_dimensions).expect("valid")
+                });
+                keys(
+                    GroupName::of_readings(tenant.tenant(), &version),
+                    range.clone(),
+                )
+            };
+            let ids = keys(GroupName::of_reading_ids(tenant.tenant()), 0..9);
+            counter(
+                epochs,
+                &Vec::from_iter([ids].into_iter().chain(parts.iter().map(of))),
+            )
+        };
+        let (before, epochs) = ([(0..1, None), (1..9, Some(5))], [RESTORED_EPOCH, Epoch(1)]);
+        let old = store(&[Epoch(1)], &before);
+        // The lesser amount counts, so the last five stay.
+        let reloaded = store(&epochs, &[(0..4, Some(6)), (4..9, Some(4))]);
+        let revived = "bring back from before a reopening 4 readings of \"t\"";
+        assert_eq!(harm(&old, &reloaded).await, revived);
+        assert_eq!(harm(&old, &store(&epochs, &before)).await, "");
     }
 
     #[test]

@@ -46,7 +46,7 @@ use crate::query::progress::Progress;
 use crate::{Applied, LocalCounter};
 use control::{CounterControl, Ordered};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
-use headcount_model::{Batch, BatchId, Epoch};
+use headcount_model::{Batch, BatchId, Epoch, TenantItems};
 use headcount_runtime::clock::now_ms;
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
@@ -300,6 +300,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                 }
             }
             pending.items += batch.item_count();
+            let weights = batch.tenants().iter().map(TenantItems::readings_weight);
+            pending.weight += weights.sum::<usize>();
             // Barriers may have waited long in a node that was cut off from the broker, and the
             // marks of a history have no time.
             if batch.item_count() > 0 {

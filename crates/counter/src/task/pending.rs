@@ -10,6 +10,9 @@ use headcount_model::{BatchId, KeptGeneration};
 /// Number of items that makes a commit due, regardless of the delay that the log allows.
 const COMMIT_ITEMS_MAX: usize = 1 << 16;
 
+/// The same for the weight of readings, in bytes.
+const COMMIT_WEIGHT_MAX: usize = 8 << 20;
+
 /// Deliveries that are applied and wait for a commit. By default there are none.
 #[derive(Default)]
 pub(crate) struct Pending {
@@ -18,6 +21,8 @@ pub(crate) struct Pending {
     /// The last delivery that the commit holds.
     pub up_to: DeliveryTag,
     pub items: usize,
+    /// That of their readings.
+    pub weight: usize,
     /// How often the log reported a possible loss.
     pub losses: u64,
     /// Why batches may have been lost, as the log last reported.
@@ -44,6 +49,7 @@ impl Pending {
         !self.barriers.is_empty()
             || self.concerns_all
             || self.items >= COMMIT_ITEMS_MAX
+            || self.weight >= COMMIT_WEIGHT_MAX
             || self.due.is_some_and(|due| due <= Instant::now())
     }
 }

@@ -182,7 +182,7 @@ impl Version {
 
     /// Its meters, ascending. That costs less than its parts.
     pub fn meters(&self) -> impl Iterator<Item = &str> {
-        names_in(self.0.split_once('/').map_or("", |(meters, _)| meters))
+        meters_in(&self.0)
     }
 
     /// Its parts.
@@ -206,6 +206,11 @@ fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
         text.extend([if at > 0 { "," } else { "" }, name]);
     }
     text.push('/');
+}
+
+/// The meters in the text of a version.
+pub(crate) fn meters_in(version: &str) -> impl Iterator<Item = &str> {
+    names_in(version.split_once('/').map_or("", |(meters, _)| meters))
 }
 
 /// Splits [`VersionParts::names`].

@@ -4,58 +4,90 @@
 //! version that counts in no meter never will, and is dropped. So the state is a union: it knows
 //! neither order nor repetition.
 
-use hashbrown::HashSet;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::Version;
 
 /// See the module documentation.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Version>", into = "Vec<Version>")]
-pub struct Versions(SmallVec<[Version; 1]>);
+pub struct Versions(Known);
+
+#[derive(Debug, Clone, Default)]
+enum Known {
+    #[default]
+    Nothing,
+    /// A void, or a version that counts in all meters of the id.
+    One(Version),
+    /// The version of each meter. Nothing limits their number, so adding one must not walk them.
+    Many(BTreeMap<Box<str>, Version>),
+}
 
 impl Versions {
     /// The versions, ascending.
     #[must_use]
-    pub fn as_slice(&self) -> &[Version] {
-        &self.0
+    pub fn all(&self) -> SmallVec<[&Version; 1]> {
+        let mut all: SmallVec<_> = match &self.0 {
+            Known::Nothing => SmallVec::new(),
+            Known::One(only) => [only].into(),
+            Known::Many(by_meter) => by_meter.values().collect(),
+        };
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// Whether nothing is known.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        matches!(self.0, Known::Nothing)
     }
 
     /// Whether the id is voided.
     #[must_use]
     pub fn is_void(&self) -> bool {
-        self.0.first().is_some_and(Version::is_void)
+        matches!(&self.0, Known::One(only) if only.is_void())
     }
 
-    /// Each meter with the version that counts in it.
+    /// Each meter with the version that counts in it, ascending.
     pub fn counting(&self) -> impl Iterator<Item = (&str, &Version)> {
-        let (mut seen, is_alone) = (HashSet::new(), self.0.len() == 1);
-        let all = self
-            .0
-            .iter()
-            .flat_map(|it| it.meters().map(move |meter| (meter, it)));
-        all.filter(move |(meter, _)| is_alone || seen.insert(*meter))
+        let (one, many) = match &self.0 {
+            Known::Nothing => (None, None),
+            Known::One(only) => (Some(only), None),
+            Known::Many(by_meter) => (None, Some(by_meter)),
+        };
+        let one = one.into_iter();
+        let one = one.flat_map(|it| it.meters().map(move |meter| (meter, it)));
+        one.chain(many.into_iter().flatten().map(|(meter, it)| (&**meter, it)))
     }
 
-    fn first_with(&self, meter: &str) -> Option<&Version> {
-        self.0.iter().find(|it| it.meters().any(|its| its == meter))
+    fn in_meter(&self, meter: &str) -> Option<&Version> {
+        match &self.0 {
+            Known::Nothing => None,
+            Known::One(only) => only.meters().any(|its| its == meter).then_some(only),
+            Known::Many(by_meter) => by_meter.get(meter),
+        }
+    }
+
+    fn yields_in(&self, meter: &str, version: &Version) -> bool {
+        self.in_meter(meter)
+            .is_none_or(|it| it != version && version < it)
     }
 
     /// Whether `version` would change it.
     #[must_use]
     pub fn yields_to(&self, version: &Version) -> bool {
-        let wins = |meter| {
-            self.first_with(meter)
-                .is_none_or(|it| it != version && version < it)
-        };
+        let wins = |meter| self.yields_in(meter, version);
         !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
 
     /// Whether `version` is likely its sender's bug: see [`super::VersionParts::contradicts`].
     #[must_use]
     pub fn is_contradicted_by(&self, version: &Version) -> bool {
-        let mut rivals = version.meters().filter_map(|meter| self.first_with(meter));
+        let mut rivals = version.meters().filter_map(|meter| self.in_meter(meter));
         rivals.any(|it| it != version && it.parts().contradicts(version.parts()))
     }
 
@@ -65,48 +97,56 @@ impl Versions {
         if !self.yields_to(version) {
             return;
         }
-        if version.is_void() {
+        let displaces = |(meter, it): (&str, &Version)| {
+            version.meters().any(|its| its == meter) && version < it
+        };
+        if version.is_void() || self.counting().all(displaces) {
             self.counting().for_each(|(meter, it)| count(meter, it, -1));
-            self.0 = smallvec![version.clone()];
+            version.meters().for_each(|meter| count(meter, version, 1));
+            self.0 = Known::One(version.clone());
             return;
         }
-        let mut displaces = false;
+        let mut by_meter = match std::mem::take(&mut self.0) {
+            Known::Many(by_meter) => by_meter,
+            few => (Self(few).counting())
+                .map(|(meter, it)| (meter.into(), it.clone()))
+                .collect(),
+        };
         for meter in version.meters() {
-            let rival = self.first_with(meter);
-            if rival.is_none_or(|it| version < it) {
+            if by_meter.get(meter).is_none_or(|it| version < it) {
+                let rival = by_meter.insert(meter.into(), version.clone());
                 rival.inspect(|it| count(meter, it, -1));
                 count(meter, version, 1);
-                displaces |= rival.is_some();
             }
         }
-        let at = self.0.partition_point(|it| it < version);
-        self.0.insert(at, version.clone());
-        if displaces {
-            self.drop_idle();
-        }
+        self.0 = Known::Many(by_meter);
     }
 
     /// Adds those of another place.
     pub fn absorb(&mut self, other: &Self) {
-        self.extend(other.0.iter().cloned());
-    }
-
-    fn drop_idle(&mut self) {
-        if self.is_void() {
-            self.0.truncate(1);
-        } else if self.0.len() > 1 {
-            let mut kept = SmallVec::from_iter(self.counting().map(|(_, it)| it.clone()));
-            kept.dedup();
-            self.0 = kept;
+        match self.is_empty() {
+            true => self.clone_from(other),
+            false => self.extend(other.all().into_iter().cloned()),
         }
     }
 }
 
+impl PartialEq for Versions {
+    fn eq(&self, other: &Self) -> bool {
+        self.is_void() == other.is_void() && self.counting().eq(other.counting())
+    }
+}
+
+impl Eq for Versions {}
+
 impl Extend<Version> for Versions {
     fn extend<T: IntoIterator<Item = Version>>(&mut self, versions: T) {
-        self.0.extend(versions);
-        self.0.sort();
-        self.drop_idle();
+        for version in versions {
+            match self.is_empty() {
+                true => self.0 = Known::One(version),
+                false => self.add(&version, |_, _, _| {}),
+            }
+        }
     }
 }
 
@@ -120,14 +160,12 @@ impl From<Vec<Version>> for Versions {
 
 impl From<Versions> for Vec<Version> {
     fn from(versions: Versions) -> Self {
-        versions.0.into_vec()
+        versions.all().into_iter().cloned().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
 
     use super::*;
@@ -161,7 +199,8 @@ mod tests {
             let meters = ["a", "b", "c"].into_iter().filter(|_| !all.contains(&Version::void()));
             let expected = meters.filter_map(|it| Some(((it.to_owned(), least(it)?.clone()), 1)));
             prop_assert_eq!(counted, BTreeMap::from_iter(expected));
-            prop_assert_eq!(versions, Versions::from(all));
+            prop_assert_eq!(&versions, &Versions::from(Vec::from(versions.clone())));
+            prop_assert_eq!(versions, Versions::from(Vec::from_iter(all.into_iter().rev())));
         }
     }
 

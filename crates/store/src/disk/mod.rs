@@ -228,7 +228,7 @@ pub use backup::{
     BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
 };
 pub use engine::reader::DiskReader;
-pub use engine::recovery::is_converted_at_start;
+pub use engine::recovery::{check_space_to_convert, is_converted_at_start};
 pub use engine::writer::DiskStore;
 pub use repair::examine::{Examination, examine};
 pub use repair::ledger_check::is_ledger_right;

@@ -258,6 +258,7 @@ pub(super) fn check(
         tenants: found.tenants,
         items: found.items,
         sightings: found.sightings,
+        reading_ids: found.reading_ids,
         bytes,
         received_bytes,
     })

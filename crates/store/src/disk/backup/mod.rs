@@ -123,6 +123,8 @@ pub struct BackupSummary {
     pub items: u64,
     /// Sightings, which are not items.
     pub sightings: u64,
+    /// Ids of readings, voided or not.
+    pub reading_ids: u64,
     /// The number of its erased tenants, and their digest.
     pub erased: (usize, u64),
     /// Bytes of its files.

@@ -33,19 +33,23 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// About the bytes of the tallies of a reading with one value, in a spill and then in the run.
 const TALLIES_BYTES: u64 = 60;
 
-/// The space that it needs: a row for each id with a fact, and the facts while they are sorted.
-fn needed_bytes(totals: KeyTotals) -> u64 {
-    let facts = totals.sightings + totals.voids;
-    facts.min(totals.ids) * RUN_KEY_BYTES_MAX
-        + facts * RECORD_BYTES as u64
-        + totals.reading_ids * TALLIES_BYTES
-        + FLUSH_BYTES
+/// The space that it needs for stores that take turns: a row for each id with a fact, and the facts
+/// of one store while they are sorted.
+fn needed_bytes(stores: &[KeyTotals]) -> u64 {
+    let facts = |totals: &KeyTotals| totals.sightings + totals.voids;
+    let rows = stores.iter().map(|totals| {
+        facts(totals).min(totals.ids) * RUN_KEY_BYTES_MAX
+            + totals.reading_ids * TALLIES_BYTES
+            + FLUSH_BYTES
+    });
+    rows.sum::<u64>() + stores.iter().map(facts).max().unwrap_or_default() * RECORD_BYTES as u64
 }
 
 fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
     let why = format!(
         "that needs about {needed} bytes of free disk space, and {free} are free. Nothing was \
-         changed: free {} bytes more and start again, or go on with the earlier release",
+         changed: free {} bytes more and start again, or go on with the release that last ran \
+         on it",
         needed.saturating_sub(free).max(FLUSH_BYTES)
     );
     let full = io::Error::new(io::ErrorKind::StorageFull, why);
@@ -53,8 +57,8 @@ fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
 }
 
 /// Refuses to begin without space.
-pub(crate) fn check_space(files: &dyn Files, store: &Recovered) -> Result<(), StoreError> {
-    let needed = needed_bytes(store.committed.totals);
+pub(crate) fn check_space(files: &dyn Files, stores: &[KeyTotals]) -> Result<(), StoreError> {
+    let needed = needed_bytes(stores);
     match files.free_space()? {
         Some(free) if free < needed => Err(no_space(files, needed, free)),
         _ => Ok(()),
@@ -93,7 +97,7 @@ pub(crate) fn derive(
             files.remove_if_there(&name)?;
             let free = files.free_space()?.unwrap_or_default();
             // A quota, or many totals.
-            let needed = needed_bytes(store.committed.totals);
+            let needed = needed_bytes(&[store.committed.totals]);
             return Err(no_space(
                 &**files,
                 needed.max(free.saturating_add(needed / 2)),

@@ -19,7 +19,7 @@ use headcount_model::{GroupName, ItemHash};
 
 /// Number of runs at which the smaller half is compacted into one. It bounds the memory for reading
 /// all of them at once, about 150 KiB each.
-pub(crate) const RUNS_MAX: usize = 64;
+pub(crate) const RUNS_MAX: usize = 32;
 /// Memory of a tenant in keys: its name, and its place while keys are sorted.
 const TENANT_KEYS: usize = 3;
 

@@ -4,7 +4,7 @@
 //! opening reads of it was found intact. Damage that a crash cannot explain is rejected, never
 //! repaired.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::slice;
 use std::sync::{Arc, Weak};
 
@@ -100,7 +100,7 @@ pub(crate) fn recover(
     // Damage in it must be found before anything is removed.
     generation::read(&**files)?;
     if manifest.lacks_ledger() {
-        first_ledger::check_space(&**files, &recovered)?;
+        first_ledger::check_space(&**files, &[recovered.committed.totals])?;
     }
     // Reading may have taken long.
     DirLock::look_if_held(hold)?;
@@ -118,6 +118,26 @@ pub(crate) fn recover(
 pub fn is_converted_at_start(dir: &Path) -> bool {
     let manifest = OpenDir::open(dir, Access::ReadOnly).map(|dir| Manifest::read(&dir));
     matches!(manifest, Ok(Ok(it)) if it.is_former || it.lacks_ledger())
+}
+
+/// Checks that there is space for the totals of all stores in `dirs`, which share a disk, before
+/// the first is changed: an earlier release could start on none of them afterwards.
+///
+/// # Errors
+/// There is not. Any other fault is left to the opening of its store.
+pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result<(), StoreError> {
+    let lacking = dirs.iter().filter_map(|dir| {
+        let files: Arc<dyn Files> = Arc::new(OpenDir::open(dir, Access::ReadOnly).ok()?);
+        let manifest = Manifest::read(&*files)
+            .ok()
+            .filter(Manifest::lacks_ledger)?;
+        let partitioning = manifest.partitioning;
+        let (store, _) = read(&files, StoreShape { partitioning }, options, 0).ok()?;
+        Some((files, store.committed.totals))
+    });
+    let (files, totals): (Vec<_>, Vec<_>) = lacking.unzip();
+    let check = |files: &Arc<dyn Files>| first_ledger::check_space(&**files, &totals);
+    files.first().map_or(Ok(()), check)
 }
 
 /// Recovers the state that opening the store would show, without changing anything: the remains of

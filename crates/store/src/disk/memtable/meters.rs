@@ -24,16 +24,29 @@ const TENANT_BYTES: usize = 450;
 const RECORD_BYTES: usize = 120;
 const SHARE_BYTES: usize = 130;
 const SUM_BYTES: usize = 170;
+/// What a second version adds to a record, which then has a tree of its meters.
+const TREE_BYTES: usize = 400;
+/// What a row takes in a run besides the texts in it.
+const ROW_BYTES: usize = 24;
 
 /// A version that begins or stops to count in the meter with this place among its own.
 #[derive(Clone)]
-struct Logged {
+pub(crate) struct Logged {
     version: Version,
     meter: u8,
     sign: i8,
 }
 
 impl Logged {
+    pub(crate) fn new(meter: &str, version: &Version, sign: i8) -> Self {
+        let place = version.meters().position(|it| it == meter);
+        Self {
+            version: version.clone(),
+            meter: place.unwrap_or_default() as u8,
+            sign,
+        }
+    }
+
     fn meter(&self) -> &str {
         self.version
             .meters()
@@ -55,6 +68,7 @@ pub(crate) struct Meters {
     /// The rows of shapes and totals.
     sums: BTreeMap<Box<[u8]>, Tally>,
     bytes: usize,
+    run_bytes: usize,
     key: Vec<u8>,
 }
 
@@ -64,6 +78,12 @@ pub(crate) struct Fact {
     pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
     pub(crate) version: Version,
+}
+
+impl Fact {
+    pub(crate) fn id(&self) -> (&TenantName, ItemHash) {
+        (&self.tenant, self.hash)
+    }
 }
 
 impl Meters {
@@ -78,7 +98,7 @@ impl Meters {
 
     /// About the most bytes that it takes in a run.
     pub(crate) fn run_bytes(&self) -> usize {
-        self.bytes / 3
+        self.run_bytes
     }
 
     pub(crate) fn record(&self, tenant: &str, hash: &ItemHash) -> Option<&Versions> {
@@ -101,20 +121,15 @@ impl Meters {
             version,
         }: &Fact,
     ) {
-        self.bytes += RECORD_BYTES + tenant.as_str().len() + 2 * version.as_str().len();
-        self.of(tenant)
-            .records
-            .entry(*hash)
-            .or_default()
-            .add(version, |_, _, _| {});
+        let record = self.of(tenant).records.entry(*hash).or_default();
+        let tree = if record.is_empty() { 0 } else { TREE_BYTES };
+        record.extend([version.clone()]);
+        self.bytes += RECORD_BYTES + tree + tenant.as_str().len() + 2 * version.as_str().len();
+        self.run_bytes += ROW_BYTES + tenant.as_str().len() + version.as_str().len();
     }
 
-    /// Adds a fact, and what it changes in meters. `before` is all that was known of its id.
-    pub(crate) fn apply(&mut self, fact: &Fact, mut before: Versions) {
-        self.keep(fact);
-        before.add(&fact.version, |meter, it, sign| {
-            self.count(&fact.tenant, meter, it, sign)
-        });
+    pub(crate) fn count_logged(&mut self, tenant: &TenantName, share: &Logged) {
+        self.count(tenant, share.meter(), &share.version, share.sign);
     }
 
     /// Adds a version to a meter, or takes it off.
@@ -126,28 +141,24 @@ impl Meters {
                 Some(sum) => sum.add(tally),
                 None => {
                     self.bytes += SUM_BYTES + 2 * self.key.len();
+                    self.run_bytes += ROW_BYTES + self.key.len();
                     self.sums.insert(self.key[..].into(), tally);
                 }
             }
         }
-        self.bytes += SHARE_BYTES + 2 * (tenant.as_str().len() + version.as_str().len());
-        let meter = version
-            .meters()
-            .position(|it| it == meter)
-            .unwrap_or_default() as u8;
-        let version = version.clone();
-        self.of(tenant).shares.push(Logged {
-            version,
-            meter,
-            sign,
-        });
+        // Its group and its point.
+        let rows_bytes = 2 * (tenant.as_str().len() + version.as_str().len());
+        self.bytes += SHARE_BYTES + rows_bytes;
+        self.run_bytes += rows_bytes;
+        let logged = Logged::new(meter, version, sign);
+        self.of(tenant).shares.push(logged);
     }
 
     /// Adds those of another memtable that `erased` does not hide.
     pub(crate) fn absorb(&mut self, other: &Self, erased: &ErasedTenants) {
         for (tenant, own) in other.tenants.iter().filter(|(it, _)| !erased.hides(it)) {
             for (hash, versions) in &own.records {
-                for version in versions.as_slice().iter().cloned() {
+                for version in versions.all().into_iter().cloned() {
                     self.keep(&Fact {
                         tenant: tenant.clone(),
                         hash: *hash,
@@ -156,7 +167,7 @@ impl Meters {
                 }
             }
             for share in &own.shares {
-                self.count(tenant, share.meter(), &share.version, share.sign);
+                self.count_logged(tenant, share);
             }
         }
     }

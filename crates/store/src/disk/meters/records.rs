@@ -34,7 +34,7 @@ impl Record {
     }
 
     pub(crate) fn facts(&self) -> impl Iterator<Item = Fact> {
-        self.versions.as_slice().iter().map(|version| Fact {
+        self.versions.all().into_iter().map(|version| Fact {
             tenant: self.tenant.clone(),
             hash: self.hash,
             version: version.clone(),
@@ -89,7 +89,7 @@ impl Records {
                 self.next = Some(key.to_vec());
                 break;
             }
-            bytes += size_of::<Record>() + value.len();
+            bytes += size_of::<Record>() + key.len() + value.len();
             records.push(Record::decode(key, value).ok_or_else(|| rows.bad_row())?);
             rows.advance()?;
         }

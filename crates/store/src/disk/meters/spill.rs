@@ -15,7 +15,7 @@ use crate::disk::run::{self, Run};
 use crate::fs::vfs::Files;
 use headcount_model::ErasedTenants;
 
-/// Number of runs at which the smaller half is compacted into one.
+/// Number of runs at which the smallest are compacted into one.
 pub(crate) const RUNS_MAX: usize = 16;
 
 /// Where and when a spill writes runs.
@@ -49,7 +49,14 @@ impl Spill {
         if self.runs.len() >= RUNS_MAX {
             self.runs
                 .sort_by_key(|run| std::cmp::Reverse(run.disk_bytes()));
-            part.runs = self.runs.split_off(RUNS_MAX / 2);
+            // Beyond the two smallest, a run is rewritten only if that doubles it.
+            let mut bytes = 0;
+            while let Some(run) =
+                (self.runs).pop_if(|run| part.runs.len() < 2 || run.disk_bytes() <= bytes)
+            {
+                bytes += run.disk_bytes();
+                part.runs.push(run);
+            }
         }
         let number = (room.take_number)()?;
         let writer = RunWriter::create(Arc::clone(room.files), number, RunFilter::new(0));

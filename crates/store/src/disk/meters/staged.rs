@@ -1,8 +1,8 @@
-//! Finds which readings change their records, and what these had before.
+//! Finds which readings change their records, and what that changes in meters.
 //!
-//! Invariant: a change has all versions of its id that count: the search ends early only for a
-//! reading that changes nothing. Flushes and compactions keep the union of all places, so a change
-//! stays right until it is committed.
+//! Invariant: a change is decided against all versions of its id: the search ends early only if no
+//! reading of the id changes anything. Flushes and compactions keep the union of all places, so a
+//! change stays right until it is committed.
 //!
 //! No place that is older than the key of an id has its record. So a new id is not looked up.
 
@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 
 use crate::StoreError;
 use crate::disk::memtable::Memtable;
-use crate::disk::memtable::meters::{Fact, Meters};
+use crate::disk::memtable::meters::{Fact, Logged, Meters};
 use crate::disk::run::Run;
 use crate::disk::run::filter::Fingerprint;
 use crate::disk::run::meter_row::{add_versions, put_record_key};
@@ -44,13 +44,14 @@ pub(crate) fn facts_of<'g>(
     })
 }
 
-/// Readings that change something, in their order.
+/// Readings that change something.
 #[derive(Default)]
 pub(crate) struct StagedReadings {
-    /// Each with the versions of its id before it.
-    changes: Vec<(Fact, Versions)>,
-    /// The last change of each id.
-    last: HashMap<(TenantName, ItemHash), usize>,
+    changes: Vec<Fact>,
+    /// What they add to meters and take off them.
+    shares: Vec<(TenantName, Logged)>,
+    /// All versions of their ids, with them.
+    known: HashMap<(TenantName, ItemHash), Versions>,
 }
 
 /// What became of some readings.
@@ -66,60 +67,76 @@ impl StagedReadings {
     /// Stages those of `facts` that change something.
     pub(crate) fn add(
         &mut self,
-        facts: Vec<Fact>,
+        mut facts: Vec<Fact>,
         places: &Places<'_>,
     ) -> Result<Outcome, StoreError> {
-        let (known, mut outcome) = (places.find(&facts)?, Outcome::default());
-        for (fact, mut known) in facts.into_iter().zip(known) {
-            let id = (fact.tenant.clone(), fact.hash);
-            if let Some((last, before)) = self.last.get(&id).map(|at| &self.changes[*at]) {
-                known = before.clone();
-                known.add(&last.version, |_, _, _| {});
+        // In this order, an id is looked up once, and a block is read once.
+        facts.sort_by(|one, other| one.id().cmp(&other.id()));
+        let ids = Vec::from_iter(facts.chunk_by(|one, next| one.id() == next.id()));
+        let mut outcome = Outcome::default();
+        for (facts, found) in ids.iter().zip(places.find(&ids)?) {
+            let id = (facts[0].tenant.clone(), facts[0].hash);
+            let staged = self.known.remove(&id);
+            let mut is_changed = staged.is_some();
+            let mut known = staged.unwrap_or(found);
+            for fact in *facts {
+                is_changed |= self.change(&mut known, fact, &mut outcome);
             }
-            if known.is_contradicted_by(&fact.version) {
-                outcome.conflicts.push(fact.tenant.clone());
-            }
-            if known.yields_to(&fact.version) {
-                outcome.changes += 1;
-                self.last.insert(id, self.changes.len());
-                self.changes.push((fact, known));
+            if is_changed {
+                self.known.insert(id, known);
             }
         }
         Ok(outcome)
     }
 
+    /// Stages a fact if it changes what is `known` of its id. Returns whether it does.
+    fn change(&mut self, known: &mut Versions, fact: &Fact, outcome: &mut Outcome) -> bool {
+        if known.is_contradicted_by(&fact.version) {
+            outcome.conflicts.push(fact.tenant.clone());
+        }
+        let is_change = known.yields_to(&fact.version);
+        if is_change {
+            outcome.changes += 1;
+            self.changes.push(fact.clone());
+            known.add(&fact.version, |meter, it, sign| {
+                let share = Logged::new(meter, it, sign);
+                self.shares.push((fact.tenant.clone(), share));
+            });
+        }
+        is_change
+    }
+
     pub(crate) fn facts(&self) -> impl ExactSizeIterator<Item = &Fact> {
-        self.changes.iter().map(|(fact, _)| fact)
+        self.changes.iter()
     }
 
     pub(crate) fn apply_to(self, meters: &mut Meters) {
-        for (fact, before) in self.changes {
-            meters.apply(&fact, before);
+        self.changes.iter().for_each(|fact| meters.keep(fact));
+        for (tenant, share) in &self.shares {
+            meters.count_logged(tenant, share);
         }
     }
 }
 
 impl Places<'_> {
-    /// For each fact, the versions of its id: all, or enough to show that it changes nothing.
-    fn find(&self, facts: &[Fact]) -> Result<Vec<Versions>, StoreError> {
-        let (mut known, mut open) = (vec![Versions::default(); facts.len()], Vec::new());
-        for (at, (fact, known)) in facts.iter().zip(&mut known).enumerate() {
-            let ids = GroupName::of_reading_ids(fact.tenant.tenant());
-            let is_whole = (self.is_new)(&ids, &fact.hash)
+    /// For the facts of each of ascending ids, its versions: all, or enough to show that the facts
+    /// change nothing.
+    fn find(&self, ids: &[&[Fact]]) -> Result<Vec<Versions>, StoreError> {
+        let (mut known, mut open) = (vec![Versions::default(); ids.len()], Vec::new());
+        for (at, (facts, known)) in ids.iter().zip(&mut known).enumerate() {
+            let (tenant, hash) = facts[0].id();
+            let group = GroupName::of_reading_ids(tenant.tenant());
+            let is_whole = (self.is_new)(&group, &hash)
                 || self.memtables.iter().any(|memtable| {
-                    let record = memtable.meters.record(fact.tenant.as_str(), &fact.hash);
+                    let record = memtable.meters.record(tenant.as_str(), &hash);
                     record.into_iter().for_each(|it| known.absorb(it));
-                    memtable.contains(&ids, &fact.hash)
+                    memtable.contains(&group, &hash)
                 });
             if !is_whole {
-                open.push((
-                    at,
-                    Fingerprint::of(name_hash(ids.as_str(), STORED_SEEDS), &fact.hash),
-                ));
+                let name = name_hash(group.as_str(), STORED_SEEDS);
+                open.push((at, Fingerprint::of(name, &hash)));
             }
         }
-        // In this order, a block is read once.
-        open.sort_unstable_by_key(|(at, _)| (&facts[*at].tenant, facts[*at].hash));
         let runs = self
             .runs
             .iter()
@@ -128,7 +145,7 @@ impl Places<'_> {
         // A retry is settled by the run that has its key.
         for round in 0..2 {
             for (run, places) in &places {
-                search(run, &places[round], facts, &mut known)?;
+                search(run, &places[round], ids, &mut known)?;
             }
         }
         Ok(known)
@@ -147,13 +164,14 @@ fn by_filter(run: &Run, ids: &[(usize, Fingerprint)]) -> [Vec<usize>; 2] {
 fn search(
     run: &Run,
     places: &[usize],
-    facts: &[Fact],
+    ids: &[&[Fact]],
     known: &mut [Versions],
 ) -> Result<(), StoreError> {
     let mut reader = RowReader::new(run, 1);
-    for (fact, at) in places.iter().map(|at| (&facts[*at], *at)) {
-        if known[at].yields_to(&fact.version) {
-            read_record(&mut reader, &fact.tenant, &fact.hash, &mut known[at])?;
+    for &at in places {
+        if ids[at].iter().any(|it| known[at].yields_to(&it.version)) {
+            let (tenant, hash) = ids[at][0].id();
+            read_record(&mut reader, tenant, &hash, &mut known[at])?;
         }
     }
     Ok(())

@@ -55,6 +55,8 @@ pub struct Salvaged {
     pub may_lack_readings: bool,
     /// The number of lost items that were restored from their other keys.
     pub items_restored: u64,
+    /// The same for ids of readings, which count as lost items too.
+    pub reading_ids_restored: u64,
     /// The number of keys that were dropped because the store had their item twice.
     pub items_doubled: u64,
     /// Why the checkpoint or the cold epochs could not be read, which costs no item.
@@ -123,9 +125,13 @@ pub(crate) fn salvage_files(
         committed: &mut committed,
         next_number: &mut manifest.next_number,
     };
+    let reading_ids = unfinished.committed.reading_ids();
     let items_restored = unfinished.restore_ids(options)?;
+    let reading_ids_restored = committed.reading_ids() - reading_ids;
     committed.totals -= kinds::hidden(&copies.runs, committed.erased())?;
-    let may_lack_readings = committed.reading_ids() > 0
+    // If all their ids are lost, only the manifest's flag for deletions and readings is left.
+    let may_lack_readings = (committed.reading_ids() > 0
+        || manifest.has_deletions && loss.items > 0)
         && !manifest
             .runs
             .iter()
@@ -142,6 +148,7 @@ pub(crate) fn salvage_files(
         has_taken_back,
         may_lack_readings,
         items_restored,
+        reading_ids_restored,
         items_doubled,
         position_lost,
         damaged: of_journal.into_iter().collect(),

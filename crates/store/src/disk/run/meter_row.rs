@@ -261,7 +261,7 @@ pub(crate) fn record_id(key: &[u8]) -> Option<(TenantName, ItemHash)> {
 }
 
 pub(crate) fn put_versions(versions: &Versions, out: &mut Vec<u8>) {
-    for (at, version) in versions.as_slice().iter().enumerate() {
+    for (at, version) in versions.all().into_iter().enumerate() {
         out.extend((at > 0).then_some(SEPARATOR));
         out.extend_from_slice(version.as_str().as_bytes());
     }

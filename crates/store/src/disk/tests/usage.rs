@@ -183,7 +183,8 @@ proptest! {
                     continue;
                 }
             }
-            for (scan, expected) in [(commit.begin(distinct.0, sizes), distinct.1), (totals.finish(), new.1)] {
+            let scans = [commit.begin(distinct.0, sizes), totals.finish()];
+            for (scan, expected) in scans.into_iter().zip([distinct.1, new.1]) {
                 prop_assert_eq!(scan.and_then(Scan::finish).expect("intact"), expected);
             }
         }

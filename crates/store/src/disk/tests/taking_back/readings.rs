@@ -421,11 +421,11 @@ fn a_fault_at_every_operation_of_a_correction_leaves_it_whole_or_undone() {
 }
 
 #[test]
-fn an_id_with_hundreds_of_meters_spans_blocks_and_is_voided_in_all() {
+fn an_id_with_thousands_of_meters_spans_blocks_and_is_voided_in_all() {
     let (mut files, mut known) = (SimFiles::new(), Known::default());
     let mut store = open(&files);
-    let posts = (0..400).map(|at| (1, 0..2, reading(0, &[(&format!("meter {at}"), 4)])));
-    for posts in Vec::from_iter(posts).chunks(100) {
+    let posts = (0..4_000).map(|at| (1, 0..2, reading(0, &[(&format!("meter {at}"), 4)])));
+    for posts in Vec::from_iter(posts).chunks(1_000) {
         known.commit(&mut store, posts);
     }
     let mut store = store.salvage(&mut files);
@@ -434,7 +434,7 @@ fn an_id_with_hundreds_of_meters_spans_blocks_and_is_voided_in_all() {
             .names
             .len()
     };
-    assert_eq!(meters(&store), 400);
+    assert_eq!(meters(&store), 4_000);
     known.commit(&mut store, &[(1, 0..2, None)]);
     assert_eq!(meters(&store), 0);
     store.rest();
@@ -509,9 +509,23 @@ fn after_the_loss_of_any_block_posting_again_gives_the_right_sums() {
         if !told.may_lack_readings {
             known.check_one(&store, 0);
         }
+        assert_eq!(told.items_lost, told.reading_ids_restored);
         warned += u32::from(told.may_lack_readings);
         known.commit(&mut store, &posts);
         known.check_one(&store, 0);
     }
     assert!(warned > 1);
+}
+
+#[test]
+fn salvage_tells_of_readings_of_which_nothing_is_left() {
+    let files = SimFiles::new();
+    let mut store = open(&files);
+    Known::default().commit(&mut store, &[(1, 0..300, reading(0, &[("a", 7)]))]);
+    store.checkpoint().expect("flushed");
+    store.settle().expect("flushed");
+    let name = crate::disk::run::name(store.shared.version().runs[0].number);
+    drop(store);
+    (&files as &dyn Files).remove_file(&name).expect("removed");
+    assert!(salvage(&files).0.may_lack_readings);
 }
