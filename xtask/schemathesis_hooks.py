@@ -14,10 +14,44 @@ def ndjson(ctx, value):
     return "".join(json.dumps(line, default=str) + "\n" for line in lines).encode()
 
 
+def fit_meters(case: schemathesis.Case) -> None:
+    """A schema knows neither bytes, nor the grammar of lists in a parameter, nor which values count as absent."""
+    valid = {"meter": "cost", "by": "model", "where": ["model:l"], "at_least": "1", "dimensions": "model=type"}
+    for parameters in case.query, case.path_parameters:
+        parameters.update({name: valid[name] for name in valid.keys() & parameters.keys()})
+    for name in "cursor", "values", "revision_field":
+        case.query.pop(name, None)
+    if "cloudevents" in (case.media_type or ""):
+        case.query["values"] = "cost=data"
+    for reading in case.body if isinstance(case.body, list) else [case.body]:
+        if isinstance(reading, dict) and "specversion" in reading:
+            reading.update(data=1, type="t", revision=0)
+        elif isinstance(reading, dict):
+            reading.update(values={"cost": "1.5"}, dimensions={"model": "l"}, revision=0)
+
+
+def keep_invalid(case: schemathesis.Case, mutated: set[str | None]) -> None:
+    """schemathesis.toml replaces these parameters by valid values, also where a case meant them to be invalid."""
+    for name in mutated & {"after", "partial", "timeout_ms"} & (case.query or {}).keys():
+        case.query[name] = "!"
+
+
 @schemathesis.hook
 def before_call(ctx: schemathesis.HookContext, case: schemathesis.Case, kwargs: dict[str, object]) -> None:
     """Makes events that fit their schema valid: a time is at most a day ahead, and source and id share a limit."""
-    if case.path != "/events" or case.meta is None or not case.meta.generation.mode.is_positive:
+    if case.meta is None:
+        return
+    if not case.meta.generation.mode.is_positive:
+        phase = case.meta.phase.data
+        keep_invalid(case, {phase.parameter, *(each.parameter for each in getattr(phase, "mutations", ()))})
+        return
+    if case.path in ("/items", "/events", "/voids", "/readings", "/readings/voids"):
+        # These name the fields of a body of another shape than its schema's.
+        for name in "id_field", "tenant_field", "time_field", "tenant", "tz":
+            case.query.pop(name, None)
+    if "meter" in case.path or case.path == "/readings":
+        fit_meters(case)
+    if case.path not in ("/events", "/readings"):
         return
     for event in case.body if isinstance(case.body, list) else [case.body]:
         if not isinstance(event, dict):

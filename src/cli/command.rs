@@ -74,7 +74,7 @@ pub enum Command {
     /// result on disk, and answers coordinators and other counters. Its name and its data directory
     /// belong together.
     Counter(Box<CounterArgs>),
-    /// Run a throwaway service with generated events, to try the dashboard.
+    /// Run a throwaway service with generated events and readings, to try the dashboard.
     ///
     /// Its tenants are named demo-..., and have made-up users for the last 120 days. The data are
     /// in a temporary directory, which is deleted on SIGTERM or Ctrl-C. Settings in the environment
@@ -110,16 +110,19 @@ Export all tenants, or some:
   headcount export > counts.csv
   headcount export --prefix eu- --format ndjson")]
     Export(ExportArgs),
-    /// Print how many ids a tenant, or each tenant, has in a period.
+    /// Print how many ids a tenant, or each tenant, has in a period; or the sum of a meter.
     ///
-    /// Only events count: items that were posted to /events, or loaded or added with a time. The
-    /// exit status is 0 only if the answer is complete, and as exact as asked for.
+    /// Without --meter, only events count: items that were posted to /events, or loaded or added
+    /// with a time. The exit status is 0 only if the answer is complete, and as exact as asked for.
     #[command(after_help = "\
 Active users on each day of this month:
   headcount usage acme --step day --tz Europe/Berlin
 
 Billable events of all tenants in May:
-  headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv")]
+  headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv
+
+Tokens by model on each day of this month:
+  headcount usage acme --meter tokens --by model --step day")]
     Usage(UsageArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
@@ -151,6 +154,9 @@ Count customers by country, without the rows that have none:
 
 Load them with their times, for headcount usage:
   headcount load logins.csv --time-column created_at --tz Europe/Berlin
+
+Load amounts, for headcount usage --meter:
+  headcount load calls.csv --time-column at --value-column tokens --dimension-column model
 
 Count a list of ids for one tenant:
   headcount load ids.txt --no-header --tenant acme")]

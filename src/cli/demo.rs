@@ -124,7 +124,8 @@ impl Demo {
         }
         // The demo runs even if this can't be written.
         let _ = print(&format!(
-            "This is a demo with {HISTORY_DAYS} days of generated events and readings. None is real.\n\n\
+            "This is a demo with {HISTORY_DAYS} days of generated events and readings. None is \
+             real.\n\n\
              Dashboard: {url}\n\
              Or try:    headcount usage demo-shop --step day --url {url}\n\
              Or:        headcount usage demo-chat --meter cost --by model --url {url}\n\n\

@@ -13,6 +13,7 @@ mod backup;
 mod client_args;
 mod command;
 mod demo;
+mod doubts;
 mod error_format;
 mod export;
 mod help;

@@ -177,7 +177,7 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
             report.orphans,
             if report.voids > 0 { " or voids" } else { "" }
         ),
-        0 if report.is_ledger_wrong => "the totals of new ids differ from the events; `headcount \
+        0 if report.is_ledger_wrong => "the totals differ from the events or readings; `headcount \
              salvage` derives them again, and a counter of a cluster can start with an empty data \
              directory"
             .to_owned(),
@@ -189,6 +189,9 @@ fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, Node
         "{} tenants, {} items: {verdict}",
         report.tenants, report.items
     );
+    if report.reading_ids > 0 {
+        let _ = writeln!(text, "Readings: {} ids.", report.reading_ids);
+    }
     if report.voids > 0 || report.marks > 0 {
         let (voids, marks) = (report.voids, report.marks);
         let _ = writeln!(

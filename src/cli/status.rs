@@ -32,6 +32,8 @@ const FLAGGED_TENANTS_MAX: usize = 3;
 const MEMORY_MB_MAX: u64 = MEMORY_BYTES_MAX as u64 >> 20;
 const OUTGROWN: &str =
     "its ids have outgrown memory-mb, so new ones cost disk reads and posts are slower";
+const CONFLICTING: &str = "repeated an id with other values or dimensions, and only one of each \
+    counts; to correct a reading, send a greater revision";
 /// How the reason of a counter begins that waits for the history of a backup.
 const NOT_RESTORED: &str = "not restored";
 
@@ -65,7 +67,7 @@ struct ClusterStatus {
 struct Note {
     counter: String,
     /// What it is about: `reason`, `catch-up`, `problem`, `warning`, `lag`, `move`,
-    /// `last catch-up` or `memory`.
+    /// `last catch-up`, `readings` or `memory`.
     about: &'static str,
     text: String,
 }
@@ -202,6 +204,12 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
         ("lag", lag(counter)),
         ("move", moving(counter).map(str::to_owned)),
         ("last catch-up", last_catch_up(counter)),
+        (
+            "readings",
+            counter
+                .conflicting_readings
+                .map(|it| format!("{it} {CONFLICTING}")),
+        ),
     ];
     let notes = notes.into_iter().filter_map(|(about, text)| {
         Some(Note {
@@ -233,8 +241,11 @@ fn memory_notes(counters: &[CounterStatus]) -> Vec<Note> {
         counter: node.to_owned(),
         about: "memory",
         text: match (replicas * bytes) >> 20 {
-            wanted @ ..=MEMORY_MB_MAX => format!("{OUTGROWN}; restart it with --memory-mb {wanted}"),
-            _ => format!("{OUTGROWN}; --memory-mb {MEMORY_MB_MAX} is the most, so add counters and partitions"),
+            mb @ ..=MEMORY_MB_MAX => format!("{OUTGROWN}; restart it with --memory-mb {mb}"),
+            _ => format!(
+                "{OUTGROWN}; --memory-mb {MEMORY_MB_MAX} is the most, so add counters and \
+                 partitions"
+            ),
         },
     });
     notes.collect()

@@ -5,7 +5,7 @@
 //! On its way to a scan, a read needs permits that all reads share: for a barrier, for a request to
 //! a counter, for a wait there, for the disk. This limit is at most half of each of theirs. The
 //! scans themselves are shared out by the counters, which alone know whether one is long. Reads of
-//! new ids need no scan, and have a few permits of their own, so that they wait behind none.
+//! totals need no scan, and have a few permits of their own, so that they wait behind none.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -25,21 +25,37 @@ use headcount_rpc::Share;
 /// and waits.
 const SHARE_READS_MAX: usize = 32;
 
-/// The same for reads of new ids, which take milliseconds.
-const SHARE_NEW_READS_MAX: usize = 8;
+/// The same for reads of totals, which take milliseconds.
+const SHARE_TOTALS_MAX: usize = 8;
 
 /// The longest such wait.
 const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 
+/// Which permits a read takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Lane {
+    Scans,
+    Totals,
+}
+
+impl From<Measure> for Lane {
+    fn from(measure: Measure) -> Self {
+        match measure {
+            Measure::Distinct => Self::Scans,
+            Measure::New => Self::Totals,
+        }
+    }
+}
+
 /// The permits of the shares that have reads in progress.
 #[derive(Default)]
-pub(crate) struct UsageReads(Mutex<HashMap<(Share, Measure), Weak<Semaphore>>>);
+pub(crate) struct UsageReads(Mutex<HashMap<(Share, Lane), Weak<Semaphore>>>);
 
 impl UsageReads {
     /// Waits for a permit of `share`, and takes that time off the timeout of the read.
     pub(crate) async fn admit(
         &self,
-        share: (Share, Measure),
+        share: (Share, Lane),
         options: &mut ReadOptions,
     ) -> Result<OwnedSemaphorePermit, Problem> {
         let permits = self.of(share);
@@ -53,15 +69,15 @@ impl UsageReads {
         permit.ok_or_else(|| ReadError::TooManyScans.into())
     }
 
-    fn of(&self, share: (Share, Measure)) -> Arc<Semaphore> {
+    fn of(&self, share: (Share, Lane)) -> Arc<Semaphore> {
         let mut shares = self.0.lock();
         if let Some(permits) = shares.get(&share).and_then(Weak::upgrade) {
             return permits;
         }
         shares.retain(|_, permits| permits.strong_count() > 0);
         let permits = Arc::new(Semaphore::new(match share.1 {
-            Measure::Distinct => SHARE_READS_MAX,
-            Measure::New => SHARE_NEW_READS_MAX,
+            Lane::Scans => SHARE_READS_MAX,
+            Lane::Totals => SHARE_TOTALS_MAX,
         }));
         shares.insert(share, Arc::downgrade(&permits));
         permits
@@ -87,14 +103,14 @@ mod tests {
             let permit = reads.admit(share, &mut options).await;
             permit.ok().map(|permit| (options.timeout, permit))
         };
-        let admit = async |key: &str| admit_for(key, Measure::Distinct).await;
+        let admit = async |key: &str| admit_for(key, Lane::Scans).await;
         let mut held = Vec::new();
         for _ in 0..SHARE_READS_MAX {
             held.push(admit("a").await.expect("a permit"));
         }
         assert_eq!(admit("b").await.map(|it| it.0), Some(5 * second));
         assert_eq!(
-            admit_for("a", Measure::New).await.map(|it| it.0),
+            admit_for("a", Lane::Totals).await.map(|it| it.0),
             Some(5 * second)
         );
         assert!(admit("a").await.is_none());

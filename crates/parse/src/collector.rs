@@ -35,6 +35,11 @@ pub(crate) trait Shape {
     /// The tenant that an element names, valid or not.
     fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str>;
 
+    /// Whether it has no room for another element, although the body may have more.
+    fn is_full(&self) -> bool {
+        false
+    }
+
     /// Discards what was kept.
     fn clear(&mut self);
 
@@ -117,7 +122,7 @@ impl<'r, S: Shape> Collector<'r, S> {
     }
 
     fn has_room(&mut self) -> bool {
-        if self.read >= self.items_max {
+        if self.read >= self.items_max || self.shape.is_full() {
             self.has_too_many = true;
             return false;
         }
@@ -127,7 +132,7 @@ impl<'r, S: Shape> Collector<'r, S> {
 
     pub(crate) fn finish(self) -> Result<Items, ParseError> {
         if self.has_too_many {
-            return Err(ParseError::TooMany(self.items_max));
+            return Err(ParseError::TooMany(self.read));
         }
         let (invalid_items, left_out) = self.faults.finish(self.read)?;
         Ok(Items {

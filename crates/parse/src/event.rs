@@ -16,12 +16,14 @@ use crate::faults::{Faults, Place, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
-use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant_in, parse_unix};
+use headcount_calendar::{
+    Numbers, TimeError, event_quarter, parse_instant_in, parse_instant_ms, parse_unix,
+};
 use headcount_model::{GroupedItems, Grouper, Quarter};
 
 /// Why an event must not have a field `value`.
-pub(crate) const NOT_SUMMED: &str =
-    "is not supported: ids are counted, and nothing is summed. Leave it out";
+pub(crate) const NOT_SUMMED: &str = "is not supported: ids are counted, and nothing is summed. \
+                                     Leave it out, or send amounts to POST /readings";
 
 /// Why an event must not have a field `specversion`: as a CloudEvent, it has another id and tenant.
 pub(crate) const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-Type: \
@@ -120,6 +122,21 @@ impl Clock<'_> {
             faults.because(Reason::OFFSET);
         }
         faults.checked(place, "time", quarter)
+    }
+
+    /// Returns the Unix time of a reading in milliseconds; otherwise adds its error.
+    pub(crate) fn milliseconds(
+        self,
+        time: Written<'_>,
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<u64> {
+        let (Some(_), Written::Once(json)) = (self.quarter(time, place, faults), time) else {
+            return None;
+        };
+        let text = field_of_json(json);
+        let read = parse_instant_ms(text.text().unwrap_or(json), Numbers::Json, self.zone);
+        faults.checked(place, "time", read).map(i64::cast_unsigned)
     }
 
     #[inline]

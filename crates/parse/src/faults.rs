@@ -170,8 +170,15 @@ impl<'r> Faults<'r> {
             .layout
             .as_ref()
             .map_or(name, |layout| layout.path(name));
-        let pointer = path.replace('~', "~0").replace('/', "~1").replace('.', "/");
-        self.add(place, &format!("/{pointer}"), format!("{path} {why}"));
+        let path = path.to_owned();
+        self.of_path(place, &Vec::from_iter(path.split('.')), why);
+    }
+
+    /// Adds an error at the end of these names of fields.
+    pub(crate) fn of_path(&mut self, place: Place, path: &[&str], why: &dyn Display) {
+        let escaped = |name: &&str| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+        let pointer = String::from_iter(path.iter().map(escaped));
+        self.add(place, &pointer, format!("{} {why}", path.join(".")));
     }
 
     /// Adds the error of an element that is no object.

@@ -44,7 +44,10 @@ reasons! {
         TIME "time" "The time is missing, not readable, before 1980 or more than a day ahead. Send \
             RFC 3339 or a Unix time.";
         OFFSET "time-without-offset" "The time has no offset. Send one, or add tz= to the URL.";
-        VALUE "value" "Events are counted, not summed. Leave the field value out.";
+        VALUE "value" "Events are counted, not summed. Leave the field value out, or post to \
+            /readings.";
+        READING "reading" "The values, dimensions or revision of a reading are not valid, or it \
+            has an unknown field. If they have other names, add values= to the URL.";
         CLOUD_EVENT "cloud-event" "A CloudEvent lacks specversion, type or source, or was not sent \
             as application/cloudevents+json.";
         NO_OBJECT "not-an-object" "A line or an element is not a JSON object.";
@@ -54,7 +57,7 @@ reasons! {
         IGNORED_TIME "ignored-time" "The field looks like a time, but is ignored. Post to /events, \
             and call it time or add time_field= to the URL.";
         IGNORED_AMOUNT "ignored-amount" "The field looks like an amount, but is ignored: an id \
-            counts 1.";
+            counts 1. To sum it, post to /readings.";
         TICKS "ticks" "The time looks like .NET's ticks, but is read as Unix nanoseconds, in 1989 \
             or 1990. Send RFC 3339 or a Unix time.";
     }

@@ -88,7 +88,7 @@ impl<'a> Ignored<'a> {
         each_member(json, |inner, json| {
             // The outer name may be anything.
             let kind =
-                kind(inner, json, measures).map(|(is_time, sign)| (is_time, sign.min(Sign::Word)));
+                kind(&inner, json, measures).map(|(is_time, sign)| (is_time, sign.min(Sign::Word)));
             self.keep(kind, || format!("{name}.{inner}").into());
         });
         self.keep(kind(&name, json, measures), || name);

@@ -231,7 +231,7 @@ impl<'de> Visitor<'de> for NameSeed {
 
 /// Passes the name and the JSON of each field of an object to `take`, if `json` is one. Its syntax
 /// has been checked.
-pub(crate) fn each_member<'a>(json: &'a str, take: impl FnMut(&str, &'a str)) {
+pub(crate) fn each_member<'a>(json: &'a str, take: impl FnMut(Cow<'a, str>, &'a str)) {
     if json.starts_with('{') {
         let _ = serde_json::Deserializer::from_str(json).deserialize_map(Members(take));
     }
@@ -239,7 +239,7 @@ pub(crate) fn each_member<'a>(json: &'a str, take: impl FnMut(&str, &'a str)) {
 
 struct Members<F>(F);
 
-impl<'de, F: FnMut(&str, &'de str)> Visitor<'de> for Members<F> {
+impl<'de, F: FnMut(Cow<'de, str>, &'de str)> Visitor<'de> for Members<F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -248,7 +248,7 @@ impl<'de, F: FnMut(&str, &'de str)> Visitor<'de> for Members<F> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
         while let Some(name) = next_name::<A, true>(&mut object)? {
-            (self.0)(&name, object.next_value::<&RawValue>()?.get());
+            (self.0)(name, object.next_value::<&RawValue>()?.get());
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Parses request bodies into items and events: JSON (one or an array), NDJSON (one per line), and
-//! CloudEvents.
+//! Parses request bodies into items, events and readings: JSON (one or an array), NDJSON (one per
+//! line), and CloudEvents.
 //!
 //! Invariant: parsing is all or nothing, unless invalid items are left out: it returns either all
 //! items of the body, which are valid, or an error that names what is wrong and where in the whole
@@ -22,6 +22,9 @@ mod named_tests;
 #[cfg(test)]
 mod number_tests;
 mod plain;
+mod reading;
+#[cfg(test)]
+mod reading_tests;
 #[cfg(test)]
 mod tests;
 
@@ -37,12 +40,16 @@ use crate::item::ItemShape;
 use crate::json::{BodySeed, ItemSeed, Raw, RawItem, read_unpaired, unpaired_item};
 use crate::named::NamedShape;
 use crate::plain::Taken;
+use crate::reading::ReadingShape;
 use headcount_model::{BYTE_ORDER_MARK, ErasedTenants, GroupedItems, Quarter};
 
-pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, parse_binary_by};
+pub use crate::cloud_event::binary::{
+    is_attribute_header, parse_binary, parse_binary_by, structured,
+};
 pub use crate::cloud_event::one::{CloudEvent, parse_cloud_event};
 pub use crate::findings::{ByReason, Finding, Findings, Reason};
 pub use crate::named::{Layout, PATH_CHARS_MAX, Timing};
+pub use crate::reading::{Mapping, ReadingRules};
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
@@ -250,6 +257,36 @@ pub fn parse_named(
 ) -> Result<Items, ParseError> {
     let collector = Collector::new(NamedShape::new(layout, timing), items_max, rules);
     read(format, body, collector.naming(layout))
+}
+
+/// Parses a body of readings, which has the form of one of events.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_readings(
+    reading: ReadingRules<'_>,
+    dated: Dated,
+    body: &[u8],
+    items_max: usize,
+    rules: Rules<'_>,
+) -> Result<Items, ParseError> {
+    let format = match dated {
+        Dated::Items(format) | Dated::Events(format) => Some(format),
+        Dated::CloudEvent | Dated::CloudEventBatch => {
+            cloud_event::check_mode(dated == Dated::CloudEventBatch, body)?;
+            None
+        }
+    };
+    let collector = Collector::new(
+        ReadingShape::new(reading, format.is_none()),
+        items_max,
+        rules,
+    );
+    read(
+        format.unwrap_or(Format::Json),
+        body,
+        collector.naming(reading.layout),
+    )
 }
 
 /// Reads a whole body. Each shape has its own copy of the code, so items do not pay for events.

@@ -74,17 +74,17 @@ pub(crate) struct NamedFields<'a> {
 }
 
 /// The search for one path in one item.
-struct Search<'l, 'a> {
+pub(crate) struct Search<'l, 'a> {
     path: &'l str,
     /// For a time, which may be repeated if it is the same.
     clock: Option<Clock<'l>>,
-    found: Written<'a>,
+    pub(crate) found: Written<'a>,
     /// The number of objects around `found`.
     depth: usize,
 }
 
 impl<'l, 'a> Search<'l, 'a> {
-    fn new(path: &'l str, clock: Option<Clock<'l>>) -> Self {
+    pub(crate) fn new(path: &'l str, clock: Option<Clock<'l>>) -> Self {
         Self {
             path,
             clock,
@@ -94,7 +94,7 @@ impl<'l, 'a> Search<'l, 'a> {
     }
 
     /// Looks at a field of the item. Returns whether it is the wanted one.
-    fn look(&mut self, name: &str, json: &'a str) -> bool {
+    pub(crate) fn look(&mut self, name: &str, json: &'a str) -> bool {
         self.look_for(self.path, 0, name, json);
         name == self.path
     }
@@ -110,14 +110,14 @@ impl<'l, 'a> Search<'l, 'a> {
             },
             Some(rest) if rest.starts_with('.') => {
                 each_member(json, |name, json| {
-                    self.look_for(&rest[1..], depth + 1, name, json)
+                    self.look_for(&rest[1..], depth + 1, &name, json)
                 });
             }
             _ => {}
         }
     }
 
-    fn field(&self) -> Field<'a> {
+    pub(crate) fn field(&self) -> Field<'a> {
         match self.found {
             Written::Missing => Field::Missing,
             Written::Repeated => Field::Repeated,
@@ -146,7 +146,7 @@ impl<'l> NamedShape<'l> {
 }
 
 /// The tenant of an item, or else that of the layout.
-fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<&'f str> {
+pub(crate) fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<&'f str> {
     match (field, &layout.tenant_field) {
         (Field::Text(text), _) => Some(text),
         (Field::Missing | Field::Other("null"), None) => {
@@ -156,7 +156,7 @@ fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<&'f str> {
     }
 }
 
-fn checked_tenant<'f>(
+pub(crate) fn checked_tenant<'f>(
     layout: &'f Layout,
     field: &'f Field<'_>,
     place: Place,

@@ -34,12 +34,12 @@ use crate::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH, LIST_PATH,
-    Message, Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    METERS_PATH, Message, Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
-    ErasureReply, ErasureRequest, ListQuery, Peer, Query, QueryError, ReadRequirement, Replica,
-    SnapshotStream, Status, UsageQuery,
+    ErasureReply, ErasureRequest, ListQuery, MeterQuery, Peer, Query, QueryError, ReadRequirement,
+    Replica, SnapshotStream, Status, UsageQuery,
 };
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
@@ -204,6 +204,7 @@ sent_alone! {
     ContainsQuery, CONTAINS_PATH;
     ListQuery, LIST_PATH;
     UsageQuery, USAGE_PATH;
+    MeterQuery, METERS_PATH;
 }
 
 /// Counts are sent in groups, unless they wait or request a whole position.

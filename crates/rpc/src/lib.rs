@@ -13,11 +13,13 @@
 mod cold_epochs;
 mod erasure;
 pub mod messages;
+mod meters;
 mod query;
 mod usage;
 
 pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
 pub use erasure::{ERASED_PAGE_MAX, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, TakenBack};
+pub use meters::MeterQuery;
 pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
     ReadRequirement, Revision,
@@ -48,7 +50,11 @@ pub type Answering<'a, Q> = BoxFuture<'a, Result<Answer<<Q as Query>::Value>, Qu
 
 /// A counter that coordinators can query. The module documents the contract.
 pub trait Replica:
-    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery>
+    Answers<CountsQuery>
+    + Answers<ContainsQuery>
+    + Answers<ListQuery>
+    + Answers<UsageQuery>
+    + Answers<MeterQuery>
 where
     Self: 'static,
 {
@@ -221,6 +227,9 @@ pub struct Status {
     /// The memory limit of its store that would keep posts fast; 0 if the present one does.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub memory_wanted_bytes: u64,
+    /// Readings that contradicted a known version, in this incarnation.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub conflicts: u64,
     /// Its release; empty for one that does not report it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,

@@ -2,12 +2,10 @@
 //!
 //! Invariant: the exit status is 0 only if the service acknowledged all that was asked for.
 
-mod doubts;
 mod erase;
 mod purge;
 mod void;
 
-pub(super) use doubts::Doubt;
 pub use erase::{EraseArgs, EraseError, erase};
 pub use purge::{PurgeArgs, PurgeError, purge};
 pub use void::{VoidArgs, VoidError, void};

@@ -10,8 +10,8 @@ use clap::{ArgAction, Args};
 use serde_json::json;
 use thiserror::Error;
 
-use super::Doubt;
 use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
+use crate::cli::doubts::Doubt;
 use crate::cli::load::{LoadArgs, LoadError, post_files};
 use crate::cli::print::{print, print_json};
 use crate::cli::retry::{RetryArgs, remedy, warn};

@@ -8,6 +8,7 @@ pub(crate) mod edge;
 pub(crate) mod events;
 pub(crate) mod fair_usage;
 pub(crate) mod limits;
+pub(crate) mod meters;
 pub(crate) mod reads;
 pub(crate) mod shippers;
 pub(crate) mod taking_back;

@@ -27,7 +27,9 @@ async fn ask(node: &Node, method: Method, path: &str, key: &str) -> ApiResponse 
 
 fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder {
     let mut request = node.request(method.clone(), path);
-    if method == Method::POST {
+    if path == "/readings" {
+        request = request.json(&json!({"id": "5", "tenant": "eu-1", "values": {"m": 1}}));
+    } else if method == Method::POST {
         request = request.json(&json!({"id": "5", "tenant": "eu-1"}));
     }
     if !key.is_empty() {
@@ -38,7 +40,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 38] = [
+const ANSWERS: [(&str, &str, &str); 48] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -49,6 +51,20 @@ const ANSWERS: [(&str, &str, &str); 38] = [
     ("GET", "/usage?from=2025-05-01", "kkkks.s..."),
     ("GET", "/tenants", "kkkks.s..."),
     ("GET", "/tenants/growing", "kkkks.s.ss"),
+    ("POST", "/readings", "kkkk.ss..s"),
+    ("GET", "/items/eu-1/meters", "kkkks.s..s"),
+    ("GET", "/items/eu-1/meters/m?from=2025-05-01", "kkkks.s..s"),
+    ("GET", "/items/eu-1/readings/5", "kkkks.s..s"),
+    ("GET", "/meters/m?from=2025-05-01", "kkkks.s..."),
+    ("GET", "/tenant/meters?tenant=eu-1", "kkkks.s..s"),
+    (
+        "GET",
+        "/tenant/meter?tenant=eu-1&meter=m&from=2025-05-01",
+        "kkkks.s..s",
+    ),
+    ("GET", "/tenant/reading?tenant=eu-1&id=5", "kkkks.s..s"),
+    ("POST", "/readings/voids", "kkkksss.ss"),
+    ("DELETE", "/items/eu-1/readings/5", "kkkksss.ss"),
     ("POST", "/voids", "kkkksss.ss"),
     ("DELETE", "/items/eu-1/ids/5", "kkkksss.ss"),
     ("DELETE", "/tenants/eu-1?dry_run=true", "kkkksss.ss"),
@@ -150,7 +166,8 @@ async fn the_answers_of_every_route_are_checked() {
     let checked = ANSWERS.map(|(_, path, _)| {
         let path = path.split('?').next().unwrap_or(path);
         path.replace("eu-1", "{tenant}")
-            .replace("ids/5", "ids/{id}")
+            .replace("/5", "/{id}")
+            .replace("meters/m", "meters/{meter}")
     });
     let routes = description["paths"].as_object().expect("paths");
     let missing = Vec::from_iter(routes.keys().filter(|route| !checked.contains(route)));

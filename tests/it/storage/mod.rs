@@ -8,6 +8,7 @@ pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod full_disk;
 pub(crate) mod partitions;
+pub(crate) mod readings;
 pub(crate) mod repartition;
 pub(crate) mod taking_back;
 pub(crate) mod torn_backup;

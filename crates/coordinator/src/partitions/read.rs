@@ -11,8 +11,12 @@ use tokio::time::Instant;
 
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
-use headcount_model::{Growth, Partition, Partitioning, TenantGrowth, TenantName};
-use headcount_rpc::{Answers, ContainsQuery, CountsQuery, ListQuery, Replica, Scanned, UsageQuery};
+use headcount_model::{
+    Growth, MeterQuestion, Metered, Partition, Partitioning, TenantGrowth, TenantName,
+};
+use headcount_rpc::{
+    Answers, ContainsQuery, CountsQuery, ListQuery, MeterQuery, Replica, Scanned, UsageQuery,
+};
 
 /// The pause before a read is repeated whose answer had a tenant that is erased in part.
 const ERASURE_PAUSE: Duration = Duration::from_millis(50);
@@ -94,6 +98,33 @@ impl Divide for UsageQuery {
             (refused @ Scanned::TooLarge { .. }, _) | (_, refused) => refused,
         };
         answers.into_iter().fold(self.nothing(), add)
+    }
+}
+
+impl Divide for MeterQuery {
+    fn concerns(&self, partitioning: Partitioning, partition: Partition) -> bool {
+        match &self.question {
+            MeterQuestion::Versions(tenant, hash) => {
+                partitioning.of_tenant(tenant.as_str()).of(hash) == partition
+            }
+            MeterQuestion::Page(_) | MeterQuestion::Names(_) => true,
+        }
+    }
+
+    fn counts_any(&self, found: &Metered, meant: impl Fn(&TenantName) -> bool) -> bool {
+        match &self.question {
+            MeterQuestion::Page(_) => found.page.tenants.keys().any(meant),
+            MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
+            MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),
+        }
+    }
+
+    fn sum(&self, answers: Vec<Metered>) -> Metered {
+        let add = |mut sum: Metered, other| {
+            sum.add(other, &self.question);
+            sum
+        };
+        answers.into_iter().reduce(add).unwrap_or_default()
     }
 }
 

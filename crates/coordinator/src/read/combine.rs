@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{Partition, PartitionCounts, Partitioning, Requirement, TenantName};
-use headcount_rpc::{Answer, ContainsQuery, CountsQuery, ListQuery, Query, Scanned, UsageQuery};
+use headcount_model::{Metered, Partition, PartitionCounts, Partitioning, Requirement, TenantName};
+use headcount_rpc::{
+    Answer, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Query, Scanned, UsageQuery,
+};
 
 /// The answers to a read, in order of arrival.
 pub struct Selection<T> {
@@ -158,6 +160,21 @@ impl Combine for UsageQuery {
     }
 }
 
+impl Combine for MeterQuery {
+    type Output = Metered;
+
+    /// Takes one answer whole, and never for its sum: a correction may lower that.
+    fn combine(&self, selection: &Selection<Metered>) -> Metered {
+        let answers = selection.chosen().map(|answer| &answer.value);
+        answers.max_by_key(|it| it.ids).cloned().unwrap_or_default()
+    }
+}
+
+fn counts_in<'l>(list: &'l Listing, name: &TenantName) -> Option<&'l PartitionCounts> {
+    let at = list.tenants.binary_search_by(|(of, _)| of.cmp(name));
+    at.ok().map(|at| &list.tenants[at].1)
+}
+
 impl Combine for ListQuery {
     /// A page of tenants with their counts, and whether more tenants follow.
     type Output = (Vec<(TenantName, u64)>, bool);
@@ -168,7 +185,7 @@ impl Combine for ListQuery {
         if let Some(list) = selection.only() {
             let counted = list.tenants.iter();
             let counted = counted.map(|(name, counts)| (name.clone(), counts.iter().sum()));
-            return (counted.filter(|(_, count)| *count > 0).collect(), list.more);
+            return (counted.collect(), list.more);
         }
         let lists = || selection.chosen().map(|answer| &answer.value);
         // A truncated list shows nothing about names after its last one.
@@ -179,14 +196,14 @@ impl Combine for ListQuery {
         let names: BTreeSet<&TenantName> = names
             .filter(|&name| horizon.is_none_or(|horizon| name <= horizon))
             .collect();
-        let count = |name: &TenantName| {
-            selection.total(|list| {
-                let at = list.tenants.binary_search_by(|(of, _)| of.cmp(name));
-                at.ok().map(|at| &list.tenants[at].1)
-            })
+        let has_only_readings = |name: &TenantName| {
+            let mut listed = lists().filter_map(|list| counts_in(list, name));
+            listed.any(|counts| counts.iter().all(|count| *count == 0))
         };
+        let count = |name: &TenantName| selection.total(|list| counts_in(list, name));
         let counts = names.into_iter().map(|name| (name.clone(), count(name)));
-        let mut page: Vec<_> = counts.filter(|&(_, count)| count > 0).collect();
+        let shown = counts.filter(|(name, count)| *count > 0 || has_only_readings(name));
+        let mut page: Vec<_> = shown.collect();
         let more = horizon.is_some() || page.len() > self.range.limit;
         page.truncate(self.range.limit);
         (page, more)
@@ -379,6 +396,21 @@ mod tests {
         };
         let page = ListQuery { range }.combine(&selection);
         assert_eq!(page, (Vec::new(), false));
+    }
+
+    #[test]
+    fn a_tenant_that_has_only_readings_is_listed() {
+        let answers = [page(&[("a", 0)], false), page(&[("b", 1)], false)].map(|mut it| {
+            it.coverage.partitions = vec![(Partition(0), false)];
+            it
+        });
+        let range = TenantRange {
+            prefix: String::new(),
+            after: None,
+            limit: 10,
+        };
+        let (page, _) = ListQuery { range }.combine(&select(Partitioning::SINGLE, &answers));
+        assert_eq!(Vec::from_iter(page.iter().map(|it| it.1)), [0, 1]);
     }
 
     proptest! {

@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use headcount_model::{
-    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Partition, Position,
+    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Metered, Partition, Position,
     Requirement, Sequence, TenantName, Usage,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
-    Listing, QueryError, ReadRequirement, Replica, Revision, Scanned, Status, UsageQuery,
+    Listing, MeterQuery, QueryError, ReadRequirement, Replica, Revision, Scanned, Status,
+    UsageQuery,
 };
 
 /// How a scripted counter answers.
@@ -296,6 +297,26 @@ impl Answers<ContainsQuery> for Scripted {
         _: &'a ReadRequirement,
     ) -> Answering<'a, ContainsQuery> {
         std::future::ready(Err(QueryError::Unreachable("not scripted".into()))).boxed()
+    }
+}
+
+/// The count of the tenant is its number of readings.
+impl Answers<MeterQuery> for Scripted {
+    fn read<'a>(
+        &'a self,
+        _: &'a MeterQuery,
+        asked: &'a ReadRequirement,
+    ) -> Answering<'a, MeterQuery> {
+        async move {
+            let one = CountsQuery([super::tenant()].into());
+            let Answer { coverage, value } = self.read(&one, asked).await?;
+            let value = Metered {
+                ids: value[0][0],
+                ..Metered::default()
+            };
+            Ok(Answer { coverage, value })
+        }
+        .boxed()
     }
 }
 

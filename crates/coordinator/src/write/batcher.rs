@@ -21,7 +21,7 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupedItems, NewItems, Sequence, Shares, only_erases,
+    Acceptance, Batch, BatchId, GroupedItems, NewItems, Sequence, Shares, TenantItems, only_erases,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -137,6 +137,14 @@ impl Batcher {
     }
 }
 
+/// What a group counts toward the size of a batch: its bytes, or more for readings that take far
+/// more memory in a store.
+fn gathered_bytes(items: &TenantItems) -> usize {
+    /// The most weight for each byte of a batch.
+    const WEIGHT_PER_BYTE: usize = 8;
+    tenant_bytes(items).max(items.readings_weight() / WEIGHT_PER_BYTE)
+}
+
 /// The pure decision: which waiting posts share the next batch.
 struct Gathering {
     bytes_max: usize,
@@ -164,7 +172,7 @@ impl Gathering {
         let erases = payload.erases();
         self.closed |= erases != self.erases;
         let (bytes, alone) = match payload {
-            Payload::Items(items) => (items.iter().map(tenant_bytes).sum(), false),
+            Payload::Items(items) => (items.iter().map(gathered_bytes).sum(), false),
             Payload::Acceptance(_) => (0, true),
         };
         let room = !self.closed && !alone && self.bytes.saturating_add(bytes) <= self.bytes_max;
@@ -387,8 +395,22 @@ mod limit_tests {
 
     use super::tests::{durable, items, scripted, start, start_watched, until};
     use super::*;
-    use headcount_model::{Acceptance, TenantItems};
+    use headcount_model::{Acceptance, GroupName, TenantName, Version};
     use headcount_runtime::supervisor::Supervisor;
+
+    #[test]
+    fn posts_that_share_one_long_reading_do_not_share_a_batch_without_limit() {
+        let mut values = Vec::from_iter((0..16).map(|at| (format!("{at:064}"), 1.into())));
+        let version = Version::new((0, 0), &mut values, &mut [("d", "")]).expect("valid");
+        let tenant = TenantName::new("t").expect("valid");
+        let readings = vec![TenantItems {
+            tenant: GroupName::of_readings(tenant.tenant(), &version),
+            hashes: (0..200).flat_map(items).flat_map(|it| it.hashes).collect(),
+        }];
+        let (payload, mut gathering) = (Payload::Items(readings.into()), Gathering::new(1 << 20));
+        let taken = (0..9).filter(|_| gathering.take(&payload)).count();
+        assert_eq!(taken, 2);
+    }
 
     fn many_items(ids: std::ops::Range<u32>) -> Vec<TenantItems> {
         ids.flat_map(items).collect()
@@ -404,7 +426,7 @@ mod limit_tests {
 
     #[test]
     fn erasures_share_a_batch_only_with_each_other() {
-        let tenant = headcount_model::TenantName::new("gone").expect("valid");
+        let tenant = TenantName::new("gone").expect("valid");
         let mark = TenantItems::mark(&tenant, headcount_model::Partitioning::SINGLE);
         let payloads = [vec![mark], items(0)].map(|it| Payload::Items(it.into()));
         for (first, other) in [(0, 1), (1, 0)] {

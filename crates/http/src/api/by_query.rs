@@ -13,12 +13,15 @@ use utoipa::IntoParams;
 
 use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict};
 use super::items::{self, ItemAnswer};
-use super::usage::{self, PeriodParams, UsageAnswer};
+use super::meters::{self, MeterAnswer, MetersAnswer};
+use super::readings::{self, ReadingAnswer};
+use super::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
+use crate::request::meter_query::{NameText, SelectionParams};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 
@@ -40,6 +43,16 @@ struct IdQuery {
     /// The item's id.
     #[param(inline, example = "5")]
     id: super::IdText,
+}
+
+/// The meter in a query.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct MeterInQuery {
+    /// The meter.
+    #[param(inline, example = "cost")]
+    meter: NameText,
 }
 
 /// Returns whether an item is counted, for names that a proxy would change in a path.
@@ -72,7 +85,7 @@ pub(crate) async fn get_item_by_query(
     get,
     path = "/tenant/usage",
     tag = "counts",
-    params(TenantQuery, PeriodParams, super::ReadParams),
+    params(TenantQuery, PeriodParams, MeasureParams, super::ReadParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
         super::ReadProblems,
@@ -85,6 +98,75 @@ pub(crate) async fn get_usage_by_query(
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     usage::get_usage(app, by, PathParams(query.take("tenant")?), query).await
+}
+
+/// Returns what counts of a reading, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/readings/{id}`.
+#[utoipa::path(
+    get,
+    path = "/tenant/reading",
+    tag = "meters",
+    params(TenantQuery, IdQuery, super::ReadParams),
+    responses(
+        (status = 200, description = "What counts of the id.", body = ReadingAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_reading_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    let names = (query.take("tenant")?, query.take("id")?);
+    readings::get_reading(app, by, PathParams(names), query).await
+}
+
+/// Lists the meters of a tenant, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/meters`.
+#[utoipa::path(
+    get,
+    path = "/tenant/meters",
+    tag = "meters",
+    params(TenantQuery, super::ReadParams),
+    responses(
+        (status = 200, description = "The meters of the tenant.", body = MetersAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meters_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    let names = query.take("tenant")?;
+    meters::get_meters(app, by, PathParams(names), query).await
+}
+
+/// Returns a meter of a tenant, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/meters/{meter}`.
+#[utoipa::path(
+    get,
+    path = "/tenant/meter",
+    tag = "meters",
+    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, super::ReadParams),
+    responses(
+        (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meter_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    let names = (query.take("tenant")?, query.take("meter")?);
+    meters::get_meter(app, by, PathParams(names), query).await
 }
 
 /// Erases a tenant, for names that a proxy would change in a path.

@@ -205,6 +205,11 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     memory_wanted_bytes: Option<u64>,
+    /// Only if there are any: the readings since its start that repeated an id, a revision and a
+    /// meter with other values or dimensions. To correct a reading, send a greater `revision`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    conflicting_readings: Option<u64>,
 }
 
 /// A summary of the position of a counter. An epoch is one incarnation of a coordinator.
@@ -298,6 +303,7 @@ impl From<CounterInfo> for CounterAnswer {
                 answer.last_seen_ms = Some(now_ms());
                 answer.redeliveries = Some(status.redeliveries);
                 answer.snapshots = Some(status.snapshots);
+                answer.conflicting_readings = Some(status.conflicts).filter(|it| *it > 0);
                 answer.forks = Some(status.forks);
                 answer.disk_bytes = Some(status.disk_bytes);
                 answer.memory_bytes = Some(status.memory_bytes);

@@ -37,6 +37,7 @@ use crate::route_table::RouteTable;
     tags(
         (name = "items", description = "Post items and events, and look up an item"),
         (name = "counts", description = "Counts of tenants"),
+        (name = "meters", description = "Post readings, and read their sums"),
         (name = "taking back", description = "Void ids and erase tenants, with the scope delete"),
         (name = "operation", description = "State of the service"),
     ),
@@ -112,8 +113,9 @@ mod tests {
     use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS,
-        POST_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
+        ALL_METER_PARAMS, ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS,
+        EVENTS_PARAMS, ITEM_PARAMS, METER_PARAMS, POST_PARAMS, READINGS_PARAMS, READY_PARAMS,
+        TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -130,7 +132,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 22);
+        assert_eq!(paths.len(), 31);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -155,11 +157,18 @@ mod tests {
                 .filter_map(|parameter| parameter["name"].as_str())
                 .collect();
             let taken = match path.as_str() {
-                "/items" | "/voids" => POST_PARAMS,
+                "/items" | "/voids" | "/readings/voids" => POST_PARAMS,
+                "/readings" => READINGS_PARAMS,
+                "/items/{tenant}/readings/{id}" if method == "get" => ITEM_PARAMS,
+                "/items/{tenant}/meters" => COUNT_PARAMS,
+                "/items/{tenant}/meters/{meter}" => METER_PARAMS,
+                "/meters/{meter}" => ALL_METER_PARAMS,
+                "/tenant/meters" => &[&["tenant"], COUNT_PARAMS].concat(),
+                "/tenant/meter" => &[&["tenant", "meter"], METER_PARAMS].concat(),
                 "/events" => EVENTS_PARAMS,
                 "/items/{tenant}/usage" => USAGE_PARAMS,
                 "/tenant/usage" => &[&["tenant"], USAGE_PARAMS].concat(),
-                "/tenant/item" => &[&["tenant", "id"], ITEM_PARAMS].concat(),
+                "/tenant/item" | "/tenant/reading" => &[&["tenant", "id"], ITEM_PARAMS].concat(),
                 "/tenant" => &[&["tenant"], ERASE_PARAMS].concat(),
                 "/tenant/reopen" => &["tenant"],
                 "/usage" => ALL_USAGE_PARAMS,

@@ -46,26 +46,18 @@ impl ToSchema for Event {}
 
 impl PartialSchema for Event {
     fn schema() -> RefOr<Schema> {
-        let number = ObjectBuilder::new()
-            .schema_type(Type::Number)
-            .minimum(Some(EARLIEST))
-            .description(Some(
-                "A Unix time in seconds, milliseconds, microseconds or nanoseconds. Its size tells \
-                 the unit.",
-            ));
-        let time = OneOfBuilder::new().item(time(Type::String)).item(number);
         let names = ObjectBuilder::new()
             .schema_type(Type::String)
             .pattern(Some("^(?!(value|specversion)$)"));
         ObjectBuilder::new()
             .description(Some(
                 "An item with a time: from 1980 on, and at most a day ahead. Without `time`, it is \
-                 the coordinator's. The fields `value` and `specversion` are refused: nothing is \
-                 summed, and CloudEvents have their own media types. Others are ignored.",
+                 the coordinator's. The fields `value` and `specversion` are refused: amounts go \
+                 to `/readings`, and CloudEvents have their own media types. Others are ignored.",
             ))
             .property("id", id())
             .property("tenant", tenant())
-            .property("time", time)
+            .property("time", any_time())
             .required("id")
             .required("tenant")
             .property_names(Some(names))
@@ -85,7 +77,7 @@ impl PartialSchema for CloudEvent {
             .description(Some("The tenant."));
         let value = ObjectBuilder::new()
             .schema_type(Type::Null)
-            .description(Some("Refused, because nothing is summed."));
+            .description(Some("Refused by `/events`, which sums nothing."));
         let event = ObjectBuilder::new()
             .description(Some(format!(
                 "A CloudEvent 1.0. Its id here is `source`, a space, and `id`: at most \
@@ -117,6 +109,18 @@ impl PartialSchema for CloudEvent {
 fn text(pattern: String) -> ObjectBuilder {
     let string = ObjectBuilder::new().schema_type(Type::String);
     string.min_length(Some(1)).pattern(Some(pattern))
+}
+
+/// A time as a string or as a number.
+pub(super) fn any_time() -> OneOfBuilder {
+    let number = ObjectBuilder::new()
+        .schema_type(Type::Number)
+        .minimum(Some(EARLIEST))
+        .description(Some(
+            "A Unix time in seconds, milliseconds, microseconds or nanoseconds. Its size tells \
+                 the unit.",
+        ));
+    OneOfBuilder::new().item(time(Type::String)).item(number)
 }
 
 fn time(kind: impl Into<SchemaType>) -> ObjectBuilder {

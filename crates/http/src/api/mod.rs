@@ -16,8 +16,12 @@ pub(crate) mod health;
 pub(crate) mod item_schema;
 pub(crate) mod items;
 pub(crate) mod loss;
+mod meters;
 pub(crate) mod post;
 pub(crate) mod purge;
+mod reading_body;
+mod reading_schema;
+mod readings;
 pub(crate) mod tenants;
 pub(crate) mod usage;
 mod validity;
@@ -180,9 +184,19 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(tenants::get_tenants))
         .described(read, routes!(usage::get_usage))
         .described(read, routes!(usage::get_all_usage))
+        .described(write, routes!(readings::post_readings))
+        .described(read, routes!(readings::get_reading))
+        .described(read, routes!(meters::get_meters))
+        .described(read, routes!(meters::get_meter))
+        .described(read, routes!(meters::get_meter_run))
         .described(read, routes!(growth::get_growing))
         .described(read, routes!(by_query::get_item_by_query))
         .described(read, routes!(by_query::get_usage_by_query))
+        .described(read, routes!(by_query::get_reading_by_query))
+        .described(read, routes!(by_query::get_meters_by_query))
+        .described(read, routes!(by_query::get_meter_by_query))
+        .described(delete, routes!(readings::void_reading))
+        .described(delete, routes!(readings::post_reading_voids))
         .described(delete, routes!(voids::void_item))
         .described(delete, routes!(voids::post_voids))
         .described(delete, routes!(erasure::erase_growing))

@@ -1,4 +1,4 @@
-//! What `POST /items`, `POST /events` and `POST /voids` share: from the body to the answer.
+//! What the posts of items, events, readings and voids share: from the body to the answer.
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::reading_body::{OWN_ATTRIBUTES, ReadingBody};
 use super::validity::Validity;
 use crate::app::App;
 use crate::body::decompress::unpack;
@@ -20,6 +21,7 @@ use crate::connection::audit::Voids;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
+use crate::request::params::{EVENTS_PARAMS, POST_PARAMS, READINGS_PARAMS};
 use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
 use headcount_model::Token;
@@ -90,13 +92,23 @@ pub(crate) enum Posted {
     Items,
     Events,
     Voids,
+    Readings,
+    ReadingVoids,
 }
 
 impl Posted {
     /// Adds the query. Its problem is that of the post, and is flagged with it.
     pub(crate) fn with(self, query: &str) -> (Self, Result<PostQuery, Box<Problem>>) {
-        let query = PostQuery::parse(query, self == Self::Events);
-        (self, query.map_err(Box::new))
+        let known = match self {
+            Self::Items | Self::Voids | Self::ReadingVoids => POST_PARAMS,
+            Self::Events => EVENTS_PARAMS,
+            Self::Readings => READINGS_PARAMS,
+        };
+        (self, PostQuery::parse(query, known).map_err(Box::new))
+    }
+
+    fn voids(self) -> bool {
+        matches!(self, Self::Voids | Self::ReadingVoids)
     }
 }
 
@@ -105,6 +117,7 @@ enum Content {
     Items(Format),
     Dated(Dated),
     Named(Box<Layout>, Timing, Format),
+    Readings(Box<ReadingBody>),
 }
 
 /// How a body is parsed.
@@ -162,14 +175,15 @@ where
     // The coordinator has its own limit for what waits.
     let held = (!items.left_out.is_empty()).then_some(permit);
     let groups = match posted {
-        Posted::Items | Posted::Events => items.tenants,
-        Posted::Voids => {
-            // A void has neither a time nor an amount.
-            findings.doubtful = ByReason::default();
-            items.tenants.into_voids()
-        }
+        Posted::Items | Posted::Events | Posted::Readings => items.tenants,
+        Posted::Voids => items.tenants.into_voids(),
+        Posted::ReadingVoids => items.tenants.into_reading_voids(),
     };
-    let voids = (posted == Posted::Voids).then(|| Voids::of(&groups));
+    let voids = posted.voids().then(|| {
+        // A void has neither a time nor an amount.
+        findings.doubtful = ByReason::default();
+        Voids::of(&groups)
+    });
     let written = app.coordinator.write(groups).await;
     let receipt = written.inspect_err(|error| {
         if error.is_rejection() {
@@ -180,9 +194,7 @@ where
     let answer = Accepted {
         accepted: items.count,
         // It tells whether ids were counted before.
-        new: receipt
-            .new
-            .filter(|_| posted != Posted::Voids && grant.may_read()),
+        new: receipt.new.filter(|_| !posted.voids() && grant.may_read()),
         after: token.as_ref().and_then(|it| earlier.merged_with(it)),
         token,
         errors: partial.then_some(items.left_out),
@@ -214,14 +226,11 @@ async fn receive_items<B>(
 where
     B: HttpBody<Data = Bytes, Error: Display> + Unpin,
 {
-    let declared = declared(posted, app.dates_items, headers)?;
-    let declared = match query.layout {
-        Some(layout) => Some(named(declared, layout)?),
-        None => declared,
-    };
+    let partial = query.partial;
+    let declared = declared((posted, query), app.dates_items, headers)?;
     let client = grant.client();
     let (body, mut permit) = app.bodies.receive(client, body).await?;
-    let validity = Validity::now(app, grant, query.partial);
+    let validity = Validity::now(app, grant, partial);
     let Some((content, packing)) = declared else {
         let event = validity.apply(&mut permit, findings, |rules| of_headers(headers, rules));
         headers.clear();
@@ -278,24 +287,20 @@ fn named(
         Some((Content::Dated(Dated::Items(format)), it)) => (Timing::Now(now()), format, it),
         Some((Content::Dated(Dated::Events(format)), it)) => (Timing::Own(now()), format, it),
         _ => {
-            return Err(Problem::invalid_parameter(
-                "A CloudEvent has its id, tenant and time in its attributes, so the URL must name \
-                 no fields, tenant or tz. To count by another field, send it as application/json, \
-                 with id_field.",
-            ));
+            return Err(Problem::invalid_parameter(OWN_ATTRIBUTES));
         }
     };
     Ok((Content::Named(layout, timing, format), packing))
 }
 
-/// What the headers say of the body; `None` if they have the event themselves.
+/// What headers and query say of the body; `None` if the headers have the event themselves.
 fn declared(
-    posted: Posted,
+    (posted, query): (Posted, PostQuery),
     dates_items: bool,
     headers: &HeaderMap,
 ) -> Result<Option<(Content, Option<Packing>)>, Problem> {
-    Ok(match posted {
-        Posted::Items | Posted::Voids => match media::of(headers)? {
+    let declared = match posted {
+        Posted::Items | Posted::Voids | Posted::ReadingVoids => match media::of(headers)? {
             (format, packing) if dates_items && posted == Posted::Items => {
                 Some((Content::Dated(Dated::Items(format)), packing))
             }
@@ -305,7 +310,15 @@ fn declared(
             EventMedia::Body(dated, packing) => Some((Content::Dated(dated), packing)),
             EventMedia::Headers => None,
         },
-    })
+        Posted::Readings => {
+            let (body, packing) = ReadingBody::declared(query, headers)?;
+            return Ok(Some((Content::Readings(Box::new(body)), packing)));
+        }
+    };
+    match query.layout {
+        Some(layout) => named(declared, layout).map(Some),
+        None => Ok(declared),
+    }
 }
 
 impl ParseOptions {
@@ -327,17 +340,20 @@ impl ParseOptions {
             Content::Named(layout, timing, format) => {
                 parse_named((layout, *timing), *format, body, items_max, rules)
             }
+            Content::Readings(readings) => readings.parse(body, items_max, rules),
         };
-        match (parsed, &self.content) {
+        let dated = match &self.content {
+            Content::Items(format) | Content::Named(.., format) => Dated::Items(*format),
+            Content::Dated(dated) => *dated,
+            Content::Readings(readings) => readings.dated,
+        };
+        match (parsed, dated) {
             (Ok(items), _) if items.left_out.is_empty() => Ok(items),
-            (
-                faulty,
-                Content::Items(format)
-                | Content::Named(.., format)
-                | Content::Dated(Dated::Items(format) | Dated::Events(format)),
-            ) => sniff::explain(faulty, *format, body),
+            (faulty, Dated::Items(format) | Dated::Events(format)) => {
+                sniff::explain(faulty, format, body)
+            }
             // The hints lead to formats that CloudEvents do not have.
-            (faulty, Content::Dated(Dated::CloudEvent | Dated::CloudEventBatch)) => Ok(faulty?),
+            (faulty, Dated::CloudEvent | Dated::CloudEventBatch) => Ok(faulty?),
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::request::params::{QueryParams, TENANTS_PARAMS, TIMEOUT_MS_MAX};
 use crate::response::Whole;
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_keys::AccessKey;
-use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName};
+use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName, TenantSpan};
 use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
 
 /// Maximum number of tenants in a page of `GET /tenants`. A counter scans all tenants of its
@@ -80,7 +80,7 @@ pub(crate) struct TenantsAnswer {
     missing_partitions: BTreeSet<Partition>,
 }
 
-/// Lists the tenants that have items, in pages.
+/// Lists the tenants that have items or readings, in pages.
 ///
 /// Tenants are ordered by the bytes of their names. Each page is read at one moment, but different
 /// pages at different moments: a tenant that is added between pages is listed if its name comes
@@ -198,7 +198,7 @@ fn admit<'a>(limit: &mut usize, permits: &'a Semaphore) -> Option<SemaphorePermi
 enum Part {
     /// Those of a range.
     Range(TenantRange),
-    /// Those of these names that have items, up to a number.
+    /// Those of these names that have items or readings, up to a number.
     Names(Vec<TenantName>, usize),
 }
 
@@ -216,9 +216,16 @@ impl Part {
             Self::Range(range) => read_with(app, caller, &ListQuery { range }, options).await,
             Self::Names(names, limit) => {
                 let asked = CountsQuery(names.into());
-                let read = read_with(app, caller, &asked, options).await?;
-                let counts = asked.0.iter().cloned().zip(read.value);
-                let mut counted: Vec<_> = counts.filter(|&(_, count)| count > 0).collect();
+                let read = read_with(app, caller, &asked, options.clone()).await?;
+                let mut counted = Vec::new();
+                for (name, count) in asked.0.iter().zip(read.value) {
+                    // After an answer that is not exact, each further read would wait in vain.
+                    let may_ask = counted.len() <= limit
+                        && (read.exact || options.consistency == Consistency::Eventual);
+                    if count > 0 || may_ask && is_listed(app, caller, name, &options).await? {
+                        counted.push((name.clone(), count));
+                    }
+                }
                 let more = counted.len() > limit;
                 counted.truncate(limit);
                 Ok(Read {
@@ -230,6 +237,41 @@ impl Part {
             }
         }
     }
+}
+
+/// Whether a tenant without items is listed, because it has readings.
+async fn is_listed(
+    app: &App,
+    caller: &Caller,
+    name: &TenantName,
+    options: &ReadOptions,
+) -> Result<bool, Problem> {
+    let range = TenantRange {
+        prefix: name.to_string(),
+        after: None,
+        limit: 1,
+    };
+    let read = read_with(app, caller, &ListQuery { range }, options.clone()).await?;
+    Ok(read.value.0.first().is_some_and(|(first, _)| first == name))
+}
+
+/// The tenants with a prefix that a request may name, ascending.
+pub(super) fn spans(grant: &Grant, prefix: &str) -> Vec<TenantSpan> {
+    let Some(key) = grant.restricted() else {
+        return vec![TenantSpan::Prefix(prefix.to_owned())];
+    };
+    let range = TenantRange {
+        prefix: prefix.to_owned(),
+        after: None,
+        limit: 0,
+    };
+    let spans = parts_of(key, &range)
+        .into_iter()
+        .flat_map(|part| match part {
+            Part::Range(range) => vec![TenantSpan::Prefix(range.prefix)],
+            Part::Names(names, _) => names.into_iter().map(TenantSpan::One).collect(),
+        });
+    spans.collect()
 }
 
 /// The parts of `range` that a key may see, in the order of their names.

@@ -49,6 +49,13 @@ pub(super) struct PeriodParams {
     /// and boundaries are written in UTC.
     #[param(nullable = false, example = "Europe/Berlin")]
     tz: Option<String>,
+}
+
+/// The measure of a read of usage.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(super) struct MeasureParams {
     /// What to count; `distinct` by default.
     #[param(inline, nullable = false)]
     measure: Option<MeasureParam>,
@@ -178,7 +185,7 @@ pub(crate) struct UsagePage<'a> {
     get,
     path = "/items/{tenant}/usage",
     tag = "counts",
-    params(super::TenantParam, PeriodParams, super::ReadParams),
+    params(super::TenantParam, PeriodParams, MeasureParams, super::ReadParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
         super::ReadProblems,
@@ -199,7 +206,7 @@ pub(crate) async fn get_usage(
     let query = query.asked_by(key_name(&grant));
     let admitted = app
         .usage_reads
-        .admit((query.share(), measure), &mut options);
+        .admit((query.share(), measure.into()), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut read = read(&app, &caller, &query, options).await?;
     let usage = read
@@ -230,7 +237,7 @@ pub(crate) async fn get_usage(
     get,
     path = "/usage",
     tag = "counts",
-    params(PeriodParams, PageParams, super::ReadParams),
+    params(PeriodParams, MeasureParams, PageParams, super::ReadParams),
     responses(
         (status = 200, description = "A page of tenants with their usage.", body = UsagePage),
         super::ReadProblems,
@@ -248,7 +255,7 @@ pub(crate) async fn get_all_usage(
     let mut range = tenants::range(&params)?;
     range.limit = range.limit.min(UsageQuery::tenants_max(schedule.period()));
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
-    let admitted = app.usage_reads.admit((share, measure), &mut options);
+    let admitted = app.usage_reads.admit((share, measure.into()), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
@@ -276,13 +283,12 @@ pub(crate) async fn get_all_usage(
     app.large_answer(&grant, &answer)
 }
 
-fn key_name(grant: &Grant) -> Option<String> {
+pub(super) fn key_name(grant: &Grant) -> Option<String> {
     grant.key().map(|key| key.name.to_string())
 }
 
-/// Parses the parameters of [`PeriodParams`].
+/// Parses the parameters of [`PeriodParams`] and [`MeasureParams`].
 fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
-    let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
     let measure = params.one("measure")?;
     let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
         let names = Vec::from_iter(Measure::ALL.iter().map(|it| it.as_str())).join(" or ");
@@ -290,6 +296,12 @@ fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
             "measure must be {names}."
         )));
     };
+    Ok((schedule(params)?, measure))
+}
+
+/// Parses the parameters of [`PeriodParams`].
+pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
+    let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
     let (zone, utc) = (params.zone()?, TimeZone::UTC);
     let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
     let step = params.one("step")?.map(str::parse).transpose();
@@ -304,7 +316,7 @@ fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
         Some(_) => Schedule::new(asked, now),
         None => Schedule::following_from(asked, now),
     };
-    Ok((schedule.map_err(|error| invalid(&error))?, measure))
+    schedule.map_err(|error| invalid(&error))
 }
 
 async fn read(

@@ -18,7 +18,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::request::post_query::FieldParams;
 use crate::response::{Whole, json};
-use headcount_model::TenantItems;
+use headcount_model::{GroupName, TenantItems};
 use headcount_parse::{ERASED, ItemError, ParseError};
 
 /// Voids ids: they leave the count and every period, for ever.
@@ -96,14 +96,24 @@ pub(crate) async fn void_item(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.none()?;
+    void_one(&app, (&grant, earlier), grant.tenant(&name)?.voids(), &id).await
+}
+
+/// Adds an id to a group of voids.
+pub(super) async fn void_one(
+    app: &App,
+    (grant, earlier): (&Grant, HeldTokens),
+    group: GroupName,
+    id: &str,
+) -> Result<Whole, Problem> {
     let void = TenantItems {
-        tenant: grant.tenant(&name)?.voids(),
-        hashes: [item_hash(&id)?].into(),
+        tenant: group,
+        hashes: [item_hash(id)?].into(),
     };
     if app
         .coordinator
         .erased()
-        .is_some_and(|it| it.contains(&name))
+        .is_some_and(|it| it.hides(&void.tenant))
     {
         let error = ItemError {
             index: 0,

@@ -144,7 +144,7 @@ fn is_utf8(charset: &str) -> bool {
 }
 
 /// Returns the compression of the body; `None` if it is not compressed.
-fn packing(headers: &HeaderMap) -> Result<Option<Packing>, Problem> {
+pub(crate) fn packing(headers: &HeaderMap) -> Result<Option<Packing>, Problem> {
     let values = headers.get_all(header::CONTENT_ENCODING).into_iter();
     let mut packing = None;
     for value in values {

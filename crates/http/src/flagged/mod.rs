@@ -34,8 +34,8 @@ const PARAMETER: Reason = Reason {
 };
 const KEY: Reason = Reason {
     name: "key",
-    advice: "The API key is missing, wrong, revoked or expired, or lacks the scope write. The log has \
-             the sender's address.",
+    advice: "The API key is missing, wrong, revoked or expired, or lacks the scope write. The log \
+             has the sender's address.",
 };
 const BODY: Reason = Reason {
     name: "body",

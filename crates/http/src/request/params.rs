@@ -36,8 +36,11 @@ pub(crate) const TOKENS_MAX: usize = 128;
 pub(crate) const READY_PARAMS: &[&str] = &["for"];
 /// The parameters of `DELETE /tenants/{tenant}`.
 pub(crate) const ERASE_PARAMS: &[&str] = &["dry_run"];
-/// The parameters of `POST /events`.
-pub(crate) const EVENTS_PARAMS: &[&str] = &[
+/// The parameters of `POST /readings`.
+pub(crate) const READINGS_PARAMS: &[&str] = &[
+    "values",
+    "dimensions",
+    "revision_field",
     "time_field",
     "tz",
     "partial",
@@ -45,6 +48,8 @@ pub(crate) const EVENTS_PARAMS: &[&str] = &[
     "tenant_field",
     "tenant",
 ];
+/// The parameters of `POST /events`: those without amounts.
+pub(crate) const EVENTS_PARAMS: &[&str] = READINGS_PARAMS.split_at(3).1;
 /// The parameters of `POST /items` and `POST /voids`: those without a time.
 pub(crate) const POST_PARAMS: &[&str] = EVENTS_PARAMS.split_at(2).1;
 /// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
@@ -62,6 +67,25 @@ pub(crate) const TENANTS_PARAMS: &[&str] = &[
     "consistency",
     "timeout_ms",
 ];
+/// The parameters of `GET /meters/{meter}`.
+pub(crate) const ALL_METER_PARAMS: &[&str] = &[
+    "prefix",
+    "at_least",
+    "by",
+    "where",
+    "limit",
+    "cursor",
+    "from",
+    "to",
+    "step",
+    "tz",
+    "measure",
+    "after",
+    "consistency",
+    "timeout_ms",
+];
+/// The parameters of `GET /items/{tenant}/meters/{meter}`: those that choose no tenants.
+pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
 /// The parameters of `GET /usage`.
 pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
     "prefix",

@@ -4,9 +4,11 @@
 
 use utoipa::IntoParams;
 
-use super::params::{EVENTS_PARAMS, POST_PARAMS, QueryParams, tenant};
+use super::meter_query;
+use super::params::{EVENTS_PARAMS, QueryParams, READINGS_PARAMS, tenant};
 use crate::error::Problem;
-use headcount_parse::{Layout, PATH_CHARS_MAX};
+use headcount_model::{DIMENSIONS_MAX, VALUES_MAX};
+use headcount_parse::{Layout, Mapping, PATH_CHARS_MAX};
 
 /// The parameters that name the id and the tenant.
 #[derive(IntoParams)]
@@ -43,6 +45,23 @@ pub(crate) struct TimeParams {
     tz: Option<String>,
 }
 
+/// The parameters that name the amounts of readings.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct MappingParams {
+    /// `[METER=]PATH`, with commas between up to 16: the fields that have the values. The last part
+    /// of a path is the default name. A missing field is absent, and other fields are ignored.
+    #[param(nullable = false, min_length = 1)]
+    values: Option<String>,
+    /// `[NAME=]PATH`, likewise for up to 8 dimensions.
+    #[param(nullable = false, min_length = 1)]
+    dimensions: Option<String>,
+    /// The field that has the revision, instead of `revision`. A reading without it is invalid.
+    #[param(nullable = false, min_length = 1, max_length = 128)]
+    revision_field: Option<String>,
+}
+
 /// The query of a post.
 #[derive(Debug, Default)]
 pub(crate) struct PostQuery {
@@ -50,20 +69,29 @@ pub(crate) struct PostQuery {
     pub partial: bool,
     /// Boxed because it is rare: unboxed, it would enlarge the future of every request.
     pub layout: Option<Box<Layout>>,
+    /// Only for readings.
+    pub mapping: Option<Box<Mapping>>,
 }
 
 impl PostQuery {
-    /// Parses the query of a post of events, or else of items or voids.
-    pub(crate) fn parse(raw: &str, has_times: bool) -> Result<Self, Problem> {
+    /// Parses the query of a post whose route takes the parameters `known`.
+    pub(crate) fn parse(raw: &str, known: &[&str]) -> Result<Self, Problem> {
         if raw.is_empty() {
             return Ok(Self::default());
         }
         let query = QueryParams::parse(raw)?;
-        query.only(EVENTS_PARAMS)?;
-        if !has_times {
-            let hint = "Only POST /events reads times.";
-            query.only(POST_PARAMS).map_err(|it| it.with_hint(hint))?;
-        }
+        query.only(known).map_err(|it| {
+            match (query.only(EVENTS_PARAMS), query.only(READINGS_PARAMS)) {
+                (Ok(()), _) => it.with_hint("Only POST /events reads times."),
+                (_, Ok(())) => it.with_hint("Only POST /readings sums amounts."),
+                _ => it,
+            }
+        })?;
+        let mapping = Mapping {
+            values: named_paths(&query, "values", VALUES_MAX)?,
+            dimensions: named_paths(&query, "dimensions", DIMENSIONS_MAX)?,
+            revision_field: path(&query, "revision_field")?,
+        };
         let layout = Layout {
             id_field: path(&query, "id_field")?,
             tenant_field: path(&query, "tenant_field")?,
@@ -74,8 +102,33 @@ impl PostQuery {
         Ok(Self {
             partial: query.flag("partial")?,
             layout: (layout != Layout::default()).then(|| Box::new(layout)),
+            mapping: (mapping != Mapping::default()).then(|| Box::new(mapping)),
         })
     }
+}
+
+/// Parses `[NAME=]PATH,…`.
+fn named_paths(
+    query: &QueryParams,
+    param: &str,
+    most: usize,
+) -> Result<Vec<(String, String)>, Problem> {
+    let mut all = Vec::<(String, String)>::new();
+    for given in query.all(param).flat_map(|it| it.split(',')) {
+        let last = given.rsplit('.').next().unwrap_or_default();
+        let (name, path) = given.split_once('=').unwrap_or((last, given));
+        let name = meter_query::name(&format!("Each [NAME=]PATH in {param}"), name)?;
+        if !(1..=PATH_CHARS_MAX).contains(&path.chars().count()) {
+            let detail = format!("A path in {param} must have 1 to {PATH_CHARS_MAX} characters.");
+            return Err(Problem::invalid_parameter(detail));
+        } else if all.len() == most || all.iter().any(|(other, _)| other == name) {
+            return Err(Problem::invalid_parameter(format!(
+                "{param} may have {most} names, each once. Write NAME=PATH to rename one."
+            )));
+        }
+        all.push((name.to_owned(), path.to_owned()));
+    }
+    Ok(all)
 }
 
 fn path(query: &QueryParams, name: &str) -> Result<Option<String>, Problem> {

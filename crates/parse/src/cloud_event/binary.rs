@@ -6,11 +6,13 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::{Attribute, Attributes, CloudEventShape, Fault, Name};
 use crate::collector::Collector;
 use crate::json::{FieldName, RawItem};
-use crate::{Invalid, Items, ParseError, Rules};
+use crate::{Invalid, ItemError, Items, ParseError, Rules};
 use headcount_model::is_percent_encoded;
 
 fn name_of(header: &str) -> Option<Name> {
@@ -54,6 +56,37 @@ pub fn parse_binary_by(
     let mut collector = Collector::new(CloudEventShape::new(now), 1, rules);
     collector.take(0, None, &RawItem::Object(attributes));
     collector.finish()
+}
+
+/// Writes a CloudEvent in its JSON format: its headers `ce-*`, and its body as `data` unless that
+/// is empty.
+///
+/// # Errors
+/// If a header cannot be decoded, or the body is no JSON.
+pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, ParseError> {
+    let mut members = Vec::new();
+    for (name, value) in headers
+        .iter()
+        .filter_map(|it| Some((it.0.strip_prefix("ce-")?, &it.1)))
+    {
+        let text = decoded(value).map_err(|fault| {
+            ParseError::Invalid(vec![ItemError {
+                index: 0,
+                pointer: format!("/{name}"),
+                detail: format!("{name} {fault}"),
+            }])
+        })?;
+        members.push(format!("{}:{}", Value::from(name), Value::from(text)));
+    }
+    if !body.trim_ascii().is_empty() {
+        let data: &RawValue =
+            serde_json::from_slice(body).map_err(|error| ParseError::Malformed {
+                line: None,
+                detail: error.to_string(),
+            })?;
+        members.push(format!("\"data\":{data}"));
+    }
+    Ok(format!("{{{}}}", members.join(",")))
 }
 
 fn decoded(value: &[u8]) -> Attribute<'_> {

@@ -104,6 +104,13 @@ impl<'a> Attributes<'a> {
         });
     }
 
+    /// Adds a field if it is an attribute that is read.
+    pub(crate) fn note(&mut self, name: &str, json: &'a RawValue) {
+        Name::of(name)
+            .into_iter()
+            .for_each(|it| self.set(it, attribute(json)));
+    }
+
     fn text(&self, name: Name) -> Result<&str, Fault> {
         let kept = self.known[name as usize].as_ref().ok_or(Fault::Missing)?;
         kept.as_deref().map_err(|fault| *fault)
@@ -197,6 +204,31 @@ impl CloudEventShape {
         }
     }
 
+    /// Returns the tenant and the quarter-hour of an event whose attributes are valid; otherwise
+    /// adds their errors.
+    pub(crate) fn check<'e>(
+        &mut self,
+        event: &'e Attributes<'_>,
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<(CheckedTenant<'e>, Quarter)> {
+        let version = faults.checked(place, "specversion", event.version());
+        let kind = faults.checked(place, "type", event.required(Name::Type));
+        let source = faults.checked(place, "source", event.source());
+        let id = event.required(Name::Id);
+        let id = id.and_then(|id| source.map(|source| self.join(source, id)).transpose());
+        let id = faults.checked(place, "id", id).flatten();
+        let tenant = faults.checked(place, "subject", event.tenant());
+        let tenant = tenant.and_then(|tenant| faults.unless_erased(place, "subject", tenant));
+        let quarter = faults.checked(place, "time", event.quarter(self.now));
+        version.and(kind).and(id).and(tenant).zip(quarter)
+    }
+
+    /// The id of the event that was checked last.
+    pub(crate) fn id(&self) -> &str {
+        &self.id
+    }
+
     /// Makes the event's id. It obeys the rules of all ids, so that it can be looked up.
     fn join(&mut self, source: &str, id: &str) -> Result<(), Fault> {
         self.id.clear();
@@ -227,20 +259,11 @@ impl Shape for CloudEventShape {
     }
 
     fn take(&mut self, event: &Attributes<'_>, place: Place, faults: &mut Faults<'_>) {
-        let version = faults.checked(place, "specversion", event.version());
-        let kind = faults.checked(place, "type", event.required(Name::Type));
-        let source = faults.checked(place, "source", event.source());
-        let id = event.required(Name::Id);
-        let id = id.and_then(|id| source.map(|source| self.join(source, id)).transpose());
-        let id = faults.checked(place, "id", id).flatten();
-        let tenant = faults.checked(place, "subject", event.tenant());
-        let tenant = tenant.and_then(|tenant| faults.unless_erased(place, "subject", tenant));
-        let quarter = faults.checked(place, "time", event.quarter(self.now));
+        let checked = self.check(event, place, faults);
         if !matches!(event.text(Name::Value), Err(Fault::Missing)) {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
-        let is_kept = version.and(kind).and(id).is_some() && !faults.refuse_all();
-        if let (Some(tenant), Some(quarter), true) = (tenant, quarter, is_kept) {
+        if let Some((tenant, quarter)) = checked.filter(|_| !faults.refuse_all()) {
             let time = event
                 .text(Name::Time)
                 .map_or(When::Now, |it| When::Own(it, self.now));

@@ -13,7 +13,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What a read before the void shows of a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Doubt {
+pub(super) enum Doubt {
     NoItems,
     OnlyReadings,
     NoReadings,
@@ -21,11 +21,7 @@ pub(in crate::cli) enum Doubt {
 
 impl Doubt {
     /// Reads the tenant, before anything of it is voided as `target`.
-    pub(in crate::cli) async fn of(
-        client: &PublicClient,
-        tenant: &str,
-        target: Target,
-    ) -> Option<Self> {
+    pub(super) async fn of(client: &PublicClient, tenant: &str, target: Target) -> Option<Self> {
         let has_readings = async || Some(!client.meters(tenant).await.ok()?.is_empty());
         let doubt = async {
             if target == Target::ReadingVoids {
@@ -45,7 +41,7 @@ impl Doubt {
         tokio::time::timeout(WAIT_MAX, doubt).await.ok()?
     }
 
-    pub(in crate::cli) fn warning(self, tenant: &str) -> String {
+    pub(super) fn warning(self, tenant: &str) -> String {
         let what = match self {
             Self::NoItems => "had no items: check its name",
             Self::OnlyReadings => {

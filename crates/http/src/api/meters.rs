@@ -1,0 +1,444 @@
+//! `GET /items/{tenant}/meters`, `GET /items/{tenant}/meters/{meter}`, `GET /meters/{meter}`.
+//!
+//! Invariant: numbers are decimal strings, which no reader rounds. The total of a tenant is on one
+//! page of an invoice run, and limits apply after the partitions are added up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::counts::read_with;
+use super::tenants::spans;
+use super::usage::{PeriodParams, key_name, schedule};
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::meter_query::{self, NameText, SelectionParams, TENANTS_MAX, page_of};
+use crate::request::params::{
+    ALL_METER_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
+};
+use crate::response::Whole;
+use crate::usage_reads::Lane;
+use headcount_coordinator::{Read, ReadOptions};
+use headcount_model::{
+    Cell, Decimal, MeterPage, MeterQuestion, Metered, PageOf, Partition, TENANT_CHARS_MAX,
+    TenantCells, TenantSpan,
+};
+use headcount_rpc::MeterQuery;
+
+/// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
+/// an empty page.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The meter in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct MeterParam {
+    /// The meter: a name in the `values` of readings, percent-encoded.
+    #[param(inline, example = "cost")]
+    meter: NameText,
+}
+
+/// Which tenants an invoice run has.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct RunParams {
+    /// Lists only tenants with this prefix.
+    #[param(nullable = false, max_length = 256)]
+    prefix: Option<String>,
+    /// Lists only tenants whose total has reached this number.
+    #[param(nullable = false, example = "1000")]
+    at_least: Option<String>,
+}
+
+/// A part of a period.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterBucket<'a> {
+    /// Its beginning, with the offset of the zone.
+    #[schema(format = DateTime)]
+    from: &'a str,
+    /// Its end, which is excluded.
+    #[schema(format = DateTime)]
+    to: &'a str,
+    /// A decimal number without an exponent; null for `max` and `latest` of nothing.
+    #[schema(value_type = Option<String>, required)]
+    value: Option<Decimal>,
+}
+
+/// The measure of some readings.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Measured<'a> {
+    /// That of the whole period, like the value of a bucket.
+    #[schema(value_type = Option<String>, required)]
+    total: Option<Decimal>,
+    /// All buckets in order, also empty ones.
+    buckets: Vec<MeterBucket<'a>>,
+}
+
+/// The readings that share some dimensions.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterGroup<'a> {
+    /// The dimensions of `by`; null for a missing one.
+    #[schema(value_type = BTreeMap<String, Option<String>>)]
+    dimensions: BTreeMap<&'a str, Option<&'a str>>,
+    #[serde(flatten)]
+    measured: Measured<'a>,
+}
+
+/// What every read of a meter answers.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterFrame<'a> {
+    /// The meter.
+    meter: &'a str,
+    /// The measure.
+    measure: &'a str,
+    /// The time zone.
+    tz: &'a str,
+    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    next_cursor: Option<String>,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose readings are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: BTreeSet<Partition>,
+    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<&'a str>,
+}
+
+/// A meter of a tenant. Total and buckets are those of all groups, on every page.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterAnswer<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
+    #[serde(flatten)]
+    measured: Measured<'a>,
+    /// Only with `by`: the groups that have a reading in the period, bytewise, null first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    groups: Option<Vec<MeterGroup<'a>>>,
+    #[serde(flatten)]
+    frame: MeterFrame<'a>,
+}
+
+/// A tenant in an invoice run.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct TenantMeter<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// `true` if an earlier page has its total, its buckets and its first groups; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    continued: bool,
+    /// The measure of the whole period; null for `max` and `latest` of nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, value_type = Option<String>)]
+    total: Option<Option<Decimal>>,
+    /// All buckets in order, also empty ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    buckets: Option<Vec<MeterBucket<'a>>>,
+    /// Only with `by`: its groups on this page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    groups: Option<Vec<MeterGroup<'a>>>,
+}
+
+/// A page of the tenants that have a meter.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterRun<'a> {
+    /// The tenants, in ascending order of the bytes of their names.
+    tenants: Vec<TenantMeter<'a>>,
+    #[serde(flatten)]
+    frame: MeterFrame<'a>,
+}
+
+/// A meter, and what its readings can be grouped by.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterNames {
+    /// The meter.
+    meter: String,
+    /// The names of the dimensions that any of its readings has, ascending.
+    #[schema(value_type = Vec<String>)]
+    dimensions: BTreeSet<String>,
+}
+
+/// The meters of a tenant.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MetersAnswer<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// Those in which any reading counts, ascending.
+    meters: Vec<MeterNames>,
+    /// `true` if there are more than 100,000 names, of which some are left out; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    truncated: bool,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+}
+
+/// Writes the cells of a page.
+struct Writer<'a> {
+    asked: &'a PageOf,
+    boundaries: &'a [String],
+}
+
+impl<'a> Writer<'a> {
+    fn measured(&self, cells: &[Cell]) -> Measured<'a> {
+        let aggregate = self.asked.aggregate;
+        let each = self.boundaries.array_windows().enumerate();
+        let bucket = |(at, [from, to]): (usize, &'a [String; 2])| MeterBucket {
+            from,
+            to,
+            value: aggregate.value(cells.get(at..=at).unwrap_or_default()),
+        };
+        Measured {
+            total: aggregate.value(cells),
+            buckets: each.map(bucket).collect(),
+        }
+    }
+
+    fn groups(&self, cells: Option<&'a TenantCells>) -> Option<Vec<MeterGroup<'a>>> {
+        let names = || self.asked.by.iter().map(String::as_str);
+        let groups = cells
+            .into_iter()
+            .flat_map(|it| &it.groups)
+            .map(|(key, cells)| {
+                let texts = key
+                    .iter()
+                    .map(|it| Some(it.as_str()).filter(|it| !it.is_empty()));
+                MeterGroup {
+                    dimensions: names().zip(texts).collect(),
+                    measured: self.measured(cells),
+                }
+            });
+        (!self.asked.by.is_empty()).then(|| groups.collect())
+    }
+}
+
+/// Asks a question, once its share has room for it.
+pub(super) async fn ask(
+    (app, caller, grant): (&App, &Caller, &Grant),
+    question: MeterQuestion,
+    mut options: ReadOptions,
+) -> Result<Read<Metered>, Problem> {
+    let lane = match &question {
+        MeterQuestion::Page(it)
+            if !it.aggregate.adds() || !it.by.is_empty() || !it.filter.is_empty() =>
+        {
+            Lane::Scans
+        }
+        _ => Lane::Totals,
+    };
+    let query = MeterQuery {
+        question,
+        key: key_name(grant),
+    };
+    let admitted = app.usage_reads.admit((query.share(), lane), &mut options);
+    let _permit = caller.unless_gone(admitted).await??;
+    read_with(app, caller, &query, options).await
+}
+
+/// Returns the sum, the number, the greatest or the latest of a tenant's values in a meter.
+///
+/// An unknown meter has none.
+#[utoipa::path(
+    get,
+    path = "/items/{tenant}/meters/{meter}",
+    tag = "meters",
+    params(super::TenantParam, MeterParam, PeriodParams, SelectionParams, super::ReadParams),
+    responses(
+        (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meter(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams((name, meter)): PathParams<(String, String)>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(METER_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let (tenant, schedule) = (grant.tenant(&name)?, schedule(&params)?);
+    let spans = vec![TenantSpan::One(tenant.clone())];
+    let mut asked = page_of((spans, &meter), schedule.period().clone(), &params)?;
+    asked.limits.0 = 1;
+    if (asked.after.as_ref()).is_some_and(|it| it.tenant != tenant || it.group.is_none()) {
+        return Err(meter_query::wrong_cursor());
+    }
+    let question = MeterQuestion::Page(Box::new(asked.clone()));
+    let read = ask((&app, &caller, &grant), question, options).await?;
+    let (page, boundaries) = (&read.value.page, &schedule.boundaries());
+    let (cells, writer) = (
+        page.tenants.get(&tenant),
+        Writer {
+            asked: &asked,
+            boundaries,
+        },
+    );
+    let answer = MeterAnswer {
+        tenant: &name,
+        erased: cells.is_none() && app.is_erased(&name).await,
+        measured: writer.measured(cells.map_or(&[], |it| &it.buckets)),
+        groups: writer.groups(cells),
+        frame: MeterFrame {
+            meter: &meter,
+            measure: asked.aggregate.as_str(),
+            tz: schedule.zone_name(),
+            next_cursor: page.end.as_ref().map(|it| it.cursor()),
+            exact: read.exact,
+            missing_partitions: read.missing.iter().copied().collect(),
+            warnings: Vec::from_iter(schedule.warning()),
+        },
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Returns a meter of all tenants that have it, in pages: the invoice run.
+///
+/// It also has those without readings in the period. A page has at most 1,000 tenants and 100,000
+/// buckets. Give `to`, so that all pages have the same period.
+#[utoipa::path(
+    get,
+    path = "/meters/{meter}",
+    tag = "meters",
+    params(MeterParam, PeriodParams, SelectionParams, RunParams, super::ReadParams),
+    responses(
+        (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meter_run(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams(meter): PathParams<String>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(ALL_METER_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let (schedule, least) = (schedule(&params)?, meter_query::at_least(&params)?);
+    let spans = spans(
+        &grant,
+        params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default(),
+    );
+    let asked = page_of((spans, &meter), schedule.period().clone(), &params)?;
+    let read = read_run((&app, &caller, &grant), (&asked, least), options).await?;
+    let writer = Writer {
+        asked: &asked,
+        boundaries: &schedule.boundaries(),
+    };
+    let tenants = read.value.tenants.iter().map(|(tenant, cells)| {
+        let continued = asked.after.as_ref().is_some_and(|it| it.tenant == *tenant);
+        let measured = (!continued).then(|| writer.measured(&cells.buckets));
+        let (total, buckets) = measured.map(|it| (it.total, it.buckets)).unzip();
+        TenantMeter {
+            tenant: tenant.as_str(),
+            continued,
+            total,
+            buckets,
+            groups: writer.groups(Some(cells)),
+        }
+    });
+    let answer = MeterRun {
+        tenants: tenants.collect(),
+        frame: MeterFrame {
+            meter: &meter,
+            measure: asked.aggregate.as_str(),
+            tz: schedule.zone_name(),
+            next_cursor: read.value.end.as_ref().map(|it| it.cursor()),
+            exact: read.exact,
+            missing_partitions: read.missing.iter().copied().collect(),
+            warnings: Vec::from_iter(schedule.warning()),
+        },
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Reads a page of the tenants that have reached `least`. It passes over pages without any.
+async fn read_run(
+    by: (&App, &Caller, &Grant),
+    (asked, least): (&PageOf, Option<Decimal>),
+    options: ReadOptions,
+) -> Result<Read<MeterPage>, Problem> {
+    let (mut next, deadline) = (asked.clone(), Instant::now() + SEARCH_TIME_MAX);
+    if least.is_some() {
+        next.limits = (TENANTS_MAX, next.limits.1.max(TENANTS_MAX));
+    }
+    loop {
+        let question = MeterQuestion::Page(Box::new(next.clone()));
+        let Read {
+            value,
+            exact,
+            missing,
+            voided,
+        } = ask(by, question, options.clone()).await?;
+        let mut page = value.page;
+        least
+            .into_iter()
+            .for_each(|least| page.keep_reached(least, asked));
+        page.truncate(asked.limits());
+        if !page.tenants.is_empty() || page.end.is_none() || !exact || Instant::now() >= deadline {
+            return Ok(Read {
+                value: page,
+                exact,
+                missing,
+                voided,
+            });
+        }
+        next.after = page.end;
+    }
+}
+
+/// Lists the meters of a tenant, with the names of their dimensions.
+#[utoipa::path(
+    get,
+    path = "/items/{tenant}/meters",
+    tag = "meters",
+    params(super::TenantParam, super::ReadParams),
+    responses(
+        (status = 200, description = "The meters of the tenant.", body = MetersAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meters(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams(name): PathParams<String>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(COUNT_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let question = MeterQuestion::Names(grant.tenant(&name)?);
+    let read = ask((&app, &caller, &grant), question, options).await?;
+    let meters = read.value.names.into_iter();
+    let answer = MetersAnswer {
+        tenant: &name,
+        meters: meters
+            .map(|(meter, dimensions)| MeterNames { meter, dimensions })
+            .collect(),
+        truncated: read.value.has_more_names,
+        exact: read.exact,
+    };
+    app.large_answer(&grant, &answer)
+}

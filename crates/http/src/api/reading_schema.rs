@@ -1,0 +1,94 @@
+//! The body of a post of readings, as the OpenAPI description has it.
+//!
+//! Invariant: it describes what `headcount_parse` accepts; in words where a schema can't.
+
+#![expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `parse` reads bodies"
+)]
+
+use serde_json::json;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{
+    AdditionalProperties, ObjectBuilder, OneOfBuilder, Schema, SchemaType, Type,
+};
+use utoipa::{PartialSchema, ToSchema};
+
+use super::event_schema::any_time;
+use super::item_schema::{id, tenant};
+use headcount_model::{DIMENSION_BYTES_MAX, DIMENSIONS_MAX, METER_NAME_BYTES_MAX, VALUES_MAX};
+
+/// An event with amounts.
+pub(crate) struct Reading;
+
+/// One reading, or an array of readings.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum ReadingOrReadings {
+    /// One reading.
+    One(Reading),
+    /// At most 100,000 readings. Either all or none are accepted, unless `partial` is set.
+    Many(Vec<Reading>),
+}
+
+impl ToSchema for Reading {}
+
+impl PartialSchema for Reading {
+    fn schema() -> RefOr<Schema> {
+        let of = |kinds: &[Type]| {
+            ObjectBuilder::new().schema_type(SchemaType::from_iter(kinds.iter().cloned()))
+        };
+        let named =
+            |kinds: &[Type], member: Schema, what: String| {
+                of(kinds).additional_properties(Some(member)).description(Some(format!(
+                "{what} Null is absent. A name has 1 to {METER_NAME_BYTES_MAX} bytes, without \
+                 control characters and any of `,:/=`."
+            )))
+            };
+        let text =
+            of(&[Type::String]).pattern(Some("^-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][-+]?[0-9]+)?$"));
+        let amount = OneOfBuilder::new()
+            .item(of(&[Type::Number, Type::Null]))
+            .item(text);
+        let values = format!(
+            "1 to {VALUES_MAX} amounts by meter: numbers or strings of one, below 10^16. More than \
+             12 decimals are rounded half to even."
+        );
+        let dimension = of(&[Type::String, Type::Integer, Type::Boolean, Type::Null]);
+        let dimensions = format!(
+            "Up to {DIMENSIONS_MAX} texts of up to {DIMENSION_BYTES_MAX} bytes. An empty one is \
+             absent."
+        );
+        let revision = OneOfBuilder::new()
+            .item(of(&[Type::Integer, Type::Null]).minimum(Some(0)))
+            .item(of(&[Type::String]).pattern(Some("^[0-9]+$")))
+            .description(Some(
+                "A whole number below 2^63; 0 by default. Above 0 it needs `time`.",
+            ));
+        ObjectBuilder::new()
+            .description(Some(
+                "Amounts at a time. Without `time`, it is the coordinator's.",
+            ))
+            .property("id", id())
+            .property("tenant", tenant())
+            .property("time", any_time())
+            .property("values", named(&[Type::Object], amount.into(), values))
+            .property(
+                "dimensions",
+                named(&[Type::Object, Type::Null], dimension.into(), dimensions),
+            )
+            .property("revision", revision)
+            .required("id")
+            .required("tenant")
+            .required("values")
+            .additional_properties(Some(AdditionalProperties::FreeForm(false)))
+            .examples([json!({
+                "tenant": "acme",
+                "id": "req-1",
+                "time": "2025-05-01T12:00:00Z",
+                "values": {"input_tokens": 820, "cost": "0.0125"},
+                "dimensions": {"model": "large"},
+            })])
+            .into()
+    }
+}

@@ -1,0 +1,151 @@
+//! What the query of a read of a meter asks for, besides its period.
+//!
+//! Invariant: a cursor says only where a page ended, so it is valid on every coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use utoipa::IntoParams;
+
+use super::params::QueryParams;
+use crate::error::Problem;
+use headcount_model::{
+    Aggregate, DIMENSIONS_MAX, Decimal, PageEnd, PageOf, Period, TenantSpan, check_dimension,
+    check_meter_name,
+};
+
+/// The greatest `limit`.
+const LIMIT_MAX: u64 = 10_000;
+/// The tenants and the groups of a page without `limit`.
+const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
+/// The most tenants of a page.
+pub(crate) const TENANTS_MAX: usize = 1_000;
+/// The most parameters `where`.
+const FILTERS_MAX: usize = 256;
+
+/// The name of a meter or a dimension.
+#[derive(utoipa::ToSchema)]
+#[schema(
+    min_length = 1,
+    max_length = 64,
+    pattern = "^(?!\\.{1,2}$)[^,:/=\\u0000-\\u001f\\u007f-\\u009f]+$"
+)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct NameText(String);
+
+/// What a read of a meter selects.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct SelectionParams {
+    /// What a bucket says of its values; `sum` by default. `latest` is the value with the latest
+    /// time, and of several the greatest.
+    #[param(inline, nullable = false)]
+    measure: Option<AggregateParam>,
+    /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
+    #[param(nullable = false, example = "model")]
+    by: Option<String>,
+    /// `name:value`: only readings with this dimension, or without it if the value is empty. Repeat
+    /// it for any of several values of one name, and for all of several names.
+    #[param(rename = "where", nullable = false, max_items = 256)]
+    filter: Option<Vec<String>>,
+    /// The most groups of the page, by default 1,000, and the most tenants, by default 100. A page
+    /// may have fewer although more follow: only the last one has no `next_cursor`.
+    #[param(nullable = false, minimum = 1, maximum = 10_000)]
+    limit: Option<u64>,
+    /// The `next_cursor` of the previous page.
+    #[param(nullable = false)]
+    cursor: Option<String>,
+}
+
+#[derive(utoipa::ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+enum AggregateParam {
+    Sum,
+    Count,
+    Max,
+    Latest,
+}
+
+fn invalid(detail: impl std::fmt::Display) -> Problem {
+    Problem::invalid_parameter(format!("{detail}."))
+}
+
+/// Checks the name of a meter or a dimension, which `what` has.
+pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
+    check_meter_name(name)
+        .map(|()| name)
+        .map_err(|error| invalid(format!("{what} {error}")))
+}
+
+/// Parses the parameters of [`SelectionParams`].
+pub(crate) fn page_of(
+    (tenants, meter): (Vec<TenantSpan>, &str),
+    period: Period,
+    params: &QueryParams,
+) -> Result<PageOf, Problem> {
+    let measure = params
+        .one("measure")?
+        .unwrap_or(Aggregate::default().as_str());
+    let aggregate = Aggregate::ALL.iter().find(|it| it.as_str() == measure);
+    let by = params.one("by")?.into_iter().flat_map(|it| it.split(','));
+    let by = by.map(|it| name("A dimension in by", it).map(str::to_owned));
+    let by = by.collect::<Result<Vec<_>, _>>()?;
+    if by.len() > DIMENSIONS_MAX || BTreeSet::from_iter(&by).len() < by.len() {
+        return Err(invalid(format!(
+            "by may name {DIMENSIONS_MAX} dimensions, each once"
+        )));
+    }
+    let limit = params.number("limit", 1, LIMIT_MAX)?.map(|it| it as usize);
+    Ok(PageOf {
+        tenants,
+        meter: name("The meter", meter)?.to_owned(),
+        aggregate: *aggregate
+            .ok_or_else(|| invalid("measure must be sum, count, max or latest"))?,
+        period,
+        filter: filter(params)?,
+        after: params
+            .one("cursor")?
+            .map(|it| page_end(it, by.len()))
+            .transpose()?,
+        by,
+        limits: limit.map_or(LIMITS_DEFAULT, |it| (it.min(TENANTS_MAX), it)),
+    })
+}
+
+fn filter(params: &QueryParams) -> Result<BTreeMap<String, BTreeSet<String>>, Problem> {
+    if params.all("where").count() > FILTERS_MAX {
+        return Err(invalid(format!("where may be given {FILTERS_MAX} times")));
+    }
+    let mut filter = BTreeMap::<_, BTreeSet<_>>::new();
+    for given in params.all("where") {
+        let form = || invalid("where must be like model:large, or model: for a missing one");
+        let (dimension, text) = given.split_once(':').ok_or_else(form)?;
+        check_dimension(text).map_err(|error| invalid(format!("A value in where {error}")))?;
+        let dimension = name("A dimension in where", dimension)?;
+        filter
+            .entry(dimension.to_owned())
+            .or_default()
+            .insert(text.to_owned());
+    }
+    Ok(filter)
+}
+
+fn page_end(cursor: &str, by: usize) -> Result<PageEnd, Problem> {
+    let fits = |end: &PageEnd| end.group.as_ref().is_none_or(|group| group.len() == by);
+    PageEnd::of_cursor(cursor)
+        .filter(fits)
+        .ok_or_else(wrong_cursor)
+}
+
+pub(crate) fn wrong_cursor() -> Problem {
+    invalid(
+        "cursor is not the next_cursor of this read. Pass it unchanged, with the same parameters",
+    )
+}
+
+/// Parses `at_least`.
+pub(crate) fn at_least(params: &QueryParams) -> Result<Option<Decimal>, Problem> {
+    let least = params.one("at_least")?.map(Decimal::sum).transpose();
+    least.map_err(|error| invalid(format!("at_least {error}")))
+}

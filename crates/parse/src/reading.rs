@@ -1,0 +1,442 @@
+//! The shape of a reading: an event with amounts, dimensions and a revision.
+//!
+//! Invariant: an amount is read from its text. Unless the URL names fields, one that is not known
+//! is an error: it may be a mistyped one that should have counted.
+
+use std::borrow::Cow;
+
+use serde::de::MapAccess;
+use serde_json::value::RawValue;
+
+use crate::cloud_event::{Attributes, CloudEventShape};
+use crate::collector::Shape;
+use crate::event::{Clock, OTHER_TYPE};
+use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
+use crate::ignored::Ignored;
+use crate::item::checked_id;
+use crate::json::{Field, Written, each_member, field_of_json, next_name};
+use crate::named::{Search, checked_tenant, tenant_of};
+use crate::{Layout, Reason};
+use headcount_model::{
+    CheckedTenant, DIMENSIONS_MAX, Decimal, GroupName, GroupedItems, ItemHash, REVISION_MAX,
+    ReadingError, TenantItems, VALUES_MAX, Version, check_dimension, check_meter_name,
+};
+
+/// The greatest [weight](TenantItems::readings_weight) of the readings of a body.
+const WEIGHT_MAX: usize = 48 << 20;
+
+/// The most characters of a name that an error shows.
+const SHOWN_CHARS_MAX: usize = 64;
+
+const UNKNOWN: &str = "is not a field of a reading, which has tenant, id, time, values, dimensions \
+                       and revision. To take other JSON as it is, add values= to the URL";
+
+/// Where readings have their amounts, if not in the usual fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Mapping {
+    /// Meters with their paths; without any, those of the object `values`.
+    pub values: Vec<(String, String)>,
+    /// Dimensions with their paths; without these and `values`, those of the object `dimensions`.
+    pub dimensions: Vec<(String, String)>,
+    /// The path of the revision; by default `revision`, which may then be absent.
+    pub revision_field: Option<String>,
+}
+
+/// How the readings of a body are read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadingRules<'r> {
+    /// Where id, tenant and time are. CloudEvents have theirs in their attributes.
+    pub layout: &'r Layout,
+    /// Where the rest is.
+    pub mapping: &'r Mapping,
+    /// The present Unix time, in milliseconds.
+    pub now_ms: u64,
+}
+
+/// Reads readings, and keeps them.
+pub(crate) struct ReadingShape<'r> {
+    rules: ReadingRules<'r>,
+    /// Checks the attributes, if the elements are CloudEvents.
+    cloud_events: Option<CloudEventShape>,
+    kept: Vec<TenantItems>,
+    weight: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct ReadingFields<'a> {
+    id: Field<'a>,
+    tenant: Field<'a>,
+    time: Written<'a>,
+    revision: Written<'a>,
+    values: Written<'a>,
+    dimensions: Written<'a>,
+    /// What the paths of the mapping lead to: its values, then its dimensions.
+    mapped: Vec<Written<'a>>,
+    attributes: Option<Box<Attributes<'a>>>,
+    has_specversion: bool,
+    /// The first field that has no meaning.
+    unknown: Option<Cow<'a, str>>,
+}
+
+/// Values or dimensions with their names.
+type Named<'a, T> = Vec<(Cow<'a, str>, T)>;
+
+impl<'r> ReadingShape<'r> {
+    pub(crate) fn new(rules: ReadingRules<'r>, are_cloud_events: bool) -> Self {
+        Self {
+            rules,
+            cloud_events: are_cloud_events.then(|| CloudEventShape::new(rules.clock().now)),
+            kept: Vec::new(),
+            weight: 0,
+        }
+    }
+
+    /// The tenant and the hash of an element, and its time if it has one.
+    fn identify<'f>(
+        &mut self,
+        fields: &'f ReadingFields<'_>,
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<(CheckedTenant<'f>, ItemHash, Option<u64>)>
+    where
+        'r: 'f,
+    {
+        let (layout, clock) = (self.rules.layout, self.rules.clock());
+        let (tenant, hash, time) = match (&mut self.cloud_events, &fields.attributes) {
+            (Some(shape), Some(event)) => {
+                let (tenant, _) = shape.check(event, place, faults)?;
+                let time = present(fields.time).map_or(Written::Missing, |_| fields.time);
+                (Some(tenant), Some(ItemHash::of_id(shape.id())), time)
+            }
+            _ if fields.has_specversion && layout.id_field.is_none() => {
+                faults.of_field(place, "specversion", &OTHER_TYPE);
+                return None;
+            }
+            _ => {
+                let hash = checked_id(&fields.id, place, faults).map(ItemHash::of_id);
+                (
+                    checked_tenant(layout, &fields.tenant, place, faults),
+                    hash,
+                    fields.time,
+                )
+            }
+        };
+        let time_ms = match time {
+            Written::Missing if layout.time_field.is_some() => {
+                faults.of_field(place, "time", &MISSING);
+                None
+            }
+            Written::Missing => Some(None),
+            _ => clock.milliseconds(time, place, faults).map(Some),
+        };
+        let found = (tenant?, hash?, time_ms?);
+        faults.doubt(place, found.0, clock.when(time), &Ignored::default());
+        Some(found)
+    }
+}
+
+impl ReadingRules<'_> {
+    fn clock(&self) -> Clock<'_> {
+        Clock {
+            now: (self.now_ms / 1_000).cast_signed(),
+            zone: self.layout.zone.as_ref(),
+        }
+    }
+
+    /// Whether the URL names no field.
+    fn is_strict(&self) -> bool {
+        let Layout {
+            id_field,
+            tenant_field,
+            time_field,
+            ..
+        } = self.layout;
+        id_field.is_none()
+            && tenant_field.is_none()
+            && time_field.is_none()
+            && *self.mapping == Mapping::default()
+    }
+
+    fn revision(
+        &self,
+        revision: Written<'_>,
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<u64> {
+        let named = self.mapping.revision_field.as_deref();
+        let found = match present(revision) {
+            None if named.is_none() => Ok(0),
+            None => Err(MISSING),
+            Some(json) => json.and_then(|json| {
+                let field = field_of_json(json);
+                let digits = field
+                    .text()
+                    .filter(|it| it.bytes().all(|it| it.is_ascii_digit()));
+                let number = digits
+                    .and_then(|it| it.parse().ok())
+                    .filter(|it| *it <= REVISION_MAX);
+                number.ok_or("must be a whole number from 0 to 2^63 - 1")
+            }),
+        };
+        found
+            .map_err(|why| faults.of_reading(place, &[named.unwrap_or("revision")], &why))
+            .ok()
+    }
+
+    /// The version of an element with this time, if it is valid.
+    fn version(
+        &self,
+        (fields, time_ms): (&ReadingFields<'_>, Option<u64>),
+        place: Place,
+        faults: &mut Faults<'_>,
+    ) -> Option<Version> {
+        let Mapping {
+            values, dimensions, ..
+        } = self.mapping;
+        let (of_values, of_dimensions) = fields.mapped.split_at(values.len());
+        let mut reader = Members {
+            place,
+            faults,
+            is_valid: true,
+        };
+        let mut amounts = match values.is_empty() {
+            true => reader.of_object("values", fields.values, VALUES_MAX, amount),
+            false => reader.of_paths(values, of_values, amount),
+        };
+        let mut texts = match values.is_empty() && dimensions.is_empty() {
+            true => reader.of_object("dimensions", fields.dimensions, DIMENSIONS_MAX, dimension),
+            false => reader.of_paths(dimensions, of_dimensions, dimension),
+        };
+        let is_valid = reader.is_valid;
+        let revision = self
+            .revision(fields.revision, place, faults)
+            .filter(|_| is_valid)?;
+        if revision > 0 && time_ms.is_none() {
+            let why = "is missing: a revision above 0 needs the time of what it corrects, or it \
+                       would move the amount into the present";
+            faults.of_field(place, "time", &why);
+            return None;
+        }
+        let version = Version::new(
+            (revision, time_ms.unwrap_or(self.now_ms)),
+            &mut amounts,
+            &mut texts,
+        );
+        let refuse = |error: &ReadingError| match error {
+            ReadingError::Values if !values.is_empty() => {
+                faults.of_reading(
+                    place,
+                    &[&values[0].1],
+                    &"is missing, as are all other values",
+                );
+            }
+            ReadingError::Dimensions => faults.of_reading(place, &["dimensions"], error),
+            ReadingError::Repeated if amounts.is_sorted_by(|one, next| one.0 < next.0) => {
+                faults.of_reading(place, &["dimensions"], error);
+            }
+            _ => faults.of_reading(place, &["values"], error),
+        };
+        version.inspect_err(refuse).ok()
+    }
+}
+
+/// The JSON of a field, unless it is absent or null.
+fn present(field: Written<'_>) -> Option<Result<&str, &'static str>> {
+    match field {
+        Written::Missing | Written::Once("null") => None,
+        Written::Once(json) => Some(Ok(json)),
+        Written::Repeated => Some(Err(REPEATED)),
+    }
+}
+
+/// Reads JSON that is not null. `None` if it stands for nothing; otherwise why it is not valid.
+type Read<'a, T> = fn(&'a str) -> Result<Option<T>, String>;
+
+fn amount(json: &str) -> Result<Option<Decimal>, String> {
+    let read = match (json.as_bytes().first(), field_of_json(json)) {
+        (_, Field::Other(found)) => return Err(format!("must be a number, not {found}")),
+        (Some(b'"'), text) => Decimal::value(text.text().unwrap_or_default()),
+        _ => Decimal::value(json),
+    };
+    read.map(Some).map_err(|error| error.to_string())
+}
+
+fn dimension(json: &str) -> Result<Option<Cow<'_, str>>, String> {
+    const MUST: &str = "must be a string, an integer or a boolean, not";
+    let text = match field_of_json(json) {
+        Field::Text(text) => text,
+        _ if matches!(json, "true" | "false") => json.into(),
+        Field::Unpaired => return Err(UNPAIRED.to_owned()),
+        Field::Other(found) => return Err(format!("{MUST} {found}")),
+        _ => return Err(format!("{MUST} a number with a fraction or an exponent")),
+    };
+    check_dimension(&text).map_err(|error| error.to_string())?;
+    Ok(Some(text).filter(|it| !it.is_empty()))
+}
+
+/// Reads values or dimensions, and adds their errors.
+struct Members<'m, 'f> {
+    place: Place,
+    faults: &'m mut Faults<'f>,
+    is_valid: bool,
+}
+
+impl Members<'_, '_> {
+    fn refuse(&mut self, path: &[&str], why: &str) {
+        self.is_valid = false;
+        self.faults.of_reading(self.place, path, &why);
+    }
+
+    /// Those of an object: one more than `most` if it has too many. Only its first error is added.
+    fn of_object<'a, T>(
+        &mut self,
+        field: &str,
+        object: Written<'a>,
+        most: usize,
+        read: Read<'a, T>,
+    ) -> Named<'a, T> {
+        let (mut all, mut has_failed) = (Vec::new(), false);
+        match present(object) {
+            None => {}
+            Some(Err(why)) => self.refuse(&[field], why),
+            Some(Ok(json)) if !json.starts_with('{') => self.refuse(&[field], "must be an object"),
+            Some(Ok(json)) => each_member(json, |name, json| {
+                if json == "null" || has_failed || all.len() > most {
+                    return;
+                }
+                let named = check_meter_name(&name).map_err(|error| error.to_string());
+                match named.and_then(|()| read(json)) {
+                    Ok(found) => all.extend(found.map(|it| (name, it))),
+                    Err(why) => {
+                        has_failed = true;
+                        self.refuse(&[field, shortened(&name)], &why);
+                    }
+                }
+            }),
+        }
+        all
+    }
+
+    fn of_paths<'a, T>(
+        &mut self,
+        paths: &'a [(String, String)],
+        found: &[Written<'a>],
+        read: Read<'a, T>,
+    ) -> Named<'a, T> {
+        let mut all = Vec::new();
+        for ((name, path), json) in paths.iter().zip(found) {
+            match present(*json).map_or(Ok(None), |json| read(json?)) {
+                Ok(found) => all.extend(found.map(|it| (name.into(), it))),
+                Err(why) => self.refuse(&Vec::from_iter(path.split('.')), &why),
+            }
+        }
+        all
+    }
+}
+
+fn shortened(name: &str) -> &str {
+    &name[..name
+        .char_indices()
+        .nth(SHOWN_CHARS_MAX)
+        .map_or(name.len(), |it| it.0)]
+}
+
+impl Shape for ReadingShape<'_> {
+    type Fields<'a> = ReadingFields<'a>;
+
+    const EXPECTED: &'static str = "an object";
+
+    fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
+        &self,
+        mut object: A,
+    ) -> Result<ReadingFields<'de>, A::Error> {
+        let ReadingRules {
+            layout, mapping, ..
+        } = self.rules;
+        let revision = mapping.revision_field.as_deref().unwrap_or("revision");
+        let usual = [
+            layout.path("id"),
+            layout.path("tenant"),
+            revision,
+            "values",
+            "dimensions",
+        ];
+        let mut usual = usual.map(|path| Search::new(path, None));
+        let mut time = Search::new(layout.path("time"), Some(self.rules.clock()));
+        let mapped = mapping.values.iter().chain(&mapping.dimensions);
+        let mut mapped = Vec::from_iter(mapped.map(|(_, path)| Search::new(path, None)));
+        let mut fields = ReadingFields {
+            attributes: self.cloud_events.as_ref().map(|_| Box::default()),
+            ..ReadingFields::default()
+        };
+        while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
+            let json = object.next_value::<&RawValue>()?;
+            fields
+                .attributes
+                .iter_mut()
+                .for_each(|it| it.note(&name, json));
+            fields.has_specversion |= name == "specversion";
+            let searches = usual.iter_mut().chain([&mut time]).chain(&mut mapped);
+            if !searches.fold(false, |is_known, it| it.look(&name, json.get()) | is_known) {
+                fields.unknown.get_or_insert(name);
+            }
+        }
+        let [id, tenant, revision, values, dimensions] = usual;
+        Ok(ReadingFields {
+            id: id.field(),
+            tenant: tenant.field(),
+            time: time.found,
+            revision: revision.found,
+            values: values.found,
+            dimensions: dimensions.found,
+            mapped: mapped.into_iter().map(|it| it.found).collect(),
+            ..fields
+        })
+    }
+
+    fn take(&mut self, fields: &ReadingFields<'_>, place: Place, faults: &mut Faults<'_>) {
+        let Some((tenant, hash, time_ms)) = self.identify(fields, place, faults) else {
+            return;
+        };
+        if let Some(name) = fields.unknown.as_ref().filter(|_| self.rules.is_strict()) {
+            return faults.of_reading(place, &[shortened(name)], &UNKNOWN);
+        }
+        let version = self.rules.version((fields, time_ms), place, faults);
+        if let Some(version) = version.filter(|_| !faults.refuse_all()) {
+            let reading = TenantItems {
+                tenant: GroupName::of_readings(tenant, &version),
+                hashes: [hash].into(),
+            };
+            self.weight += reading.readings_weight();
+            self.kept.push(reading);
+        }
+    }
+
+    fn tenant<'f>(&'f self, fields: &'f ReadingFields<'_>) -> Option<&'f str> {
+        match (&self.cloud_events, &fields.attributes) {
+            (Some(shape), Some(event)) => shape.tenant(event),
+            _ => tenant_of(self.rules.layout, &fields.tenant),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.weight > WEIGHT_MAX
+    }
+
+    fn clear(&mut self) {
+        (self.kept, self.weight) = (Vec::new(), 0);
+    }
+
+    fn into_groups(self) -> GroupedItems {
+        self.kept.into()
+    }
+}
+
+impl Faults<'_> {
+    /// Adds the error of a field that only readings have.
+    #[cold]
+    fn of_reading(&mut self, place: Place, path: &[&str], why: &dyn std::fmt::Display) {
+        self.because(Reason::READING);
+        self.of_path(place, path, why);
+    }
+}

@@ -1,0 +1,60 @@
+//! The query about readings.
+//!
+//! Invariant: an answer that fits has a cell for each bucket, and a dimension for each name in
+//! `by`.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Answer, Query, SCAN_TIME_MAX, Share};
+use headcount_model::{MeterQuestion, Metered, TenantCells, TenantSpan};
+
+/// Requests a page of a meter, the meters of a tenant, or the versions of an id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeterQuery {
+    /// Which of these.
+    pub question: MeterQuestion,
+    /// The name of the API key that asks.
+    pub key: Option<String>,
+}
+
+impl MeterQuery {
+    /// Whose share of a counter's long scans it uses.
+    #[must_use]
+    pub fn share(&self) -> Share {
+        let tenant = match &self.question {
+            MeterQuestion::Names(tenant) | MeterQuestion::Versions(tenant, _) => Some(tenant),
+            MeterQuestion::Page(asked) => match &asked.tenants[..] {
+                [TenantSpan::One(tenant)] => Some(tenant),
+                _ => None,
+            },
+        };
+        let of_tenant = || tenant.cloned().map_or(Share::Listing, Share::Tenant);
+        self.key.clone().map_or_else(of_tenant, Share::Key)
+    }
+}
+
+impl Query for MeterQuery {
+    type Value = Metered;
+
+    const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
+
+    fn fits(&self, answer: &Answer<Metered>) -> bool {
+        let MeterQuestion::Page(asked) = &self.question else {
+            return true;
+        };
+        let (buckets, by) = (asked.period.buckets(), asked.by.len());
+        answer.value.page.tenants.values().all(
+            |TenantCells {
+                 buckets: own,
+                 groups,
+             }| {
+                own.len() == buckets
+                    && groups
+                        .iter()
+                        .all(|it| (it.0.len(), it.1.len()) == (by, buckets))
+            },
+        )
+    }
+}
