@@ -24,12 +24,13 @@ mod targets {
     pub(crate) mod parse_edge;
     pub(crate) mod parse_events;
     pub(crate) mod parse_like_serde;
+    pub(crate) mod parse_readings;
 }
 
 /// A function that panics if an input breaks a promise.
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 9] = [
+const TARGETS: [(&str, Target); 10] = [
     ("decode_batch", targets::decode_batch::run),
     ("decode_exchange", targets::decode_exchange::run),
     ("decode_small", targets::decode_small::run),
@@ -39,6 +40,7 @@ const TARGETS: [(&str, Target); 9] = [
     ("parse_edge", targets::parse_edge::run),
     ("parse_events", targets::parse_events::run),
     ("parse_like_serde", targets::parse_like_serde::run),
+    ("parse_readings", targets::parse_readings::run),
 ];
 
 fn files(dir: &str) -> Vec<PathBuf> {

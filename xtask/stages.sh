@@ -112,7 +112,7 @@ stage_simulator() {
     sim --scenarios --seeds 80
     sim --scenarios --deletions --seeds 40
     sim --seeds 1000000 --limit-s 60
-    sim --deletions --seeds 1000000 --limit-s 60
+    sim --readings --seeds 1000000 --limit-s 60
 }
 
 # Unoptimized nodes on two cores fall behind at the usual rate. The two minutes then pass in waits for them, with few

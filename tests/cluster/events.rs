@@ -31,10 +31,11 @@ async fn post_until(cluster: &mut Cluster, id: &str, wanted: &str) -> ApiRespons
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_survive_a_kill_and_a_lost_disk_in_partitions() {
+async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     let mut cluster = Cluster::start(Setup::new().partitions(2, 2)).await;
     let mut load = Load::start(&cluster).await;
     load.add_events();
+    load.add_readings();
     load.flows().await;
     cluster.destroy_disk("c1");
     cluster.counter("c1").process.restart();

@@ -26,6 +26,7 @@ pub mod history;
 mod items;
 mod pages;
 mod plan;
+mod readings;
 pub mod samples;
 mod sightings;
 mod usage;
@@ -40,6 +41,7 @@ pub use deletions::{Change, Deletions, Flags, Key};
 pub use dice::Dice;
 pub use events::{Dated, ORIGIN_S, Post, QUARTER_S};
 pub use plan::{CERTAIN_MS, Habits, follow};
+pub use readings::{METERED, MeterRead, Readings};
 pub use usage::{Measure, QUARTERS, Step, Usage};
 pub use violation::Violation;
 
@@ -170,6 +172,7 @@ pub struct Begun {
 /// What is known, by tenant.
 pub struct Ledger {
     pub deletions: Deletions,
+    pub readings: Readings,
     books: BTreeMap<String, Book>,
     faces: usize,
     tokens: VecDeque<Token>,
@@ -183,6 +186,7 @@ impl Ledger {
     pub fn new(faces: usize) -> Self {
         Self {
             deletions: Deletions::default(),
+            readings: Readings::default(),
             books: BTreeMap::new(),
             faces,
             tokens: VecDeque::new(),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Begun, Ledger, Page, Read, Violation, counts};
+use super::{Begun, Ledger, METERED, Page, Read, Violation, counts};
 
 /// The content of a page.
 pub(super) struct Listed<'a> {
@@ -43,7 +43,8 @@ pub(super) fn judge(
             ledger.deletions.judge_count(begun, exact, tenant, 0)?;
         }
     }
-    for (tenant, count) in listed.tenants {
+    let has_items = |(name, count): &&(String, u64)| *count > 0 || name != METERED;
+    for (tenant, count) in listed.tenants.iter().filter(has_items) {
         counts::judge(ledger, begun, exact, tenant, *count)?;
     }
     Ok(())
@@ -68,7 +69,11 @@ fn has_form(page: &Page, listed: &Listed<'_>) -> Result<(), Violation> {
             tenant: tenant.clone(),
         });
     }
-    if let Some((tenant, _)) = listed.tenants.iter().find(|(_, count)| *count == 0) {
+    if let Some((tenant, _)) = listed
+        .tenants
+        .iter()
+        .find(|(name, count)| *count == 0 && name != METERED)
+    {
         return Err(Violation::ListedEmpty {
             tenant: tenant.clone(),
         });

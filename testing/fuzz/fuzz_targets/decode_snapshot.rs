@@ -13,7 +13,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
 pub(crate) fn run(bytes: &[u8]) {
     check(bytes);
-    for version in 1..=3 {
+    for version in 1..=4 {
         check(&framed(version, bytes));
     }
 }

@@ -121,7 +121,7 @@ pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<
             reading.finish().ok()
         };
         match group.kind() {
-            GroupKind::Mark => Some(false),
+            GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => Some(false),
             GroupKind::Voids => is_voided(),
             GroupKind::Sightings => {
                 let all = sightings.get_or_init(|| keys_up_to(store, GroupKind::Sightings));
@@ -158,7 +158,12 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
     let mut found = 0;
     for group in snapshot.items {
         let group = group.map_err(|error| error.to_string())?;
-        for hash in &group.hashes {
+        // `readings` checks those.
+        for hash in group
+            .hashes
+            .iter()
+            .filter(|_| group.kind() != GroupKind::ReadingIds)
+        {
             match expected.get(&(group.tenant.clone(), *hash)) {
                 Some((_, must)) => found += u64::from(*must),
                 None => return Err(format!("{}: {hash:?} was never accepted", group.tenant)),

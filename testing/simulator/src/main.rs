@@ -25,6 +25,7 @@ mod missed_move;
 mod moves;
 mod operator;
 mod plan;
+mod readings;
 mod restores;
 mod run;
 mod scenarios;
@@ -76,6 +77,9 @@ struct Args {
     /// The same as --events, and further clients void ids, erase tenants and purge.
     #[arg(long)]
     deletions: bool,
+    /// The same as --deletions, and further clients post, correct and void readings.
+    #[arg(long, conflicts_with = "scenarios")]
+    readings: bool,
     /// Let nothing happen to the clusters, to measure how fast they are simulated.
     #[arg(long)]
     quiet: bool,
@@ -116,8 +120,9 @@ impl Args {
             None => Plan::draw(seed),
         };
         Plan {
-            has_events: self.events || self.deletions,
-            has_deletions: self.deletions,
+            has_events: self.events || self.deletions || self.readings,
+            has_deletions: self.deletions || self.readings,
+            has_readings: self.readings,
             ..plan
         }
     }

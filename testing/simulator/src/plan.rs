@@ -49,6 +49,8 @@ pub(crate) struct Plan {
     pub has_events: bool,
     /// Whether further clients void, erase and purge. No seed draws that either.
     pub has_deletions: bool,
+    /// Whether further clients post readings. Nor that.
+    pub has_readings: bool,
     /// What happens instead of hardships.
     pub scenario: Option<Scenario>,
 }
@@ -81,7 +83,10 @@ impl Plan {
     /// The name of the option that lets its clients do more than post items.
     pub(crate) fn load(&self) -> Option<&'static str> {
         let deletions = self.has_deletions.then_some("deletions");
-        deletions.or(self.has_events.then_some("events"))
+        let readings = self.has_readings.then_some("readings");
+        readings
+            .or(deletions)
+            .or(self.has_events.then_some("events"))
     }
 
     pub(crate) fn draw(seed: u64) -> Self {
@@ -113,6 +118,7 @@ impl Plan {
             waiting_posts_max: [2, 100][dice.below(2) as usize],
             has_events: false,
             has_deletions: false,
+            has_readings: false,
             scenario: None,
         }
     }

@@ -48,7 +48,7 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
     let (disk, snapshot) = (SimDisk::default(), source.snapshot()?);
     let mut store = disk.open(SHAPE, DISK)?;
     store.begin_ingest()?;
-    for group in snapshot.items {
+    for group in snapshot.items.chain(snapshot.readings) {
         let group = group?;
         store.ingest(&group.tenant, &group.hashes)?;
     }

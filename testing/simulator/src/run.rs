@@ -13,13 +13,13 @@ use crate::broker;
 use crate::broker_faults::{self, Host};
 use crate::clients;
 use crate::cluster::{BROKER, RunningCoordinator, SimCluster};
-use crate::deletions;
 use crate::hardship::{befall, heal};
 use crate::moves::Tenure;
 use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
 use crate::world::{Outcome, World};
+use crate::{deletions, readings};
 use headcount_checker::{Consistency, Flags, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
@@ -146,7 +146,11 @@ async fn simulate(plan: Plan) -> Outcome {
         futures_util::future::join_all(readers),
         futures_util::future::join_all(hardships),
         // As a branch of its own, it would change the order of polls in every recorded seed.
-        futures_util::future::join(cluster.watch_losses(), deletions::work(&cluster, &plan)),
+        futures_util::future::join3(
+            cluster.watch_losses(),
+            deletions::work(&cluster, &plan),
+            readings::work(&cluster, &plan),
+        ),
     );
     check_end(&cluster, &plan).await;
     world.outcome()
@@ -185,6 +189,9 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
         })
         .await;
         check(0).await;
+    }
+    if plan.has_readings && !world.has_failed() {
+        settle(cluster, async || readings::is_settled(cluster, faces).await).await;
     }
 }
 

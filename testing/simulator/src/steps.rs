@@ -153,7 +153,7 @@ impl Published {
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
             for items in batches.flat_map(|batch| batch.tenants()) {
                 // An event or a void brings its id.
-                for group in [items.tenant.clone(), items.tenant.tenant().into()] {
+                for group in [items.tenant.clone(), items.tenant.ids()] {
                     let hashes = known.items.entry(group).or_default();
                     hashes.extend(items.hashes.iter().copied());
                 }

@@ -40,6 +40,7 @@ impl Keys {
             match (tenant.kind(), tenant.quarter()) {
                 (GroupKind::Mark, _) => keys.is_erased = true,
                 (GroupKind::Voids, _) => keys.voids.extend(hashes),
+                (GroupKind::ReadingIds, _) => {}
                 (_, Some(at)) => {
                     let at = at.number() - quarter(0).number();
                     keys.sightings.extend(hashes.iter().map(|hash| (*hash, at)));

@@ -203,6 +203,7 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     }
     // Not earlier: a node of the earlier release has no such routes.
     scene.load.add_events();
+    scene.load.add_readings();
     scene.load.flows().await;
     nemesis::torment(&mut scene, &possible, deadline, history).await;
     history.note(Entry::FaultsAreOver);

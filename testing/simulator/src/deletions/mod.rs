@@ -219,7 +219,7 @@ impl Clients<'_> {
 }
 
 /// Posts a body, or without one sends a DELETE. Returns the answer, if one comes in time.
-async fn request(
+pub(crate) async fn request(
     node: &RunningCoordinator,
     path: &str,
     body: Option<String>,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::checker::{Ledger, Shown, Usage, What, api};
+use crate::checker::{Ledger, METERED, Shown, Usage, What, api};
 use crate::cluster::Cluster;
 use crate::node::run;
 use crate::wait;
@@ -196,6 +196,7 @@ async fn difference(
         };
         cursor = format!("&cursor={next}");
     }
+    listed.retain(|(name, count)| (name.as_str(), *count) != (METERED, 0));
     assert_eq!(listed, tenants, "{who}");
     check_usage(cluster, coordinator, &options, ledger, who).await;
     None
@@ -258,7 +259,11 @@ impl Cluster {
                     in_partitions += number.unwrap_or(0);
                 }
                 None => assert_eq!(
-                    verified.stdout,
+                    verified
+                        .stdout
+                        .split("Readings: ")
+                        .next()
+                        .unwrap_or_default(),
                     format!("{tenants} tenants, {items} items: all counts agree\n"),
                     "{report}"
                 ),

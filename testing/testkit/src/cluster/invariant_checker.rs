@@ -23,12 +23,17 @@ const READERS: u64 = 4;
 pub struct Load {
     world: Arc<World>,
     tasks: Vec<JoinHandle<()>>,
+    has_readings: bool,
 }
 
 impl Load {
     /// A load of these tasks, which end once the world is done.
     pub fn of_tasks(world: Arc<World>, tasks: Vec<JoinHandle<()>>) -> Self {
-        Self { world, tasks }
+        Self {
+            world,
+            tasks,
+            has_readings: false,
+        }
     }
 
     /// Starts clients and readers for all coordinators, and waits until they get answers.
@@ -72,6 +77,13 @@ impl Load {
     /// From now on clients also post events and read usage. Every node must know them.
     pub fn add_events(&self) {
         self.world.has_events.store(true, Ordering::SeqCst);
+    }
+
+    /// Adds a client of readings. Every node must know them.
+    pub fn add_readings(&mut self) {
+        self.has_readings = true;
+        self.tasks
+            .push(tokio::spawn(Arc::clone(&self.world).meter_until_done()));
     }
 
     /// The number of exact answers to these clients so far.
@@ -181,6 +193,9 @@ impl Load {
                 }
             })
             .await;
+        }
+        if self.has_readings {
+            world.settle_readings().await;
         }
         let ledger = world.ledger.into_inner();
         for (tenant, attempted) in ledger.tenants() {

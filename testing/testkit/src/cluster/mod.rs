@@ -7,6 +7,7 @@ mod changing;
 pub mod ending;
 pub mod invariant_checker;
 mod member;
+mod readings;
 mod setup;
 pub mod traffic;
 

@@ -37,7 +37,7 @@ const BATCH_EVENTS_MAX: u64 = 4;
 const REGULARS: u64 = 50;
 
 /// Timeout of one request.
-const REQUEST_LIMIT: Duration = Duration::from_secs(6);
+pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(6);
 
 /// The pause between two posts of a client, which leaves processor time for other tests.
 const PACE: Duration = Duration::from_millis(12);
@@ -73,10 +73,10 @@ impl ExactReads {
 }
 
 pub struct World {
-    faces: Vec<Face>,
+    pub(super) faces: Vec<Face>,
     /// The coordinators that get posts.
     post_to: Vec<usize>,
-    http: Client,
+    pub(super) http: Client,
     pub ledger: Mutex<Ledger>,
     habits: Habits,
     /// The number of tenants that have appeared.
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    fn pace(&self) -> Duration {
+    pub(super) fn pace(&self) -> Duration {
         match self.trickles.load(Ordering::SeqCst) {
             true => TRICKLE_PACE,
             false => PACE,

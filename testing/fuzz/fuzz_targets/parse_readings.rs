@@ -1,0 +1,61 @@
+//! Parses arbitrary bytes as readings in every format, as a decimal and as the text of a version:
+//! parsing never panics, and whatever is taken has one text, from which it is read again.
+
+#![cfg_attr(not(test), no_main)]
+
+use headcount_model::{Decimal, GroupName, PageEnd, Version, item_count};
+use headcount_parse::{
+    Dated, Format, Invalid, Layout, Mapping, ReadingRules, parse_readings, structured,
+};
+
+/// Maximum number of readings in a body; small, so that inputs reach the limit.
+const ITEMS_MAX: usize = 100;
+
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
+
+fn check(mapping: &Mapping, dated: Dated, body: &[u8]) {
+    let layout = &Layout::default();
+    let rules = ReadingRules {
+        layout,
+        mapping,
+        now_ms: 1_750_000_000_000,
+    };
+    let parse =
+        |invalid: Invalid<'_>| parse_readings(rules, dated, body, ITEMS_MAX, invalid.into());
+    let (whole, partly) = (
+        parse(Invalid::RefusesAll),
+        parse(Invalid::IsLeftOut(&mut |_| true)),
+    );
+    assert!(whole.is_err() || whole == partly, "all are valid");
+    let Ok(readings) = partly else { return };
+    assert_eq!(item_count(&readings.tenants), readings.count);
+    for group in readings.tenants.iter().map(|it| &it.tenant) {
+        assert_eq!(GroupName::new(group.as_str()).as_ref(), Ok(group));
+        assert!(group.version().is_some_and(|it| !it.is_void()));
+    }
+}
+
+pub(crate) fn run(body: &[u8]) {
+    let named = |name: &str, path: &str| vec![(name.to_owned(), path.to_owned())];
+    let mapping = Mapping {
+        values: named("n", "data.n"),
+        dimensions: named("type", "type"),
+        revision_field: None,
+    };
+    for format in [Format::Json, Format::Ndjson] {
+        check(&Mapping::default(), Dated::Events(format), body);
+        check(&mapping, Dated::Events(format), body);
+    }
+    check(&mapping, Dated::CloudEvent, body);
+    check(&mapping, Dated::CloudEventBatch, body);
+    if let Ok(event) = structured(&[("ce-id".to_owned(), b"1".to_vec())], body) {
+        check(&mapping, Dated::CloudEvent, event.as_bytes());
+    }
+    let text = String::from_utf8_lossy(body);
+    if let Ok(value) = Decimal::value(&text) {
+        assert!(value.is_value() && Decimal::value(&value.to_string()) == Ok(value));
+    }
+    assert!(Version::read(&text).is_none_or(|it| it.as_str() == text));
+    assert!(PageEnd::of_cursor(&text).is_none_or(|it| it.cursor() == text));
+}
