@@ -1,0 +1,219 @@
+"""The year of `year.py` as readings, with two values and two dimensions. The question is always the last month alone.
+
+Invariant: an answer that differs from the drawn readings fails the run. `cargo xtask bench` runs this; the last line is
+the result.
+"""
+
+import argparse
+import contextlib
+import importlib
+import itertools
+import json
+import os
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+from usage import BODY_EVENTS, DAY, Events, Figures, Headcount, Numbers, expect, serve
+from year import MONTH, MONTHS, START, draw, median
+
+MODELS = 4
+REGIONS = 3
+LINE = (
+    '{"id":"e##########","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
+    '"dimensions":{"model":"model-#","region":"region-#"}}\n'
+)
+# The sums of `cost` in units of 0.0001, by question.
+Answers = dict[str, list[int]]
+
+
+def columns(events: Events) -> list[Numbers]:
+    """Id, tenant, time, tokens, cost in units of 0.0001, model and region."""
+    random, count = np.random.default_rng(int(events.ids[0])), len(events.ids)
+    ranges = (100, 1_000), (1, 10_000), (0, MODELS), (0, REGIONS)
+    return [events.ids, events.tenants, events.times, *(random.integers(*it, size=count) for it in ranges)]
+
+
+def bodies(events: Events) -> Iterator[bytes]:
+    """NDJSON. Its lines have one length, so that NumPy can write them."""
+    line, every = np.frombuffer(LINE.encode(), dtype=np.uint8), columns(events)
+    places = np.flatnonzero(line == ord("#"))
+    fields = np.split(places, np.flatnonzero(np.diff(places) > 1) + 1)
+    for first in range(0, len(events.ids), 100 * BODY_EVENTS):
+        part = slice(first, first + 100 * BODY_EVENTS)
+        lines = np.tile(line, (len(events.ids[part]), 1))
+        for numbers, field in zip(every, fields, strict=True):
+            for digit, place in enumerate(field[::-1]):
+                lines[:, place] = ord("0") + numbers[part] // 10**digit % 10
+        for at in range(0, len(lines), BODY_EVENTS):
+            yield lines[at : at + BODY_EVENTS].tobytes()
+
+
+def answers(events: Events) -> Answers:
+    _, tenants, times, _, cost, model, _ = columns(events)
+    cells = model * (MONTH // DAY) + (times - START) % MONTH // DAY
+    invoice = np.bincount(tenants, cost).astype(int).tolist()
+    grouped = np.bincount(cells[tenants == 0], cost[tenants == 0]).astype(int).tolist()
+    return {"sum": invoice[:1], "grouped": grouped, "invoice": invoice}
+
+
+def units(amounts: Iterator[str]) -> list[int]:
+    return [int(Decimal(it) * 10_000) for it in amounts]
+
+
+def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
+    period = f"from={START + month * MONTH}&to={START + (month + 1) * MONTH}"
+
+    def total() -> list[int]:
+        return units(iter([service.read(f"/items/t000000/meters/cost?{period}")["total"]]))
+
+    def grouped() -> list[int]:
+        groups = service.read(f"/items/t000000/meters/cost?{period}&step=day&by=model")["groups"]
+        return units(bucket["value"] for group in groups for bucket in group["buckets"])
+
+    def invoice() -> list[int]:
+        return units(it["total"] for it in service.read(f"/meters/cost?{period}&limit=1000")["tenants"])
+
+    questions = {"sum": total, "grouped": grouped, "invoice": invoice}
+    figures = {f"{name}_us": 1e6 * median(ask, expected[name]) for name, ask in questions.items()}
+    # They are new ids of the same tenant, in a month after the year.
+    others = draw(MONTHS + 1, 1_000_000, 1)
+    others.ids += 500_000_000
+    later, done = bodies(others), threading.Event()
+
+    def keep_posting() -> None:
+        while not done.is_set():
+            service.request("POST", "/readings", [next(later, b"")])
+
+    poster = threading.Thread(target=keep_posting)
+    poster.start()
+    try:
+        time.sleep(0.5)
+        return figures | {"busy_us": 1e6 * median(total, expected["sum"])}
+    finally:
+        done.set()
+        poster.join()
+
+
+def headcount(options: argparse.Namespace) -> Figures:
+    took, count = 0.0, options.months * options.events
+    with serve(options.program) as service:
+        for month in range(options.months):
+            events = draw(month, options.events, options.tenants)
+            took += service.post("/readings", bodies(events))
+        service.settle()
+        runs = sum(run.stat().st_size for run in Path("data").glob("run-*"))
+        figures = {"items_per_s": count / took, "disk_bytes_per_value": runs / count / 2}
+        figures["rss_bytes"] = service.memory_bytes("VmHWM")
+        return figures | ask_headcount(service, options.months - 1, answers(events))
+
+
+def in_sql(run: Callable[[str], str], table: str, day: str, options: argparse.Namespace) -> Figures:
+    """Neither database gets inserts while it answers."""
+    start = START + (options.months - 1) * MONTH
+    last = f"select sum(cost) from {table} where time >= {start} and time < {start + MONTH}"
+    expected = answers(draw(options.months - 1, options.events, options.tenants))
+    rests = {
+        "sum": "and tenant = 0",
+        "grouped": f"and tenant = 0 group by model, {day} order by model, {day}",
+        "invoice": "group by tenant order by tenant",
+    }
+
+    def ask(rest: str) -> list[int]:
+        return units(iter(run(f"{last} {rest}").split()))
+
+    return {f"{name}_us": 1e6 * median(partial(ask, rest), expected[name]) for name, rest in rests.items()}
+
+
+def each_month(options: argparse.Namespace) -> Iterator[None]:
+    """Writes the readings of one month after the other to `readings.bin`."""
+    for month in range(options.months):
+        np.column_stack(columns(draw(month, options.events, options.tenants))).astype("<u4").tofile("readings.bin")
+        yield
+
+
+SELECTED = (
+    "select a, b, c, d, toDecimal64(e, 4) / 10000, 'model-' || toString(f), 'region-' || toString(g) "
+    "from file('readings.bin', RowBinary, 'a UInt32, b UInt32, c UInt32, d UInt32, e UInt32, f UInt32, g UInt32')"
+)
+
+
+def clickhouse(options: argparse.Namespace) -> Figures:
+    # Imported by name, because the package declares types but has none for this class.
+    session = importlib.import_module("chdb.session").Session("data")
+    session.query(
+        "create table readings (id UInt64, tenant UInt32, time UInt32, input_tokens Int64, cost Decimal64(4), "
+        "model LowCardinality(String), region LowCardinality(String)) engine ReplacingMergeTree "
+        f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id)"
+    )
+    for _ in each_month(options):
+        session.query(f"insert into readings {SELECTED}")
+    return in_sql(lambda it: str(session.query(it, "CSV")), "readings final", f"intDiv(time, {DAY})", options)
+
+
+@contextlib.contextmanager
+def psql() -> Iterator[Callable[[str], str]]:
+    """A PostgreSQL of its own, and a function that runs a statement in one session."""
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda it: float(it.parent.name))
+    # The server refuses to run as root.
+    user = "postgres" if os.getuid() == 0 else None
+    if user:
+        shutil.chown(".", user)
+    init = [str(programs / "initdb"), "--auth=trust", "--username=postgres", "--no-locale", "-D", "data"]
+    subprocess.run(init, user=user, check=True, stdout=subprocess.DEVNULL)
+    settings = "shared_buffers=2GB max_wal_size=8GB maintenance_work_mem=1GB work_mem=64MB jit=off listen_addresses="
+    flags = ["-D", "data", "-k", str(Path.cwd()), *(f"--{it}" for it in settings.split())]
+    with subprocess.Popen([str(programs / "postgres"), *flags], user=user, stderr=subprocess.DEVNULL) as server:
+        where = ["--host", str(Path.cwd()), "--username", "postgres", "--quiet"]
+        while subprocess.run([str(programs / "pg_isready"), *where], check=False).returncode:
+            expect("the status of the server", server.poll(), None)
+        command = [str(programs / "psql"), *where, "-At", "--set", "ON_ERROR_STOP=1"]
+        try:
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
+
+                def run(statement: str) -> str:
+                    # `\echo` ends each answer with an empty line.
+                    print(f"{statement};\n\\echo", file=client.stdin, flush=True)
+                    return "".join(itertools.takewhile(str.strip, client.stdout or ()))
+
+                yield run
+        finally:
+            server.send_signal(signal.SIGINT)
+
+
+def postgres(options: argparse.Namespace) -> Figures:
+    """A unique key removes retries, and a covering index serves the questions."""
+    query = importlib.import_module("chdb").query
+    with psql() as run:
+        kinds = "id bigint, tenant int, time bigint, input_tokens bigint, cost numeric, model text, region text"
+        run(f"create table readings ({kinds})")
+        for _ in each_month(options):
+            Path("readings.csv").write_bytes(query(SELECTED, "CSV").bytes())
+            run(f"copy readings from '{Path.cwd()}/readings.csv' csv")
+        run("alter table readings add unique (tenant, id)")
+        run("create index on readings (tenant, time) include (cost, model); create index on readings using brin (time)")
+        run("vacuum analyze readings")
+        return in_sql(run, "readings", f"time / {DAY}", options)
+
+
+def main() -> None:
+    contenders = {"headcount": headcount, "clickhouse": clickhouse, "postgres": postgres}
+    parser = argparse.ArgumentParser(description="Runs in an empty directory.")
+    parser.add_argument("contender", choices=contenders)
+    parser.add_argument("--program", default="headcount")
+    parser.add_argument("--months", type=int, default=MONTHS)
+    parser.add_argument("--events", type=int, default=3_000_000, help="in each month")
+    parser.add_argument("--tenants", type=int, default=1_000, help="at most 1,000")
+    options = parser.parse_args()
+    print(json.dumps(contenders[options.contender](options)))
+
+
+if __name__ == "__main__":
+    main()
