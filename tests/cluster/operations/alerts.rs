@@ -175,6 +175,11 @@ async fn alerts_fire_while_their_state_lasts() {
     publish_a_fork(&cluster, "c2");
     let strangers = ["HeadcountSecretRejected", "HeadcountEpochForked"];
     prometheus.fires(&strangers).await;
+    let without_id = serde_json::json!({"tenant": "asd"});
+    let url = format!("{}/items", cluster.coordinator(0).process.url());
+    let refused = ApiResponse::of(cluster.http.post(url).json(&without_id)).await;
+    assert_eq!(refused.status, 422);
+    prometheus.fires(&["HeadcountItemsNotCounted"]).await;
 
     cluster.counter("c3").process.kill();
     let gone = ["HeadcountNodeDown", "HeadcountCounterUnreachable"];
