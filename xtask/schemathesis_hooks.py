@@ -49,6 +49,12 @@ def before_call(ctx: schemathesis.HookContext, case: schemathesis.Case, kwargs: 
         # These name the fields of a body of another shape than its schema's.
         for name in "id_field", "tenant_field", "time_field", "tenant", "tz":
             case.query.pop(name, None)
+    if case.path.endswith("/usage") and "window" in (case.query or {}):
+        # A window needs these, and shares a limit with the period.
+        case.query.update(step="day", measure="distinct", window=7)
+    if case.path.endswith("/cohorts") and (case.query or {}).get("step") == "15m":
+        # The period would have more than 100 buckets.
+        case.query["step"] = "hour"
     if "meter" in case.path or case.path == "/readings":
         fit_meters(case)
     if case.path not in ("/events", "/readings"):

@@ -79,4 +79,13 @@ async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
     assert_eq!(cluster.exact_count(0, "asd", "").await, 13);
     let usage = "/items/asd/usage?from=2025-05-01&timeout_ms=30000";
     assert_eq!(cluster.get(0, usage).await.json["total"], 3);
+    // These have a path of their own between nodes.
+    let days = "from=2025-05-01&to=2025-05-03&step=day&timeout_ms=30000";
+    let windows = format!("/items/asd/usage?{days}&window=2");
+    assert_eq!(
+        cluster.get(0, &windows).await.json["buckets"][1]["count"],
+        3
+    );
+    let cohorts = cluster.get(0, &format!("/items/asd/cohorts?{days}")).await;
+    assert_eq!(cohorts.json["cohorts"][0]["active"], json!([3, 0]));
 }

@@ -4,7 +4,7 @@
 //! stores without one.
 
 use headcount_model::{
-    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Quarter, Verdict,
+    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Quarter, Shape, Verdict,
 };
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::verify::recount;
@@ -64,14 +64,18 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
     assert_eq!(store.reader().growth(9).new, 55);
     let (Ok(store) | Err(store)) = harness.crash(store);
     let reader = store.reader();
-    let usage = |measure| {
+    let shaped = |measure, shape| {
         let asked = UsageOf {
             tenants: ["a", "b", "c"].map(tenant).into(),
             period: Period::new([6, 8, 10].map(quarter).into()).expect("valid"),
             measure,
+            shape,
         };
         let begun = reader.usage(&reader.committed(), &asked);
-        let each = begun.finish().and_then(Scan::finish).expect("read");
+        begun.finish().and_then(Scan::finish).expect("read")
+    };
+    let usage = |measure| {
+        let each = shaped(measure, Shape::Plain);
         Vec::from_iter(
             each.iter()
                 .map(|it| (it.total, it.buckets[0], it.buckets[1])),
@@ -82,6 +86,10 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
         [(50, 30, 30), (5, 0, 5), (0, 0, 0)]
     );
     assert_eq!(usage(Measure::New), [(49, 29, 20), (5, 0, 5), (0, 0, 0)]);
+    let window = Shape::Rolling(2.try_into().expect("positive"));
+    assert_eq!(shaped(Measure::Distinct, window)[0].buckets, [50]);
+    let cohorts = shaped(Measure::Distinct, Shape::Cohorts);
+    assert_eq!(cohorts[0].buckets, [29, 9, 20]);
     assert_eq!(count(&reader, "a"), 50);
     assert_eq!(list(&reader, ("", None), 2).len(), 2);
     let committed = reader.committed();

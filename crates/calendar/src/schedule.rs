@@ -3,6 +3,7 @@
 //! Invariant: boundary k is `from` plus k steps, never the one before plus a step, so the 31st
 //! survives February. Every boundary is on a quarter-hour, or the period is refused.
 
+use std::num::NonZero;
 use std::str::FromStr;
 
 use jiff::civil::DateTime;
@@ -122,6 +123,15 @@ pub enum ScheduleError {
         "the period has more than {BUCKETS_MAX} buckets: use a longer step, or a shorter range"
     )]
     TooMany,
+    /// A rolling window has no step.
+    #[error("window counts steps, so it needs one: add step=day, for example")]
+    WindowWithoutStep,
+    /// The windows reach over too many buckets.
+    #[error(
+        "the period and the steps that its first window has before it are more than \
+         {BUCKETS_MAX} buckets: use a smaller window, a longer step, or a shorter range"
+    )]
+    WindowTooLong,
 }
 
 /// A period as it is asked for.
@@ -152,6 +162,8 @@ pub struct Schedule {
     boundaries: Vec<Timestamp>,
     period: Period,
     warning: Option<&'static str>,
+    /// What makes earlier boundaries. This zone may be another than that in which they are written.
+    steps: Option<(Moment, Step, TimeZone)>,
 }
 
 const LOCAL_MIDNIGHT: &str = "from looks like a local midnight that was turned into UTC, so later \
@@ -188,6 +200,7 @@ impl Schedule {
             boundaries,
             period: period.ok_or(ScheduleError::TooMany)?,
             warning: None,
+            steps: asked.step.map(|step| (from, step, zone.clone())),
         })
     }
 
@@ -217,6 +230,27 @@ impl Schedule {
     #[must_use]
     pub fn period(&self) -> &Period {
         &self.period
+    }
+
+    /// The same after the earlier buckets that a rolling window of so many steps needs.
+    ///
+    /// # Errors
+    /// [`ScheduleError`], whose message names the remedy.
+    pub fn period_with(&self, window: NonZero<u16>) -> Result<Period, ScheduleError> {
+        let steps = self.steps.as_ref();
+        let (from, step, zone) = steps.ok_or(ScheduleError::WindowWithoutStep)?;
+        let earlier = (1..i64::from(window.get())).rev().map(|count| {
+            match step.after(*from, -count, zone) {
+                Some(at) if at.as_second() > Quarter::FIRST.start_seconds() => {
+                    quarter("a boundary", at, zone)
+                }
+                // No event is that old, so it does not matter that zones had odd offsets then.
+                _ => Ok(Quarter::FIRST),
+            }
+        });
+        let own = self.period.boundaries().iter().copied().map(Ok);
+        Period::new(earlier.chain(own).collect::<Result<_, _>>()?)
+            .ok_or(ScheduleError::WindowTooLong)
     }
 
     /// The name of the zone, as the database spells it.

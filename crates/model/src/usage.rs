@@ -1,8 +1,9 @@
 //! Usage: the ids of a tenant in the buckets of a period.
 //!
 //! Invariant: all sightings of an id are in one partition, so the usage of a tenant is the sum of
-//! its usage in each partition, by either measure.
+//! its usage in each partition, by either measure and in every shape.
 
+use std::num::NonZero;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,6 +14,9 @@ use super::Quarter;
 
 /// The maximum number of buckets of a period.
 pub const BUCKETS_MAX: usize = 10_000;
+
+/// The same for a period with cohorts, whose counts grow with the square.
+pub const COHORTS_MAX: usize = 100;
 
 /// Which ids a bucket counts.
 #[derive(
@@ -52,6 +56,52 @@ impl Measure {
         match self {
             Self::Distinct => "distinct",
             Self::New => "new",
+        }
+    }
+}
+
+/// Which counts the usage of distinct ids has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Shape {
+    /// One for each bucket.
+    #[default]
+    Plain,
+    /// One for each window of so many adjacent buckets. The total lacks the buckets before the one
+    /// with which the first window ends.
+    Rolling(NonZero<u16>),
+    /// For each bucket: of the ids that are new in it, those seen in it and in each later one. The
+    /// total is that of the new ids.
+    Cohorts,
+}
+
+impl Shape {
+    /// The number of buckets whose ids one count has.
+    #[must_use]
+    pub fn window(self) -> usize {
+        match self {
+            Self::Rolling(window) => window.get().into(),
+            Self::Plain | Self::Cohorts => 1,
+        }
+    }
+
+    /// Whether a measure of a period can have this shape.
+    #[must_use]
+    pub fn suits(self, period: &Period, measure: Measure) -> bool {
+        match (self, measure) {
+            (Self::Plain, _) => true,
+            (_, Measure::New) => false,
+            (Self::Rolling(_), Measure::Distinct) => self.window() <= period.buckets(),
+            (Self::Cohorts, Measure::Distinct) => period.buckets() <= COHORTS_MAX,
+        }
+    }
+
+    /// The number of its counts for a period that it [suits](Self::suits).
+    #[must_use]
+    pub fn counts(self, period: &Period) -> usize {
+        match (self, period.buckets()) {
+            (Self::Cohorts, buckets) => buckets * (buckets + 1) / 2,
+            (_, buckets) => (buckets + 1).saturating_sub(self.window()),
         }
     }
 }
@@ -124,7 +174,7 @@ impl From<Period> for Vec<Quarter> {
 pub struct Usage {
     /// Those of the whole period, each once.
     pub total: u64,
-    /// Those of each bucket.
+    /// Those of each bucket, or the counts of another [`Shape`].
     pub buckets: Vec<u64>,
     /// The number of sightings that this was derived from; for new ids, all of the store. Of two
     /// replicas, the one with more of them knows more, even if it has fewer new ids in the period.
@@ -135,9 +185,15 @@ impl Usage {
     /// The usage of a tenant without sightings.
     #[must_use]
     pub fn none(period: &Period) -> Self {
+        Self::none_in(period, Shape::Plain)
+    }
+
+    /// The same in any shape.
+    #[must_use]
+    pub fn none_in(period: &Period, shape: Shape) -> Self {
         Self {
             total: 0,
-            buckets: vec![0; period.buckets()],
+            buckets: vec![0; shape.counts(period)],
             sightings: 0,
         }
     }

@@ -31,10 +31,11 @@ use crate::permits::{MOMENT, RequestPermits};
 use crate::proof::Authentication;
 use crate::query_batcher::{Batchers, Recipient};
 use crate::{ClientError, cause};
-use headcount_model::{CounterName, Growth, Requirement};
+use headcount_model::{CounterName, Growth, Requirement, Shape};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH, LIST_PATH,
-    METERS_PATH, Message, Request, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH,
+    WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
@@ -135,7 +136,7 @@ impl RemoteCounter {
             ..requirement.clone()
         };
         let sent = Sent::Post(query.encode(requirement).into());
-        let address = self.address.clone();
+        let (address, path) = (self.address.clone(), query.path());
         let (mut answer, answered) = oneshot::channel();
         #[expect(
             clippy::disallowed_methods,
@@ -145,7 +146,7 @@ impl RemoteCounter {
             let _permit = permit;
             let wait = wait + Q::WORK_TIME_MAX;
             let result = tokio::select! {
-                result = address.fetch(Q::PATH, sent, wait + ANSWER_GRACE) => result,
+                result = address.fetch(path, sent, wait + ANSWER_GRACE) => result,
                 () = async { answer.closed().await; sleep(ABANDONED_GRACE).await } => return,
             };
             let _ = answer.send(result);
@@ -164,7 +165,7 @@ impl RemoteCounter {
 /// How a query is sent to a counter.
 trait RemoteQuery: Query {
     /// The path of requests with this query.
-    const PATH: &'static str;
+    fn path(&self) -> &'static str;
 
     /// Encodes a request with only this query.
     fn encode(&self, requirement: ReadRequirement) -> Vec<u8>;
@@ -186,7 +187,10 @@ trait RemoteQuery: Query {
 macro_rules! sent_alone {
     ($($query:ty, $path:expr;)+) => {$(
         impl RemoteQuery for $query {
-            const PATH: &'static str = $path;
+            fn path(&self) -> &'static str {
+                let path: fn(&Self) -> &'static str = $path;
+                path(self)
+            }
 
             fn encode(&self, requirement: ReadRequirement) -> Vec<u8> {
                 let query = self.clone();
@@ -201,15 +205,17 @@ macro_rules! sent_alone {
 }
 
 sent_alone! {
-    ContainsQuery, CONTAINS_PATH;
-    ListQuery, LIST_PATH;
-    UsageQuery, USAGE_PATH;
-    MeterQuery, METERS_PATH;
+    ContainsQuery, |_| CONTAINS_PATH;
+    ListQuery, |_| LIST_PATH;
+    UsageQuery, |it| if it.shape() == Shape::Plain { USAGE_PATH } else { SHAPED_USAGE_PATH };
+    MeterQuery, |_| METERS_PATH;
 }
 
 /// Counts are sent in groups, unless they wait or request a whole position.
 impl RemoteQuery for CountsQuery {
-    const PATH: &'static str = COUNTS_PATH;
+    fn path(&self) -> &'static str {
+        COUNTS_PATH
+    }
 
     fn encode(&self, requirement: ReadRequirement) -> Vec<u8> {
         let query = self.clone();

@@ -1,14 +1,14 @@
 //! The query for usage, and its answer.
 //!
-//! Invariant: a query that exists is within the limits, and its answer has a count for each tenant
-//! and bucket. It has boundaries only: counters know neither zones nor clocks.
+//! Invariant: a query that exists is within the limits, and its answer has the counts of its shape
+//! for each tenant. It has boundaries only: counters know neither zones nor clocks.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Answer, Query};
-use headcount_model::{Measure, Period, TenantName, Usage};
+use headcount_model::{Measure, Period, Shape, TenantName, Usage};
 
 /// Maximum number of buckets of all tenants of one query for usage.
 pub const USAGE_CELLS_MAX: usize = 100_000;
@@ -26,9 +26,16 @@ pub struct UsageQuery {
     tenants: Vec<TenantName>,
     period: Period,
     measure: Measure,
+    /// Releases that do not know it would ignore it, so any but the plain one has its own path.
+    #[serde(skip_serializing_if = "is_plain")]
+    shape: Shape,
     /// The name of the API key that asks. Releases that do not know the field ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+}
+
+fn is_plain(shape: &Shape) -> bool {
+    *shape == Shape::Plain
 }
 
 /// Who competes with whom for reads of usage.
@@ -48,6 +55,8 @@ struct Unchecked {
     period: Period,
     measure: Measure,
     #[serde(default)]
+    shape: Shape,
+    #[serde(default)]
     key: Option<String>,
 }
 
@@ -57,7 +66,8 @@ impl TryFrom<Unchecked> for UsageQuery {
     fn try_from(it: Unchecked) -> Result<Self, Self::Error> {
         let query = Self::new(it.tenants, it.period, it.measure);
         let query = query.ok_or("tenants are too many, or do not ascend")?;
-        Ok(query.asked_by(it.key))
+        let query = query.asked_by(it.key).shaped(it.shape);
+        query.ok_or("the shape does not suit the query")
     }
 }
 
@@ -70,6 +80,7 @@ impl UsageQuery {
             tenants,
             period,
             measure,
+            shape: Shape::Plain,
             key: None,
         })
     }
@@ -81,6 +92,7 @@ impl UsageQuery {
             tenants: vec![tenant],
             period,
             measure,
+            shape: Shape::Plain,
             key: None,
         }
     }
@@ -89,6 +101,14 @@ impl UsageQuery {
     #[must_use]
     pub fn asked_by(self, key: Option<String>) -> Self {
         Self { key, ..self }
+    }
+
+    /// Sets the shape; `None` unless it [suits](Shape::suits) the query, and the answer has at most
+    /// [`USAGE_CELLS_MAX`] counts.
+    #[must_use]
+    pub fn shaped(self, shape: Shape) -> Option<Self> {
+        let fits = self.tenants.len() * shape.counts(&self.period) <= USAGE_CELLS_MAX;
+        (fits && shape.suits(&self.period, self.measure)).then_some(Self { shape, ..self })
     }
 
     /// Whose share of a counter's long scans it uses.
@@ -110,7 +130,10 @@ impl UsageQuery {
     /// The answer of a counter without sightings.
     #[must_use]
     pub fn nothing(&self) -> Scanned {
-        Scanned::Usage(vec![Usage::none(&self.period); self.tenants.len()])
+        Scanned::Usage(vec![
+            Usage::none_in(&self.period, self.shape);
+            self.tenants.len()
+        ])
     }
 
     /// The tenants, ascending.
@@ -129,6 +152,12 @@ impl UsageQuery {
     #[must_use]
     pub fn measure(&self) -> Measure {
         self.measure
+    }
+
+    /// Which counts the answer has.
+    #[must_use]
+    pub fn shape(&self) -> Shape {
+        self.shape
     }
 }
 
@@ -156,7 +185,7 @@ impl Query for UsageQuery {
         let Scanned::Usage(each) = &answer.value else {
             return true;
         };
-        let is_whole = |usage: &Usage| usage.buckets.len() == self.period.buckets();
+        let is_whole = |usage: &Usage| usage.buckets.len() == self.shape.counts(&self.period);
         each.len() == self.tenants.len() && each.iter().all(is_whole)
     }
 }

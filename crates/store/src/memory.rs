@@ -16,8 +16,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
     BatchId, GroupKind, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, MeterQuestion,
-    Metered, Partition, PartitionCounts, Position, TenantItems, TenantName, TenantRange, Usage,
-    Verdict, Versions,
+    Metered, Partition, PartitionCounts, Position, Shape, TenantItems, TenantName, TenantRange,
+    Usage, Verdict, Versions,
 };
 
 use crate::disk::memtable::meters::{Fact, Meters};
@@ -144,18 +144,25 @@ impl Items {
         &self,
         tenant: &TenantName,
         UsageOf {
-            period, measure, ..
+            period,
+            measure,
+            shape,
+            ..
         }: &UsageOf,
     ) -> Usage {
-        let mut usage = Usage::none(period);
+        let mut usage = Usage::none_in(period, *shape);
+        let read = match shape {
+            Shape::Cohorts => period.read_by(Measure::New),
+            Shape::Plain | Shape::Rolling(_) => period.read_by(*measure),
+        };
         let mut places = BTreeMap::<ItemHash, BTreeSet<usize>>::new();
         for key in &self.keys {
             let name = &self.tenants.names()[key.tenant().0 as usize];
             if let Some(quarter) = name.quarter()
                 && name.tenant().as_str() == tenant.as_str()
-                && period.read_by(*measure).contains(&quarter)
+                && read.contains(&quarter)
             {
-                usage.sightings += 1;
+                usage.sightings += u64::from(period.quarters().contains(&quarter));
                 places
                     .entry(key.hash())
                     .or_default()
@@ -163,15 +170,19 @@ impl Items {
             }
         }
         places.retain(|hash, _| !self.has(&tenant.voids(), hash));
-        let counted = match measure {
-            Measure::Distinct => usize::MAX,
-            Measure::New => 1,
-        };
+        let (last, window) = (period.buckets(), shape.window());
         for places in places.values().filter(|places| !places.contains(&0)) {
-            usage.total += 1;
-            for place in places.iter().take(counted) {
-                usage.buckets[place - 1] += 1;
-            }
+            let has = |first: usize, last: usize| places.range(first..=last).next().is_some();
+            let is_new = |at: usize| places.first() == Some(&at);
+            let cohort = |first| (first..=last).map(move |at| is_new(first) && has(at, at));
+            let counted = match (measure, shape) {
+                (Measure::New, _) => Vec::from_iter((1..=last).map(is_new)),
+                (_, Shape::Cohorts) => (1..=last).flat_map(cohort).collect(),
+                _ => (window..=last).map(|at| has(at + 1 - window, at)).collect(),
+            };
+            usage.total += u64::from(has(window, last));
+            let counts = usage.buckets.iter_mut().zip(counted);
+            counts.for_each(|(count, is_counted)| *count += u64::from(is_counted));
         }
         usage
     }

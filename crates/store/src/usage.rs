@@ -5,7 +5,7 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::StoreError;
-use headcount_model::{Measure, Period, TenantName, Usage};
+use headcount_model::{Measure, Period, Shape, TenantName, Usage};
 
 /// The most tenants of one scan.
 pub const SCANNED_TENANTS_MAX: usize = u16::MAX as usize;
@@ -19,6 +19,8 @@ pub struct UsageOf {
     pub period: Period,
     /// Which ids they count.
     pub measure: Measure,
+    /// Which counts there are. It must [suit](Shape::suits) the period and the measure.
+    pub shape: Shape,
 }
 
 /// Reads sightings. It ends early, without a result, once its flag is set.

@@ -11,7 +11,9 @@ use crate::run::check_last;
 use headcount_checker::{
     self as checker, Consistency, Flags, ORIGIN_S, QUARTER_S, Read, Shown, What,
 };
-use headcount_model::{GroupKind, ItemHash, Measure, Period, Quarter, TenantItems, TenantName};
+use headcount_model::{
+    GroupKind, ItemHash, Measure, Period, Quarter, Shape, TenantItems, TenantName,
+};
 use headcount_store::disk::DiskReader;
 use headcount_store::usage::UsageOf;
 use headcount_store::{StoreError, StoreReader};
@@ -116,6 +118,7 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
             checker::Measure::Distinct => Measure::Distinct,
             checker::Measure::New => Measure::New,
         },
+        shape: Shape::Plain,
     };
     let reading = store.usage(&store.committed(), &asked);
     let found = reading.finish()?.finish()?.remove(0);

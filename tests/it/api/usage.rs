@@ -3,6 +3,7 @@
 //! Invariant: expected counts are written out, or come from a model that has only a list of events.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -79,6 +80,64 @@ async fn an_id_is_distinct_in_each_bucket_and_new_in_that_of_its_earliest_time()
 }
 
 #[tokio::test]
+async fn windows_and_cohorts_follow_late_events_voids_and_erasures() {
+    let node = Node::start(&[]);
+    let at = |id, day| json!({"id": id, "tenant": "a", "time": format!("2025-05-{day}T12:00:00Z")});
+    let seen = [
+        (1, 10),
+        (1, 12),
+        (2, 10),
+        (2, 11),
+        (3, 12),
+        (4, 10),
+        (4, 12),
+    ];
+    post(&node, seen.map(|(id, day)| at(id, day)).into()).await;
+    let window = "from=2025-05-11&to=2025-05-15&step=day&window=2";
+    assert_eq!(usage(&node, "a", window).await, [4, 3, 4, 3, 0]);
+    let answer = node.get(&format!("/items/a/usage?{window}")).await.json;
+    assert_eq!(answer["window"], 2);
+    assert_eq!(answer["buckets"][0]["from"], "2025-05-11T00:00:00Z");
+    let path = "/items/a/cohorts?from=2025-05-10&to=2025-05-13&step=day";
+    let expected = |active: [&[u64]; 3]| {
+        let day = |day| format!("2025-05-{day}T00:00:00Z");
+        let cohort = |(active, at)| json!({"from": day(at), "to": day(at + 1), "active": active});
+        let cohorts = Vec::from_iter(active.into_iter().zip(10..).map(cohort));
+        json!({"tenant": "a", "tz": "UTC", "cohorts": cohorts, "exact": true})
+    };
+    assert_eq!(
+        node.get(path).await.json,
+        expected([&[3, 1, 2], &[0, 0], &[1]])
+    );
+    post(
+        &node,
+        json!({"id": 1, "tenant": "a", "time": "2024-01-01T00:00:00Z"}),
+    )
+    .await;
+    post(&node, at(3, 11)).await;
+    let delete = |path| ApiResponse::of(node.request(Method::DELETE, path));
+    assert_eq!(delete("/items/a/ids/2").await.status, 200);
+    assert_eq!(
+        node.get(path).await.json,
+        expected([&[1, 0, 1], &[1, 1], &[0]])
+    );
+    assert_eq!(usage(&node, "a", window).await, [3, 3, 3, 3, 0]);
+    assert_eq!(delete("/tenants/a").await.status, 200);
+    let mut erased = expected([&[0; 3], &[0; 2], &[0]]);
+    erased["erased"] = json!(true);
+    assert_eq!(node.get(path).await.json, erased);
+    let hours =
+        |to| format!("/tenant/cohorts?tenant=b&from=2025-05-01&step=hour&to=2025-05-05T{to}");
+    assert_eq!(
+        node.get(&hours("04:00:00Z")).await.json["cohorts"][99]["active"],
+        json!([0])
+    );
+    let refused = node.get(&hours("04:15:00Z")).await;
+    refused.assert_problem(400, "invalid-parameter");
+    assert!(refused.text.contains("101 buckets"), "{}", refused.text);
+}
+
+#[tokio::test]
 async fn bad_periods_are_refused_with_their_remedy() {
     let node = Node::start(&[]);
     let cases = [
@@ -98,6 +157,11 @@ async fn bad_periods_are_refused_with_their_remedy() {
         ),
         ("from=2025-05-01&from=2025-06-01", "repeated"),
         ("from=2025-05-01&stpe=day", "step"),
+        ("from=2025-05-01&window=7", "add step=day"),
+        ("from=2025-05-01&step=day&window=7&measure=new", "distinct"),
+        ("from=2025-05-01&step=day&window=0", "from 1 to 10000"),
+        ("from=2025-05-01&step=day&window=7d", "from 1 to 10000"),
+        ("from=2025-05-01&step=day&window=9999", "smaller window"),
     ];
     for (query, remedy) in cases {
         for path in ["/items/a/usage", "/usage"] {
@@ -161,6 +225,32 @@ async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
         assert_eq!(
             invoice(&node, &format!("{query}&prefix=t&limit=5")).await,
             (expected, 3)
+        );
+    }
+    let seen = |tenant, days: Range<u64>| {
+        let times = MAY - DAY + days.start * DAY..MAY - DAY + days.end * DAY;
+        let seen = events
+            .iter()
+            .filter(|it| it.0 == tenant && times.contains(&it.2));
+        BTreeSet::from_iter(seen.map(|it| it.1))
+    };
+    let days = "from=2025-05-01&to=2025-05-04&step=day";
+    let (windows, _) = invoice(&node, &format!("{days}&window=2&limit=5")).await;
+    for of in 0..11 {
+        let expected = [1..4, 0..2, 1..3, 2..4].map(|days| seen(of, days).len() as u64);
+        assert_eq!(windows[&format!("t{of}")], expected);
+    }
+    let cohort = |first| {
+        let new = &seen(3, first..first + 1) - &seen(3, 0..first);
+        json!(Vec::from_iter(
+            (first..4).map(|day| (&new & &seen(3, day..day + 1)).len())
+        ))
+    };
+    let answer = node.get(&format!("/items/t3/cohorts?{days}")).await;
+    for first in 1..4 {
+        assert_eq!(
+            answer.json["cohorts"][first as usize - 1]["active"],
+            cohort(first)
         );
     }
     let (all, pages) = invoice(&node, "from=2025-02-01&to=2025-05-10&step=15m").await;

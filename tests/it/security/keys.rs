@@ -40,7 +40,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 48] = [
+const ANSWERS: [(&str, &str, &str); 50] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -49,6 +49,12 @@ const ANSWERS: [(&str, &str, &str); 48] = [
     ("GET", "/counts?tenant=eu-1", "kkkks.s..s"),
     ("GET", "/items/eu-1/usage?from=2025-05-01", "kkkks.s..s"),
     ("GET", "/usage?from=2025-05-01", "kkkks.s..."),
+    ("GET", "/items/eu-1/cohorts?from=2025-05-01", "kkkks.s..s"),
+    (
+        "GET",
+        "/tenant/cohorts?tenant=eu-1&from=2025-05-01",
+        "kkkks.s..s",
+    ),
     ("GET", "/tenants", "kkkks.s..."),
     ("GET", "/tenants/growing", "kkkks.s.ss"),
     ("POST", "/readings", "kkkk.ss..s"),

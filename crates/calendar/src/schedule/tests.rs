@@ -46,6 +46,33 @@ fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
 }
 
 #[test]
+fn a_window_begins_whole_steps_before_from() {
+    let with = |[from, to, step, tz]: [&str; 4], window: u16| {
+        let schedule = schedule(from, to, step, tz).expect("valid");
+        schedule.period_with(window.try_into().expect("positive"))
+    };
+    let starts = |asked, window| {
+        let period = with(asked, window).expect("valid");
+        let start = |it: &Quarter| Timestamp::from_second(it.start_seconds()).expect("valid");
+        Vec::from_iter(period.boundaries().iter().map(|it| start(it).to_string()))
+    };
+    assert_eq!(
+        starts(["2025-03-31", "2025-04-02", "month", "Europe/Berlin"], 3),
+        [
+            "2025-01-30T23:00:00Z",
+            "2025-02-27T23:00:00Z",
+            "2025-03-30T22:00:00Z",
+            "2025-04-01T22:00:00Z",
+        ]
+    );
+    let years = ["2025-01-01", "2026-01-01", "year", "Europe/Berlin"];
+    assert_eq!(with(years, 10_000).map(|it| it.buckets()), Ok(10_000));
+    assert_eq!(with(years, 10_001), Err(ScheduleError::WindowTooLong));
+    let whole = ["2025-01-01", "2026-01-01", "", "UTC"];
+    assert_eq!(with(whole, 1), Err(ScheduleError::WindowWithoutStep));
+}
+
+#[test]
 fn hours_elapse_and_days_follow_the_calendar() {
     let of = |from, to, step| boundaries(from, to, step, "America/New_York");
     assert_eq!(of("2025-03-09", "2025-03-10", "hour").len(), 24);

@@ -45,6 +45,7 @@ impl<R: StoreReader> Answers<UsageQuery> for LocalCounter<R> {
                 tenants: query.tenants().to_vec(),
                 period: query.period().clone(),
                 measure: query.measure(),
+                shape: query.shape(),
             };
             let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
             let Answer { coverage, value } =

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use utoipa::IntoParams;
 
+use super::cohorts::{CohortsAnswer, get_cohorts};
 use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict};
 use super::items::{self, ItemAnswer};
 use super::meters::{self, MeterAnswer, MetersAnswer};
@@ -98,6 +99,28 @@ pub(crate) async fn get_usage_by_query(
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     usage::get_usage(app, by, PathParams(query.take("tenant")?), query).await
+}
+
+/// Returns the cohorts of a tenant, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/cohorts`.
+#[utoipa::path(
+    get,
+    path = "/tenant/cohorts",
+    tag = "counts",
+    params(TenantQuery, PeriodParams, super::ReadParams),
+    responses(
+        (status = 200, description = "The cohorts of the tenant.", body = CohortsAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_cohorts_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    get_cohorts(app, by, PathParams(query.take("tenant")?), query).await
 }
 
 /// Returns what counts of a reading, for names that a proxy would change in a path.

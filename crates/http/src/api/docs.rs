@@ -113,9 +113,9 @@ mod tests {
     use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        ALL_METER_PARAMS, ALL_USAGE_PARAMS, COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS,
-        EVENTS_PARAMS, ITEM_PARAMS, METER_PARAMS, POST_PARAMS, READINGS_PARAMS, READY_PARAMS,
-        TENANTS_PARAMS, USAGE_PARAMS,
+        ALL_METER_PARAMS, ALL_USAGE_PARAMS, COHORTS_PARAMS, COUNT_PARAMS, COUNTS_PARAMS,
+        ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, METER_PARAMS, POST_PARAMS, READINGS_PARAMS,
+        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -132,7 +132,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 31);
+        assert_eq!(paths.len(), 33);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -168,6 +168,8 @@ mod tests {
                 "/events" => EVENTS_PARAMS,
                 "/items/{tenant}/usage" => USAGE_PARAMS,
                 "/tenant/usage" => &[&["tenant"], USAGE_PARAMS].concat(),
+                "/items/{tenant}/cohorts" => COHORTS_PARAMS,
+                "/tenant/cohorts" => &[&["tenant"], COHORTS_PARAMS].concat(),
                 "/tenant/item" | "/tenant/reading" => &[&["tenant", "id"], ITEM_PARAMS].concat(),
                 "/tenant" => &[&["tenant"], ERASE_PARAMS].concat(),
                 "/tenant/reopen" => &["tenant"],

@@ -3,6 +3,7 @@
 //! Invariant: the description of a route is where its handler is.
 
 mod by_query;
+mod cohorts;
 pub(crate) mod counters;
 pub(crate) mod counts;
 pub(crate) mod docs;
@@ -184,6 +185,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(tenants::get_tenants))
         .described(read, routes!(usage::get_usage))
         .described(read, routes!(usage::get_all_usage))
+        .described(read, routes!(cohorts::get_cohorts))
         .described(write, routes!(readings::post_readings))
         .described(read, routes!(readings::get_reading))
         .described(read, routes!(meters::get_meters))
@@ -192,6 +194,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(growth::get_growing))
         .described(read, routes!(by_query::get_item_by_query))
         .described(read, routes!(by_query::get_usage_by_query))
+        .described(read, routes!(by_query::get_cohorts_by_query))
         .described(read, routes!(by_query::get_reading_by_query))
         .described(read, routes!(by_query::get_meters_by_query))
         .described(read, routes!(by_query::get_meter_by_query))

@@ -4,6 +4,7 @@
 //! page is exact only if its list of tenants and their usage both are.
 
 use std::collections::BTreeSet;
+use std::num::NonZero;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -22,7 +23,7 @@ use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PA
 use crate::response::Whole;
 use headcount_calendar::{Asked, Schedule, Step};
 use headcount_coordinator::{Read, ReadOptions};
-use headcount_model::{Measure, Partition, Usage};
+use headcount_model::{BUCKETS_MAX, Measure, Partition, Period, Shape, TenantName, Usage};
 use headcount_rpc::{Scanned, Share, UsageQuery};
 use headcount_runtime::clock::now_ms;
 
@@ -59,6 +60,11 @@ pub(super) struct MeasureParams {
     /// What to count; `distinct` by default.
     #[param(inline, nullable = false)]
     measure: Option<MeasureParam>,
+    /// Makes each bucket count the ids of so many steps that end with it, also before `from`:
+    /// with `step=day`, 30 gives monthly active users for each day. `total` stays that of the
+    /// period. It needs `step` and `measure=distinct`.
+    #[param(nullable = false, minimum = 1, maximum = 10_000)]
+    window: Option<u16>,
 }
 
 /// Describes [`Step`], whose crate knows nothing of OpenAPI.
@@ -99,7 +105,7 @@ pub(crate) struct Bucket<'a> {
     /// Its end, which is excluded.
     #[schema(format = DateTime)]
     to: &'a str,
-    /// The number of its ids.
+    /// The number of its ids, or of those of the window that ends with it.
     count: u64,
 }
 
@@ -118,6 +124,10 @@ pub(crate) struct UsageAnswer<'a> {
     tenant: &'a str,
     /// The measure.
     measure: &'a str,
+    /// The steps whose ids each bucket counts; absent without the parameter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    window: Option<u16>,
     /// The time zone.
     tz: &'a str,
     /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
@@ -157,6 +167,10 @@ pub(crate) struct TenantUsage<'a> {
 pub(crate) struct UsagePage<'a> {
     /// `distinct` or `new`.
     measure: &'a str,
+    /// The steps whose ids each bucket counts; absent without the parameter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    window: Option<u16>,
     /// The time zone.
     tz: &'a str,
     /// The tenants, in ascending order of the bytes of their names.
@@ -199,25 +213,18 @@ pub(crate) async fn get_usage(
     params: QueryParams,
 ) -> Result<Whole, Problem> {
     params.only(USAGE_PARAMS)?;
-    let mut options = params.read_options(app.coordinator.partitioning())?;
+    let options = params.read_options(app.coordinator.partitioning())?;
     let tenant = grant.tenant(&name)?;
-    let (schedule, measure) = period(&params)?;
-    let query = UsageQuery::of(tenant, schedule.period().clone(), measure);
-    let query = query.asked_by(key_name(&grant));
-    let admitted = app
-        .usage_reads
-        .admit((query.share(), measure.into()), &mut options);
-    let _permit = caller.unless_gone(admitted).await??;
-    let mut read = read(&app, &caller, &query, options).await?;
-    let usage = read
-        .value
-        .pop()
-        .unwrap_or_else(|| Usage::none(query.period()));
+    let question = Question::parse(&params)?;
+    let query = question.query(vec![tenant], &grant)?;
+    let read = read_one(&app, &caller, &query, options).await?;
+    let (usage, schedule) = (read.value, &question.schedule);
     let erased = usage.total == 0 && app.is_erased(&name).await;
     let boundaries = schedule.boundaries();
     let answer = UsageAnswer {
         tenant: &name,
-        measure: measure.as_str(),
+        measure: question.measure.as_str(),
+        window: question.window.map(NonZero::get),
         tz: schedule.zone_name(),
         total: usage.total,
         erased,
@@ -251,17 +258,16 @@ pub(crate) async fn get_all_usage(
 ) -> Result<Whole, Problem> {
     params.only(ALL_USAGE_PARAMS)?;
     let mut options = params.read_options(app.coordinator.partitioning())?;
-    let (schedule, measure) = period(&params)?;
+    let question = Question::parse(&params)?;
+    let (schedule, measure) = (&question.schedule, question.measure);
     let mut range = tenants::range(&params)?;
-    range.limit = range.limit.min(UsageQuery::tenants_max(schedule.period()));
+    range.limit = range.limit.min(UsageQuery::tenants_max(&question.period));
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
     let admitted = app.usage_reads.admit((share, measure.into()), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
-    let query = UsageQuery::new(names, schedule.period().clone(), measure);
-    let query = query.ok_or_else(|| Problem::no_counter("a counter listed tenants wrongly"))?;
-    let query = query.asked_by(key_name(&grant));
+    let query = question.query(names, &grant)?;
     let read = read(&app, &caller, &query, options).await?;
     page.missing_partitions.extend(read.missing);
     let boundaries = schedule.boundaries();
@@ -273,6 +279,7 @@ pub(crate) async fn get_all_usage(
     });
     let answer = UsagePage {
         measure: measure.as_str(),
+        window: question.window.map(NonZero::get),
         tz: schedule.zone_name(),
         tenants: each.collect(),
         next_cursor: page.next_cursor,
@@ -287,16 +294,54 @@ pub(super) fn key_name(grant: &Grant) -> Option<String> {
     grant.key().map(|key| key.name.to_string())
 }
 
-/// Parses the parameters of [`PeriodParams`] and [`MeasureParams`].
-fn period(params: &QueryParams) -> Result<(Schedule, Measure), Problem> {
-    let measure = params.one("measure")?;
-    let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
-        let names = Vec::from_iter(Measure::ALL.iter().map(|it| it.as_str())).join(" or ");
-        return Err(Problem::invalid_parameter(format!(
-            "measure must be {names}."
-        )));
-    };
-    Ok((schedule(params)?, measure))
+/// What [`PeriodParams`] and [`MeasureParams`] ask for.
+struct Question {
+    schedule: Schedule,
+    measure: Measure,
+    window: Option<NonZero<u16>>,
+    /// The buckets that are read: with a window, also earlier ones.
+    period: Period,
+}
+
+impl Question {
+    fn parse(params: &QueryParams) -> Result<Self, Problem> {
+        let measure = params.one("measure")?;
+        let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
+            let names = Vec::from_iter(Measure::ALL.iter().map(|it| it.as_str())).join(" or ");
+            return Err(Problem::invalid_parameter(format!(
+                "measure must be {names}."
+            )));
+        };
+        let window = params.one("window")?.map(str::parse).transpose();
+        let window = window.map_err(|_| {
+            Problem::invalid_parameter(format!(
+                "window must be a number of steps from 1 to {BUCKETS_MAX}, like step=day&window=30."
+            ))
+        })?;
+        if window.is_some() && measure != Measure::Distinct {
+            return Err(Problem::invalid_parameter(
+                "window needs measure=distinct. An id is new in one bucket only, so add those up.",
+            ));
+        }
+        let schedule = schedule(params)?;
+        let period = match window {
+            Some(window) => schedule.period_with(window),
+            None => Ok(schedule.period().clone()),
+        };
+        Ok(Self {
+            period: period.map_err(|error| Problem::invalid_parameter(format!("{error}.")))?,
+            schedule,
+            measure,
+            window,
+        })
+    }
+
+    fn query(&self, tenants: Vec<TenantName>, grant: &Grant) -> Result<UsageQuery, Problem> {
+        let shape = self.window.map_or(Shape::Plain, Shape::Rolling);
+        UsageQuery::new(tenants, self.period.clone(), self.measure)
+            .and_then(|query| query.asked_by(key_name(grant)).shaped(shape))
+            .ok_or_else(|| Problem::no_counter("a counter listed tenants wrongly"))
+    }
 }
 
 /// Parses the parameters of [`PeriodParams`].
@@ -317,6 +362,26 @@ pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
         None => Schedule::following_from(asked, now),
     };
     schedule.map_err(|error| invalid(&error))
+}
+
+/// Reads the usage of the only tenant of a query, within the share of who asks.
+pub(super) async fn read_one(
+    app: &App,
+    caller: &Caller,
+    query: &UsageQuery,
+    mut options: ReadOptions,
+) -> Result<Read<Usage>, Problem> {
+    let share = (query.share(), query.measure().into());
+    let admitted = app.usage_reads.admit(share, &mut options);
+    let _permit = caller.unless_gone(admitted).await??;
+    let mut read = read(app, caller, query, options).await?;
+    let none = || Usage::none_in(query.period(), query.shape());
+    Ok(Read {
+        value: read.value.pop().unwrap_or_else(none),
+        exact: read.exact,
+        missing: read.missing,
+        voided: false,
+    })
 }
 
 async fn read(

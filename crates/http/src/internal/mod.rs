@@ -38,7 +38,7 @@ use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH,
     GROWTH_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH, NodeCountsGroup,
-    Request as Asked, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answers, ContainsQuery, ListQuery, MeterQuery, Peer, Query, QueryError,
@@ -146,6 +146,7 @@ pub fn counter_routes(app: CounterApp) -> Routes {
         .signed(guard, post(CONTAINS_PATH), post_query::<ContainsQuery>)
         .signed(guard, post(LIST_PATH), post_query::<ListQuery>)
         .signed(guard, post(USAGE_PATH), post_query::<UsageQuery>)
+        .signed(guard, post(SHAPED_USAGE_PATH), post_query::<UsageQuery>)
         .signed(guard, post(METERS_PATH), post_query::<MeterQuery>)
         .signed(guard, post(ERASURE_PATH), post_erasure)
         .signed(guard, get(STATUS_PATH), get_status)
@@ -601,6 +602,8 @@ pub(crate) mod tests {
                 CONTAINS_PATH,
                 LIST_PATH,
                 USAGE_PATH,
+                SHAPED_USAGE_PATH,
+                METERS_PATH,
             ] {
                 let refused = node.post(path, headers, NO_QUERY).await;
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));

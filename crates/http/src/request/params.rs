@@ -91,17 +91,20 @@ pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
     "prefix",
     "limit",
     "cursor",
+    "measure",
+    "window",
     "from",
     "to",
     "step",
     "tz",
-    "measure",
     "after",
     "consistency",
     "timeout_ms",
 ];
 /// The parameters of `GET /items/{tenant}/usage`: those without a page.
 pub(crate) const USAGE_PARAMS: &[&str] = ALL_USAGE_PARAMS.split_at(3).1;
+/// The parameters of `GET /items/{tenant}/cohorts`: those without a measure.
+pub(crate) const COHORTS_PARAMS: &[&str] = USAGE_PARAMS.split_at(2).1;
 
 /// Maximum number of characters of an unknown parameter's name that are compared and reported.
 const UNKNOWN_CHARS_MAX: usize = 64;

@@ -10,6 +10,7 @@
 //! | `POST /internal/v1/contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
 //! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
+//! | `POST /internal/v1/usage/shaped` (windows, cohorts) | the same | the same |
 //! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<Metered>` |
 //! | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /internal/v1/status` | | [`Status`](super::Status) |
@@ -56,6 +57,8 @@ pub const CONTAINS_PATH: &str = "/internal/v1/contains";
 pub const LIST_PATH: &str = "/internal/v1/list";
 /// The path of queries for usage.
 pub const USAGE_PATH: &str = "/internal/v1/usage";
+/// The path of those for rolling windows or cohorts.
+pub const SHAPED_USAGE_PATH: &str = "/internal/v1/usage/shaped";
 /// The path of queries about readings.
 pub const METERS_PATH: &str = "/internal/v1/meters";
 /// The path of requests about erased tenants.

@@ -14,7 +14,7 @@ use crate::{
 };
 use headcount_model::{
     BatchId, Epoch, EpochsDigest, ItemHash, LossId, Measure, Partition, PartitionCounts, Period,
-    Quarter, Requirement, SEQUENCE_MAX, Sequences, TenantName, Usage,
+    Quarter, Requirement, SEQUENCE_MAX, Sequences, Shape, TenantName, Usage,
 };
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -108,11 +108,15 @@ fn usage_query() -> impl Strategy<Value = UsageQuery> {
     let measure = prop_oneof![Just(Measure::Distinct), Just(Measure::New)];
     let tenants = prop::collection::btree_set(tenant(), 0..4);
     let key = prop::option::of("[a-z]{1,8}");
-    (tenants, boundaries, measure, key).prop_map(|(tenants, mut boundaries, measure, key)| {
+    let rolling = (1..4_u16).prop_map(|it| Shape::Rolling(it.try_into().expect("positive")));
+    let shape = prop_oneof![Just(Shape::Plain), Just(Shape::Cohorts), rolling];
+    let parts = (tenants, boundaries, measure, key, shape);
+    parts.prop_map(|(tenants, mut boundaries, measure, key, shape)| {
         boundaries.sort_unstable();
         let period = Period::new(boundaries.into_iter().filter_map(Quarter::new).collect());
         let query = UsageQuery::new(Vec::from_iter(tenants), period.expect("valid"), measure);
-        query.expect("valid").asked_by(key)
+        let query = query.expect("valid").asked_by(key);
+        query.clone().shaped(shape).unwrap_or(query)
     })
 }
 
@@ -223,7 +227,7 @@ proptest! {
             let usage = Usage { total, buckets: vec![count; buckets], sightings };
             answer(Scanned::Usage(vec![usage; tenants]))
         };
-        let (tenants, buckets) = (query.tenants().len(), query.period().buckets());
+        let (tenants, buckets) = (query.tenants().len(), query.shape().counts(query.period()));
         let refusal = answer(Scanned::TooLarge { sightings, sightings_max: total });
         for right in [of(tenants, buckets), refusal] {
             prop_assert!(query.fits(&right));
@@ -297,6 +301,15 @@ fn a_query_for_usage_beyond_its_rules_is_refused() {
     let two = r#"["a","b"]"#;
     assert!(decodes(two, "[1,1,16777215]", "new"));
     assert!(!decodes(two, "[1,2]", "sum"));
+    let shaped = |buckets: u32, shape: &str, measure| {
+        let period = Vec::from_iter(0..=buckets);
+        decodes(two, &format!(r#"{period:?},"shape":{shape}"#), measure)
+    };
+    assert!(shaped(100, r#""cohorts""#, "distinct") && shaped(2, r#"{"rolling":2}"#, "distinct"));
+    assert!(!shaped(101, r#""cohorts""#, "distinct") && !shaped(2, r#""cohorts""#, "new"));
+    assert!(
+        !shaped(2, r#"{"rolling":3}"#, "distinct") && !shaped(2, r#"{"rolling":0}"#, "distinct")
+    );
     for tenants in [r#"["b","a"]"#, r#"["a","a"]"#, r#"["\u0010a\u00010000"]"#] {
         assert!(!decodes(tenants, "[1,2]", "new"), "{tenants}");
     }

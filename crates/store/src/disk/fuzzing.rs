@@ -18,7 +18,7 @@ use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
     Aggregate, Generation, GroupName, ItemHash, KeptGeneration, Measure, MeterQuestion, PageOf,
-    Partition, Partitioning, Period, Position, Quarter, TenantItems, TenantSpan, Version,
+    Partition, Partitioning, Period, Position, Quarter, Shape, TenantItems, TenantSpan, Version,
 };
 
 /// Names and contents of a store's files.
@@ -256,7 +256,9 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     };
     let reader = store.reader();
     read_meter(&reader, &period)?;
-    Measure::ALL.iter().try_for_each(|&measure| {
+    let plain = Measure::ALL.iter().map(|&measure| (measure, Shape::Plain));
+    let mut all = plain.chain([(Measure::Distinct, Shape::Cohorts)]);
+    all.try_for_each(|(measure, shape)| {
         let (tenants, period) = (tenants.clone(), period.clone());
         let scan = reader.usage(
             &reader.committed(),
@@ -264,6 +266,7 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
                 tenants,
                 period,
                 measure,
+                shape,
             },
         );
         scan.finish()?.finish().map(drop)

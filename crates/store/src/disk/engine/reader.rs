@@ -33,7 +33,8 @@ use crate::{
 };
 use headcount_model::{
     GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, Measure, MeterQuestion, Metered,
-    PartitionCounts, Partitioning, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
+    PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName, TenantRange,
+    Usage,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -175,6 +176,9 @@ impl StoreReader for DiskReader {
         let asked = asked.clone();
         match asked.measure {
             Measure::New => self.new_ids(committed, asked).map(Scan::Done),
+            Measure::Distinct if asked.shape == Shape::Cohorts && self.shared.lacks_ledger => {
+                self.lacks_ledger()
+            }
             Measure::Distinct => {
                 let commit = ScannedCommit::of(&self.shared, committed);
                 self.read(true, move |_| commit.begin(asked, Sizes::default()))

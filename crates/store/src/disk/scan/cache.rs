@@ -6,15 +6,15 @@
 use std::collections::VecDeque;
 
 use crate::usage::UsageOf;
-use headcount_model::{Period, TenantName, Usage};
+use headcount_model::{Period, Shape, TenantName, Usage};
 
 /// The most results, and the most buckets of all of them: about 1 MB.
 const RESULTS_MAX: usize = 256;
 const BUCKETS_MAX: usize = 80_000;
 
-type Question = (TenantName, Period);
+type Question = (TenantName, Period, Shape);
 
-/// The number of reopenings, and that of the keys that a scan reads.
+/// The number of reopenings, and that of the keys on which a result depends.
 pub(super) type Stamp = (u64, u64);
 
 /// Results, the one that was used last first.
@@ -40,19 +40,19 @@ impl UsageCache {
         if let Some(at) = self.place(tenant, asked) {
             self.0.remove(at);
         }
-        let question = (tenant.clone(), asked.period.clone());
+        let question = (tenant.clone(), asked.period.clone(), asked.shape);
         self.0.push_front((question, usage, stamp));
         self.0.truncate(RESULTS_MAX);
         let mut buckets = 0;
-        self.0.retain(|(_, usage, _)| {
-            buckets += usage.buckets.len();
+        self.0.retain(|((_, period, _), usage, _)| {
+            buckets += usage.buckets.len().max(period.buckets());
             buckets <= BUCKETS_MAX
         });
     }
 
     fn place(&self, tenant: &TenantName, asked: &UsageOf) -> Option<usize> {
-        self.0
-            .iter()
-            .position(|((of, period), ..)| (of, period) == (tenant, &asked.period))
+        self.0.iter().position(|((of, period, shape), ..)| {
+            (of, period, *shape) == (tenant, &asked.period, asked.shape)
+        })
     }
 }

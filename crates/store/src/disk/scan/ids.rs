@@ -1,12 +1,17 @@
-//! Counts the distinct ids of one slice: in a table, or by sorting them if they are too many.
+//! Tells the ids of one slice apart: in a table, or by sorting them if they are too many.
 //!
-//! Invariant: both ways give the same usage. One that fails gives none.
+//! Invariant: both ways give the same tally. One that fails gives none.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::table::{IdTable, Tally};
-use crate::disk::sorter::Sorter;
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
+use super::older::Older;
+use super::slice::Slice;
+use super::table::IdTable;
+use super::tally::{Before, NEVER, Tally};
+use crate::StoreError;
+use crate::disk::run::block::number;
+use crate::disk::sorter::{Record, Sorter};
+use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
 /// Sorts before all buckets, which are numbered from 1.
 const VOID: u32 = 0;
@@ -30,7 +35,7 @@ impl Ids {
         }
     }
 
-    /// Keeps ids out of the usage. Voids must come first.
+    /// Keeps ids out of the tally. Voids must come first.
     pub(super) fn void(&mut self, hashes: &Hashes) -> bool {
         match self {
             Self::Table(table) => table.void(hashes),
@@ -40,46 +45,79 @@ impl Ids {
         }
     }
 
+    /// The same for the older ids of a slice. They are sorted already, so a sorter leaves them to
+    /// [`Self::finish`].
+    pub(super) fn void_older(
+        &mut self,
+        older: &mut [Older<'_>],
+        slice: &Slice,
+    ) -> Result<bool, StoreError> {
+        if let Self::Table(table) = self {
+            for of_run in older {
+                if !of_run.until(slice.0.end, |hash| table.void(&[hash.0]))? {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
     /// Notes sightings that have passed so many boundaries, at least one. Those must not descend.
     #[inline]
-    pub(super) fn note(&mut self, hashes: &Hashes, passed: usize, usage: &mut Usage) -> bool {
-        usage.sightings += hashes.len() as u64;
+    pub(super) fn note(&mut self, hashes: &Hashes, passed: usize, tally: &mut Tally) -> bool {
+        tally.read(hashes.len());
+        let bucket = passed as u16;
         match self {
-            Self::Table(table) => {
-                let mut tally = Tally::default();
-                let fits = table.note(hashes, passed, &mut tally);
-                usage.total += tally.first;
-                usage.buckets[passed - 1] += tally.seen;
-                fits
-            }
+            Self::Table(table) => table.note(hashes, bucket, |each| tally.add(bucket, each)),
             Self::Sorted(sorter) => sorter
-                .push(hashes.iter().copied().map(ItemHash), passed as u32)
+                .push(hashes.iter().copied().map(ItemHash), bucket.into())
                 .is_ok(),
         }
     }
 
-    /// Completes the usage after the last sighting.
-    pub(super) fn finish(&mut self, usage: &mut Usage, is_cancelled: &AtomicBool) -> bool {
+    /// Completes the tally after the last sighting. A run that cannot be read fails like the
+    /// sorter; the tables that take over then report it.
+    pub(super) fn finish(
+        &mut self,
+        older: &mut [Older<'_>],
+        tally: &mut Tally,
+        is_cancelled: &AtomicBool,
+    ) -> bool {
         let Self::Sorted(sorter) = self else {
             return true;
         };
-        // The last id, and its last bucket; no bucket follows a void.
-        let mut last: Option<(ItemHash, u32)> = None;
+        let (mut id, mut before) = (None, Before::default());
         let drained = sorter.drain(|records| {
-            for record in records {
-                let (hash, tag) = (record.hash(), record.tag());
-                let before = last.filter(|(id, _)| *id == hash).map(|(_, tag)| tag);
-                if before == Some(VOID) || before == Some(tag) {
-                    continue;
+            for (record, is_older) in records.iter().zip(find(older, records)?) {
+                let bucket = record.tag() as u16;
+                if id.replace(record.hash()) != Some(record.hash()) {
+                    let is_out = is_older || record.tag() == VOID;
+                    (before.first, before.last) = (bucket, if is_out { NEVER } else { 0 });
                 }
-                last = Some((hash, tag));
-                if let Some(ids) = usage.buckets.get_mut((tag as usize).wrapping_sub(1)) {
-                    *ids += 1;
-                    usage.total += u64::from(before.is_none());
+                if before.last < bucket {
+                    tally.add(bucket, &[before]);
+                    before.last = bucket;
                 }
             }
             Ok(!is_cancelled.load(Ordering::Relaxed))
         });
         drained.is_ok() && !is_cancelled.load(Ordering::Relaxed)
     }
+}
+
+/// Whether each of the next records is the first one of an older id.
+fn find(older: &mut [Older<'_>], records: &[Record]) -> Result<Vec<bool>, StoreError> {
+    let mut is_older = vec![false; records.len()];
+    let end = records.last().map_or(0, |it| number(it.hash()) + 1);
+    for of_run in older {
+        let mut at = 0;
+        of_run.until(end, |hash| {
+            while records[at].hash() < hash {
+                at += 1;
+            }
+            is_older[at] |= records[at].hash() == hash;
+            true
+        })?;
+    }
+    Ok(is_older)
 }

@@ -8,7 +8,7 @@ use super::slice::Slice;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::block::number;
 use crate::usage::UsageOf;
-use headcount_model::{GroupKind, GroupName, ItemHash, split_sightings};
+use headcount_model::{GroupKind, GroupName, ItemHash, Shape, split_sightings};
 
 /// Where the sightings of a group count: the place of the tenant among those asked for, and the
 /// number of boundaries that their time has [passed](headcount_model::Period::passed).
@@ -18,7 +18,8 @@ pub(super) struct Cell {
     pub(super) passed: u16,
 }
 
-/// What voids have passed: they are the last of their tenant.
+/// What voids have passed: they are the last of their tenant. For cohorts, a sighting before the
+/// period is as good as a void.
 pub(super) const VOIDED: u16 = u16::MAX;
 
 /// The cell of groups that are not asked for.
@@ -54,10 +55,14 @@ impl InMemory {
                 });
             }
             let (tenant, quarter) = split_sightings(name.as_str().as_bytes())?;
-            read.contains(&quarter).then_some(())?;
+            let is_older = asked.shape == Shape::Cohorts && quarter < read.start;
+            (is_older || read.contains(&quarter)).then_some(())?;
             Some(Cell {
                 tenant: place(tenant)?,
-                passed: asked.period.passed(quarter) as u16,
+                passed: match is_older {
+                    true => VOIDED,
+                    false => asked.period.passed(quarter) as u16,
+                },
             })
         };
         let mut cells = Vec::new();

@@ -6,8 +6,10 @@
 //! A scan takes one slice of the hash space at a time (`plan`), with so few ids that their table
 //! (`table`) stays near the processor. It reads the slice's sightings bucket by bucket, from the
 //! runs (`cursor`) and the memtables (`in_memory`). Groups are sorted by hash, so a slice of a
-//! large group is a few adjacent blocks. The table knows the last bucket of each id, and one pass
-//! gives every bucket and the total. Slices run on several threads (`worker`).
+//! large group is a few adjacent blocks. The table knows the first and the last bucket of each id,
+//! so one pass gives all buckets, windows or cohorts, and the total (`tally`). Cohorts leave out the
+//! ids that the ledger knows from before the period (`older`). Slices run on several threads
+//! (`worker`).
 //!
 //! Each slice reads a block of each group. With many ids in many quarter-hours, that would be most
 //! of the work, and grow with their product. Such a scan has a few large slices, and sorts their
@@ -17,7 +19,9 @@ pub(crate) mod cache;
 mod cursor;
 mod ids;
 mod in_memory;
+mod older;
 pub(crate) mod plan;
 mod slice;
 mod table;
+mod tally;
 pub(crate) mod worker;

@@ -21,7 +21,9 @@ use crate::disk::run::block::number;
 use crate::disk::run::counts::{LAST_HASH, LoadedBlock};
 use crate::disk::sorter::Scratch;
 use crate::usage::UsageOf;
-use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName, Usage};
+use headcount_model::{
+    ErasedTenants, GroupKind, GroupName, ItemHash, Quarter, Shape, TenantName, Usage,
+};
 
 /// How a scan divides its work. Tests make it small.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +71,10 @@ pub(super) struct Extent {
     /// At least as many as it has sightings and voids; from `cached_min` on, exactly as many.
     sightings: u64,
     in_memory: u64,
+    /// Only for cohorts: its sightings in runs before the period.
+    older: u64,
+    /// If it has any such: about how many ids are read to find theirs.
+    pub(super) rows: u64,
     /// Its blocks, and the groups at which they begin.
     blocks: u64,
     groups: u64,
@@ -104,7 +110,14 @@ impl Extent {
 
     fn needs_sorting(&self, sizes: &Sizes) -> bool {
         let reads = self.ids.div_ceil(sizes.ids_max).saturating_mul(self.groups);
-        reads > self.blocks.saturating_mul(sizes.reads_max)
+        // A table would have to take the older ids too, which a sorter only passes by.
+        let is_mostly_older = self.ids / 2 > self.sightings;
+        is_mostly_older || reads > self.blocks.saturating_mul(sizes.reads_max)
+    }
+
+    /// The number of keys on which its usage depends.
+    fn keys(&self) -> u64 {
+        self.sightings + self.older
     }
 }
 
@@ -115,6 +128,7 @@ pub(crate) struct Plan {
     pub(super) scratch: Scratch,
     /// Those that may have sightings or voids.
     pub(super) runs: Vec<Arc<Run>>,
+    pub(super) runs_with_rows: Vec<Arc<Run>>,
     pub(super) memtables: Vec<InMemory>,
     /// By tenant; `None` where the usage is known.
     pub(super) extents: Vec<Option<Extent>>,
@@ -144,9 +158,10 @@ impl Plan {
                 .filter(|it| it.first_kind() != GroupKind::Ids)
                 .cloned()
                 .collect(),
+            runs_with_rows: runs.iter().filter(|it| it.has_rows()).cloned().collect(),
             memtables: memtables.collect(),
             extents: Vec::new(),
-            known: vec![Usage::none(&asked.period); asked.tenants.len()],
+            known: vec![Usage::none_in(&asked.period, asked.shape); asked.tenants.len()],
             jobs: Vec::new(),
             reopenings,
             asked,
@@ -163,12 +178,18 @@ impl Plan {
             let (voids, mut known) = (plan.voids_in_runs(tenant)?, None);
             extent.sightings += voids;
             extent.ids += voids;
-            if extent.sightings >= sizes.cached_min {
+            if plan.asked.shape == Shape::Cohorts {
+                let first = tenant.sightings(Quarter::FIRST);
+                extent.older = plan.in_runs(&(first..names.start.clone()))?;
+            }
+            if extent.sightings >= sizes.cached_min || extent.older > 0 {
                 extent.sightings = extent.in_memory + voids + plan.in_runs(&names)?;
                 known = cache
                     .lock()
-                    .get(tenant, &plan.asked, (reopenings, extent.sightings));
-                extent.ids = plan.ids(tenant, runs, &mut extent).min(extent.sightings);
+                    .get(tenant, &plan.asked, (reopenings, extent.keys()));
+                let ids = plan.ids(tenant, runs, &mut extent);
+                extent.ids = ids.min(extent.keys());
+                extent.rows = if extent.older > 0 { ids } else { 0 };
             }
             match known {
                 Some(usage) => {
@@ -181,9 +202,10 @@ impl Plan {
         Ok(plan)
     }
 
-    /// About how many sightings the jobs read.
+    /// About how many sightings and rows the jobs read.
     pub(crate) fn sightings(&self) -> u64 {
-        self.extents.iter().flatten().map(|it| it.sightings).sum()
+        let extents = self.extents.iter().flatten();
+        extents.map(|it| it.sightings + it.rows).sum()
     }
 
     /// The groups of a tenant that are read.
@@ -198,7 +220,7 @@ impl Plan {
             if let Some(extent) = extent
                 && usage.sightings >= self.sizes.cached_min
             {
-                let stamp = (self.reopenings, extent.sightings);
+                let stamp = (self.reopenings, extent.keys());
                 cache.lock().put(tenant, &self.asked, stamp, usage.clone());
             }
         }

@@ -1,7 +1,8 @@
-//! The ids of one slice, each with the last bucket in which it was seen.
+//! The ids of one slice, each with the first and the last bucket in which it was seen.
 //!
 //! Invariant: it compares whole hashes, and never grows: a slice with too many ids is divided.
 
+use super::tally::{Before, NEVER};
 use crate::util::hash::random;
 use crate::util::hash_index::TOUCHED_AT_ONCE;
 use headcount_model::ITEM_HASH_BYTES;
@@ -18,17 +19,8 @@ pub(super) const IDS_MAX: u64 = (SLOTS_MAX / SLOTS_PER_ID) as u64;
 struct Slot {
     tail: u64,
     head: u32,
-    /// The last bucket of the id, plus 1. An empty slot has 0.
-    mark: u32,
-}
-
-/// The ids of a bucket.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Tally {
-    /// Those that were seen in it.
-    pub(super) seen: u64,
-    /// Those of them that no earlier bucket had.
-    pub(super) first: u64,
+    /// An empty slot has no last bucket.
+    seen: Before,
 }
 
 /// See the module documentation. It probes linearly.
@@ -61,48 +53,54 @@ impl IdTable {
     /// Keeps ids out of every tally, as if a later bucket than all had them. Returns `false` if the
     /// table is full.
     pub(super) fn void(&mut self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> bool {
-        self.note(hashes, usize::from(u16::MAX), &mut Tally::default())
+        self.note(hashes, NEVER, |_| {})
     }
 
-    /// Notes that `hashes` were seen in a bucket. Buckets must come in ascending order. Returns
-    /// `false` if the table is full; it is useless then.
+    /// Notes that `hashes` were seen in a bucket, and passes what it knew of each to `take`, in
+    /// parts. Buckets must ascend from 1. Returns `false` if the table is full; it is useless then.
     pub(super) fn note(
         &mut self,
         hashes: &[[u8; ITEM_HASH_BYTES]],
-        bucket: usize,
-        tally: &mut Tally,
+        bucket: u16,
+        mut take: impl FnMut(&[Before]),
     ) -> bool {
         let (slots, factor) = (&mut self.slots[..], self.factor);
-        let (mark, mask) = (bucket as u32 + 1, slots.len() - 1);
-        let shift = u64::BITS - slots.len().trailing_zeros();
+        let (shift, mask) = (u64::BITS - slots.len().trailing_zeros(), slots.len() - 1);
         let place = |tail: u64| (tail.wrapping_mul(factor) >> shift) as usize & mask;
-        let (mut seen, mut room) = (0, self.room);
+        let (mut known, mut room) = ([Before::default(); TOUCHED_AT_ONCE], self.room);
         for hashes in hashes.chunks(TOUCHED_AT_ONCE) {
             // Without branches, the processor waits for all of these cache misses at the same time.
-            let marks = hashes.iter().map(|hash| slots[place(halves(hash).1)].mark);
-            std::hint::black_box(marks.fold(0, u32::wrapping_add));
-            for hash in hashes {
+            let heads = hashes.iter().map(|hash| slots[place(halves(hash).1)].head);
+            std::hint::black_box(heads.fold(0, u32::wrapping_add));
+            for (hash, known) in hashes.iter().zip(&mut known) {
                 let (head, tail) = halves(hash);
                 let mut at = place(tail);
                 loop {
                     let slot = &mut slots[at];
-                    if slot.mark == 0 {
+                    if slot.seen.last == 0 {
                         let Some(left) = room.checked_sub(1) else {
                             return false;
                         };
                         (room, slot.head, slot.tail) = (left, head, tail);
-                    } else if slot.tail != tail || slot.head != head {
+                        *known = Before {
+                            first: bucket,
+                            last: 0,
+                        };
+                    } else if slot.tail == tail && slot.head == head {
+                        *known = slot.seen;
+                    } else {
                         at = (at + 1) & mask;
                         continue;
                     }
-                    seen += u64::from(slot.mark < mark);
-                    slot.mark = slot.mark.max(mark);
+                    slot.seen = Before {
+                        last: known.last.max(bucket),
+                        ..*known
+                    };
                     break;
                 }
             }
+            take(&known[..hashes.len()]);
         }
-        tally.seen += seen;
-        tally.first += (self.room - room) as u64;
         self.room = room;
         true
     }

@@ -11,9 +11,11 @@ use parking_lot::Mutex;
 use super::cursor::{Cursor, Wanted};
 use super::ids::Ids;
 use super::in_memory::{Cell, VOIDED};
-use super::plan::{Job, Plan};
+use super::older::Older;
+use super::plan::{Extent, Job, Plan};
 use super::slice::Slice;
 use super::table::IdTable;
+use super::tally::Tally;
 use crate::StoreError;
 use crate::disk::run::counts::LoadedBlock;
 use crate::disk::run::merge_iter::hash_of;
@@ -60,6 +62,18 @@ impl Plan {
             work()
         })?;
         Ok((!is_cancelled.load(Ordering::Relaxed)).then(|| found.into_inner()))
+    }
+
+    /// The ids in a slice of the tenant at a place that cohorts leave out, by run.
+    fn older(
+        &self,
+        at: usize,
+        extent: &Extent,
+        slice: &Slice,
+    ) -> Result<Vec<Older<'_>>, StoreError> {
+        let of = (&self.asked.tenants[at], self.asked.period.quarters().start);
+        let runs = self.runs_with_rows.iter().filter(|_| extent.rows > 0);
+        runs.map(|run| Older::new(run, of, slice)).collect()
     }
 }
 
@@ -113,9 +127,11 @@ impl<'w> Worker<'w> {
                         self.ids = Ids::Sorted(Sorter::new(scratch.clone(), sizes.sorted_max))
                     }
                 }
+                let mut older = self.plan.older(at, extent, &slice)?;
                 if is_copied
                     && self.read_voids(at, &slice)?
-                    && let Some(usage) = self.read(at, &slice)?
+                    && self.ids.void_older(&mut older, &slice)?
+                    && let Some(usage) = self.read(at, &slice, &mut older)?
                 {
                     self.found.lock()[at].add(&usage);
                     continue;
@@ -170,7 +186,12 @@ impl<'w> Worker<'w> {
 
     /// Reads a slice of the tenant at a place. Returns `None` if the table overflows, or the scan
     /// is cancelled.
-    fn read(&mut self, at: usize, slice: &Slice) -> Result<Option<Usage>, StoreError> {
+    fn read(
+        &mut self,
+        at: usize,
+        slice: &Slice,
+        older: &mut [Older<'_>],
+    ) -> Result<Option<Usage>, StoreError> {
         let Plan { asked, runs, .. } = self.plan;
         let names = &self.plan.names(&asked.tenants[at]);
         let wanted = Wanted { names, slice };
@@ -178,7 +199,7 @@ impl<'w> Worker<'w> {
             cursor.rewind(run, &wanted);
         }
         let (mut copies, _) = copies_of(&self.copies, at);
-        let mut usage = Usage::none(&asked.period);
+        let mut tally = Tally::new(&asked.period, asked.shape);
         loop {
             let mut next = copies.first().map(|(cell, _)| usize::from(cell.passed));
             for (cursor, run) in self.cursors.iter_mut().zip(runs) {
@@ -186,13 +207,11 @@ impl<'w> Worker<'w> {
                 next = next.into_iter().chain(passed).min();
             }
             let Some(passed) = next else {
-                return Ok(self
-                    .ids
-                    .finish(&mut usage, self.is_cancelled)
-                    .then_some(usage));
+                let is_whole = self.ids.finish(older, &mut tally, self.is_cancelled);
+                return Ok(is_whole.then(|| tally.finish()));
             };
             let mut note = |hashes: &[[u8; ITEM_HASH_BYTES]]| {
-                self.ids.note(hashes, passed, &mut usage)
+                self.ids.note(hashes, passed, &mut tally)
                     && !self.is_cancelled.load(Ordering::Relaxed)
             };
             let end = asked.period.boundaries()[passed];

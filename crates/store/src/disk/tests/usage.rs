@@ -18,7 +18,7 @@ use crate::usage::{Scan, UsageOf};
 use crate::util::hash::fold;
 use crate::{Store, StoreReader, StoreShape};
 use headcount_model::{
-    ItemHash, Measure, Partition, Partitioning, Period, Quarter, TenantName, Usage,
+    ItemHash, Measure, Partition, Partitioning, Period, Quarter, Shape, TenantName, Usage,
 };
 
 /// Each begins with the one before, and the last is too long to be inline.
@@ -74,6 +74,7 @@ fn asked(tenants: &[usize], boundaries: &[u32], measure: Measure) -> UsageOf {
         tenants: tenants.iter().copied().map(tenant).collect(),
         period: Period::new(boundaries.iter().copied().map(quarter).collect()).expect("valid"),
         measure,
+        shape: Shape::Plain,
     }
 }
 
@@ -114,6 +115,35 @@ impl Model {
                 .map(|it| count(it[0], it[1]))
                 .collect(),
             sightings: sightings as u64,
+        }
+    }
+
+    /// The usage of distinct ids in a shape.
+    fn shaped(&self, at: usize, boundaries: &[u32], shape: Shape) -> Usage {
+        let of = |boundaries: &[u32], measure| self.usage(at, boundaries, measure).total;
+        let (total, buckets) = if shape == Shape::Cohorts {
+            let active = |new: &[u32], seen: &[u32]| {
+                let counts = |times: &&BTreeSet<u32>| {
+                    times
+                        .first()
+                        .is_some_and(|it| (new[0]..new[1]).contains(it))
+                        && times.range(seen[0]..seen[1]).next().is_some()
+                };
+                self.0[at].values().filter(counts).count() as u64
+            };
+            let cohorts = (0..boundaries.len()).map(|first| &boundaries[first..]);
+            let each = cohorts.flat_map(|it| it.windows(2).map(|seen| active(it, seen)));
+            (of(boundaries, Measure::New), each.collect())
+        } else {
+            let windows = boundaries.windows(shape.window() + 1);
+            let each = windows.map(|it| of(it, Measure::Distinct));
+            let own = &boundaries[shape.window() - 1..];
+            (of(own, Measure::Distinct), each.collect())
+        };
+        Usage {
+            total,
+            buckets,
+            ..self.usage(at, boundaries, Measure::Distinct)
         }
     }
 }
@@ -160,8 +190,11 @@ proptest! {
         tenants in prop::sample::subsequence(vec![0, 1, 2], 1..=3),
         common in prop_oneof![3 => Just(0_usize), 1 => 0..3_usize],
         sizes in sizes(),
+        window: prop::sample::Index,
     ) {
         boundaries.sort_unstable();
+        let window = 1 + window.index(boundaries.len() - 1) as u16;
+        let shapes = [Shape::Rolling(window.try_into().expect("positive")), Shape::Cohorts];
         let (files, mut model) = (SimFiles::new(), Model::default());
         let mut store = open(&files);
         for step in steps {
@@ -170,7 +203,12 @@ proptest! {
                 (asked(&tenants, &boundaries, measure), Vec::from_iter(expected))
             });
             let reader = store.reader();
-            let commit = ScannedCommit::of(&store.shared, &reader.committed());
+            let commit = || ScannedCommit::of(&store.shared, &reader.committed());
+            let shaped = shapes.map(|shape| {
+                let expected = tenants.iter().map(|at| model.shaped(*at, &boundaries, shape));
+                (commit(), UsageOf { shape, ..distinct.0.clone() }, Vec::from_iter(expected))
+            });
+            let commit = commit();
             let totals = reader.usage(&reader.committed(), &new.0);
             match step {
                 Step::Post(events) => {
@@ -178,7 +216,7 @@ proptest! {
                 }
                 Step::Flush => store.checkpoint().expect("flushes"),
                 Step::Reopen => {
-                    drop((commit, totals, reader, store));
+                    drop((commit, shaped, totals, reader, store));
                     store = open(&files);
                     continue;
                 }
@@ -186,6 +224,10 @@ proptest! {
             let scans = [commit.begin(distinct.0, sizes), totals.finish()];
             for (scan, expected) in scans.into_iter().zip([distinct.1, new.1]) {
                 prop_assert_eq!(scan.and_then(Scan::finish).expect("intact"), expected);
+            }
+            for (commit, asked, expected) in shaped {
+                let found = commit.begin(asked, sizes).and_then(Scan::finish);
+                prop_assert_eq!(found.expect("intact"), expected);
             }
         }
         let (reader, ids) = (store.reader(), model.0.iter().flat_map(BTreeMap::values));
@@ -228,6 +270,28 @@ fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
         assert_eq!(matches!(scan, Scan::Long { .. }), is_long, "at {time}");
         let expected = [model.usage(0, &boundaries, measure)];
         assert_eq!(scan.finish().expect("intact"), expected);
+    }
+}
+
+#[test]
+fn remembered_cohorts_lose_an_id_that_turns_out_to_be_older() {
+    let (mut store, mut model) = long_history(&SimFiles::new());
+    let (boundaries, shape) = ([2, 10, 38], Shape::Cohorts);
+    let plain = asked(&[0], &boundaries, Measure::Distinct);
+    let scan = |store: &DiskStore, asked| begin(store, asked, Sizes::default()).finish();
+    scan(&store, &plain).expect("intact");
+    let asked = UsageOf {
+        shape,
+        ..plain.clone()
+    };
+    for (id, is_flushed) in [(4_000, false), (4_001, false), (4_002, true)] {
+        let events = (0, 1, id..id + 1);
+        assert_eq!(post(&mut store, events.clone(), 0), model.post(events));
+        if is_flushed {
+            store.checkpoint().expect("flushes");
+        }
+        let expected = [model.shaped(0, &boundaries, shape)];
+        assert_eq!(scan(&store, &asked).expect("intact"), expected);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::disk::tests::salvage::salvaged_files;
 use crate::disk::{count_orphans, is_ledger_right};
 use crate::memory::MemoryStore;
 use crate::usage::{Scan, UsageOf};
-use headcount_model::{Measure, Period};
+use headcount_model::{Measure, Period, Shape};
 
 const BOUNDARIES: [u32; 3] = [1, 2, 4];
 
@@ -122,15 +122,30 @@ impl Subject for DiskStore {
 }
 
 pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
-    for (measure, counted) in [(Measure::Distinct, usize::MAX), (Measure::New, 1)] {
+    let scan = |measure, shape| {
         let asked = UsageOf {
             tenants: (0..TENANTS.len()).map(tenant).collect(),
             period: Period::new(BOUNDARIES.into_iter().map(quarter).collect()).expect("valid"),
             measure,
+            shape,
         };
-        let found = store.scan(asked, sizes).finish().expect("read");
+        store.scan(asked, sizes).finish().expect("read")
+    };
+    let [from, middle, to] = BOUNDARIES;
+    for (tenant, found) in model.0.iter().zip(scan(Measure::Distinct, Shape::Cohorts)) {
+        let (early, late) = (from..middle, middle..to);
+        let expected = [(&early, &early), (&early, &late), (&late, &late)].map(|(new, seen)| {
+            let is_in = |times: &&BTreeSet<u32>| {
+                times.first().is_some_and(|it| new.contains(it))
+                    && times.iter().any(|it| seen.contains(it))
+            };
+            tenant.items().filter(is_in).count() as u64
+        });
+        assert_eq!(found.buckets, expected, "cohorts");
+    }
+    for (measure, counted) in [(Measure::Distinct, usize::MAX), (Measure::New, 1)] {
+        let found = scan(measure, Shape::Plain);
         for (at, tenant) in model.0.iter().enumerate() {
-            let [from, middle, to] = BOUNDARIES;
             let expected = [from..to, from..middle, middle..to].map(|period| {
                 let is_in = |times: &&BTreeSet<u32>| {
                     times.iter().take(counted).any(|it| period.contains(it))

@@ -1,0 +1,62 @@
+//! The ids of a tenant that a run knows to be older than a period. They are in none of its cohorts.
+//!
+//! Invariant: an id is older if any run says so, because its earliest time is the least of its
+//! rows. The rows of a memtable change after the scan's commit, so its sightings stand in for them.
+
+use super::slice::Slice;
+use crate::StoreError;
+use crate::disk::run::Run;
+use crate::disk::run::block::number;
+use crate::disk::run::merge_iter::hash_of;
+use crate::disk::run::row::Row;
+use crate::disk::run::row_reader::RowReader;
+use crate::state::earliest::Earliest;
+use headcount_model::{ItemHash, Quarter, TenantName};
+
+/// The most blocks of one read.
+const BLOCKS_AT_ONCE: u64 = 8;
+
+/// A place among the ids of a tenant in a run.
+pub(super) struct Older<'r> {
+    reader: RowReader<'r>,
+    tenant: &'r [u8],
+    from: Earliest,
+}
+
+impl<'r> Older<'r> {
+    /// Begins at the first id of a slice.
+    pub(super) fn new(
+        run: &'r Run,
+        (tenant, from): (&'r TenantName, Quarter),
+        slice: &Slice,
+    ) -> Result<Self, StoreError> {
+        let (tenant, from) = (tenant.as_str().as_bytes(), Earliest::at(from));
+        let (mut reader, mut key) = (RowReader::new(run, BLOCKS_AT_ONCE), Vec::new());
+        Row::Id(hash_of(slice.0.start), from).put_key(tenant, &mut key);
+        reader.seek(&key)?;
+        Ok(Self {
+            reader,
+            tenant,
+            from,
+        })
+    }
+
+    /// Passes the next ones to `take`, ascending, up to the [number] `end`, which is excluded.
+    /// Returns `false` as soon as `take` does.
+    pub(super) fn until(
+        &mut self,
+        end: u128,
+        mut take: impl FnMut(ItemHash) -> bool,
+    ) -> Result<bool, StoreError> {
+        while let Some((tenant, Row::Id(hash, earliest))) = self.reader.row()?
+            && tenant == self.tenant
+            && number(hash) < end
+        {
+            if earliest < self.from && !take(hash) {
+                return Ok(false);
+            }
+            self.reader.advance()?;
+        }
+        Ok(true)
+    }
+}

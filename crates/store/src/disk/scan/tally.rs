@@ -1,0 +1,101 @@
+//! Turns the sightings of one slice into the counts of a shape.
+//!
+//! Invariant: an id counts once in a bucket, however often it is seen there, and a voided one never.
+//!
+//! Buckets are numbered from 1. What a sighting adds depends only on its bucket and on the first and
+//! the last one in which its id was seen before, so all shapes take the same single pass.
+
+use headcount_model::{Period, Shape, Usage};
+
+/// What was known of an id before a sighting.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Before {
+    /// Its first bucket: that of the sighting, if the id was unknown.
+    pub(super) first: u16,
+    /// Its last bucket; 0 if it was unknown.
+    pub(super) last: u16,
+}
+
+/// The last bucket of an id that never counts: no sighting comes after it.
+pub(super) const NEVER: u16 = u16::MAX;
+
+/// See the module documentation.
+pub(super) struct Tally {
+    shape: Shape,
+    buckets: usize,
+    total: u64,
+    sightings: u64,
+    /// For windows, by the bucket with which one ends: its ids minus those of the window before,
+    /// wrapping. For cohorts, by the bucket of a sighting and then by the first one of its id.
+    cells: Vec<u64>,
+}
+
+impl Tally {
+    pub(super) fn new(period: &Period, shape: Shape) -> Self {
+        let buckets = period.buckets();
+        let cells = match shape {
+            Shape::Cohorts => (buckets + 1) * (buckets + 1),
+            Shape::Plain | Shape::Rolling(_) => buckets + shape.window() + 1,
+        };
+        Self {
+            shape,
+            buckets,
+            total: 0,
+            sightings: 0,
+            cells: vec![0; cells],
+        }
+    }
+
+    /// Notes that so many sightings were read.
+    pub(super) fn read(&mut self, sightings: usize) {
+        self.sightings += sightings as u64;
+    }
+
+    /// Counts sightings in the bucket `now`. The loops have no branches, since the processor could
+    /// not guess them.
+    #[inline]
+    pub(super) fn add(&mut self, now: u16, sightings: &[Before]) {
+        let last_before = |end: u16| sightings.iter().filter(|it| it.last < end).count() as u64;
+        let (at, window) = (usize::from(now), self.shape.window());
+        if at >= window {
+            self.total += last_before(window as u16);
+        }
+        if self.shape == Shape::Cohorts {
+            let cohorts = &mut self.cells[at * (self.buckets + 1)..];
+            for it in sightings {
+                cohorts[usize::from(it.first.min(now))] += u64::from(it.last < now);
+            }
+            return;
+        }
+        // An id is in the windows that have this bucket, from the first that lacks its last one.
+        let seen = last_before(now);
+        let mut add = |at: usize, ids| self.cells[at] = self.cells[at].wrapping_add(ids);
+        add(at + window, seen.wrapping_neg());
+        if self.shape == Shape::Plain {
+            return add(at, seen);
+        }
+        for it in sightings {
+            let first = usize::from(it.last.min(now)) + window;
+            add(first.max(at), u64::from(it.last < now));
+        }
+    }
+
+    pub(super) fn finish(self) -> Usage {
+        let (cells, last) = (&self.cells, self.buckets);
+        let buckets = if self.shape == Shape::Cohorts {
+            let cohort = |first| (first..=last).map(move |now| cells[now * (last + 1) + first]);
+            (1..=last).flat_map(cohort).collect()
+        } else {
+            let sums = cells[..=last].iter().scan(0_u64, |sum, ids| {
+                *sum = sum.wrapping_add(*ids);
+                Some(*sum)
+            });
+            sums.skip(self.shape.window()).collect()
+        };
+        Usage {
+            total: self.total,
+            buckets,
+            sightings: self.sightings,
+        }
+    }
+}
