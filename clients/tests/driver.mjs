@@ -32,6 +32,10 @@ const methods = {
   erase: (tenant) => client.erase(tenant),
   reopen: (tenant) => client.reopen(tenant),
   usage: (tenant, from, to, step, tz) => client.usage(tenant, { from, to, step, tz: tz ?? undefined }),
+  rolling: (tenant, from, to, step, tz, window) => client.usage(tenant, { from, to, step, tz, window }),
+  rolling_by_tenant: (prefix, from, to, step, tz, window) =>
+    all(client.usageByTenant({ prefix, from, to, step, tz, window, pageSize: 2 })),
+  cohorts: (tenant, from, to, step, tz) => client.cohorts(tenant, { from, to, step, tz }),
   tenants: (prefix) => all(client.tenants({ prefix, pageSize: 2 })),
   usage_by_tenant: (prefix, from) => all(client.usageByTenant({ prefix, from, pageSize: 2 })),
   add_reading: ({ time, ...rest }) =>
@@ -45,7 +49,7 @@ const methods = {
   meter: (tenant, { meter, ...rest }) => client.meter(tenant, meter, { ...rest, pageSize: 2 }),
   meter_by_tenant: (prefix, { meter, at_least: atLeast, ...rest }) =>
     all(client.meterByTenant(meter, { ...rest, prefix, atLeast, pageSize: 2 })),
-  why: (tenant) => client.meters(tenant).catch((error) => error.message),
+  why: (method, ...args) => methods[method](...args).catch((error) => error.message),
 };
 
 const undelivered = ({ item, error, reading }) => [item.id, error.retryable, ...(reading ? [reading.values] : [])];

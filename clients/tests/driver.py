@@ -23,9 +23,9 @@ async def add_reading(client: Any, given: dict[str, Any]) -> Any:
         return {"invalid": str(error)}
 
 
-async def why(client: Any, tenant: str) -> str | None:
+async def why(client: Any, method: str, *args: Any) -> str | None:
     try:
-        await run(client, "meters", [tenant])
+        await run(client, method, args)
     except headcount.RequestError as error:
         return str(error)
     return None
@@ -33,6 +33,10 @@ async def why(client: Any, tenant: str) -> str | None:
 
 def meter(given: dict[str, Any]) -> dict[str, Any]:
     return {"page_size": 2, **{{"from": "start", "to": "end"}.get(name, name): it for name, it in given.items()}}
+
+
+def steps(start: str, end: str, step: str, tz: str) -> dict[str, str]:
+    return {"start": start, "end": end, "step": step, "tz": tz}
 
 
 def plain(it: object) -> object:
@@ -50,12 +54,17 @@ async def run(client, method, args):
         "close": getattr(client, "aclose", None),
         "state": client.lookup,
         "usage": lambda tenant, start, end, step, tz: client.usage(tenant, start, end, step=step, tz=tz),
+        "rolling": lambda tenant, *given: client.usage(tenant, **steps(*given[:4]), window=given[4]),
+        "rolling_by_tenant": lambda prefix, *given: client.usage_by_tenant(
+            **steps(*given[:4]), window=given[4], prefix=prefix, page_size=2
+        ),
+        "cohorts": lambda tenant, *given: client.cohorts(tenant, **steps(*given)),
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
         "add_reading": lambda given: add_reading(client, given),
         "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
         "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),
-        "why": lambda tenant: why(client, tenant),
+        "why": lambda *call: why(client, *call),
     }
     result = (adapters.get(method) or getattr(client, method))(*args)
     if isinstance(result, AsyncIterator):

@@ -3,7 +3,7 @@
 A driver reads lines of JSON, `[method, argument, …]`, and answers each with a line: the result,
 `{"undelivered": [[id, retryable], …]}`, `{"kept": [id, …]}`, `{"spool": message}`, `{"inexact": answer}` or
 `{"status": status}`. An undelivered reading also has its values, and one that is refused at once is
-`{"invalid": message}`.
+`{"invalid": message}`. `["why", method, argument, …]` answers with the message of a read that is refused.
 """
 
 import contextlib

@@ -111,7 +111,7 @@ def test_an_earlier_release_refuses_only_readings(client: Driver, proxy: Proxy) 
     client("add", "a", "event", TIME // 1000)
     assert client("flush") == {"undelivered": [["r", False, {"cost": "1"}]]}
     assert client("count", "a") == 1
-    assert all("upgrade the service" in client("why", tenant) for tenant in ("a", "a/b"))
+    assert all("upgrade the service" in client("why", "meters", tenant) for tenant in ("a", "a/b"))
 
 
 @pytest.mark.parametrize(("writer", "heir"), [("python", "typescript"), ("typescript", "python")])

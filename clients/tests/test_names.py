@@ -56,6 +56,7 @@ def test_no_call_reaches_another_name(client: Driver, nginx: SimpleNamespace, se
         for id in ("2", "acme", name):
             client("add", name, id, TIME)
         assert (client("count", name), client("usage", name, *DAY)["total"]) == (3, 3), name
+        assert client("cohorts", name, *DAY)["cohorts"][0]["active"] == [3], name
         assert client("void", name, name) is None
         assert (client("state", name, name)["voided"], client("lookup", name, "acme")) == (True, True), name
         assert client("erase", name) is None

@@ -16,6 +16,8 @@ import { SpoolSender } from "./spooled.js";
 import { Transport } from "./transport.js";
 import type {
   ClientOptions,
+  Cohorts,
+  CohortsQuery,
   Id,
   InvoiceQuery,
   Item,
@@ -25,10 +27,10 @@ import type {
   MeterUsage,
   NewReading,
   Paging,
-  Period,
   ReadingLookup,
   TenantCount,
   Usage,
+  UsageQuery,
 } from "./types.js";
 
 /** Above the length of any valid item. This bounds memory; the service checks the rest. */
@@ -44,6 +46,12 @@ type Answer<T> = T & { exact: boolean };
 
 /** The service omits `warnings` if there are none. */
 type Warned<T> = Omit<T, "warnings"> & { warnings?: string[] };
+
+/** What a page says for all its rows. */
+interface Shared {
+  warnings?: string[];
+  window?: number;
+}
 
 interface Change extends Written {
   erased?: boolean;
@@ -178,10 +186,18 @@ export class Client {
   }
 
   /** Returns the usage of a tenant in a period. */
-  async usage(tenant: string, period: Period): Promise<Usage> {
+  async usage(tenant: string, period: UsageQuery): Promise<Usage> {
     const { path, query } = route("/items/{tenant}/usage", "/tenant/usage", { tenant: encodable(tenant) });
     const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
     const answer = await this.#read<Warned<Usage>>(path, params, is(tenant));
+    return exact(answer, { warnings: [], ...answer });
+  }
+
+  /** Returns how many of each bucket's new ids came back in the later buckets of a period. */
+  async cohorts(tenant: string, period: CohortsQuery): Promise<Cohorts> {
+    const { path, query } = route("/items/{tenant}/cohorts", "/tenant/cohorts", { tenant: encodable(tenant) });
+    const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
+    const answer = await this.#read<Warned<Cohorts>>(path, params, is(tenant));
     return exact(answer, { warnings: [], ...answer });
   }
 
@@ -191,9 +207,13 @@ export class Client {
   }
 
   /** Iterates over the usage of all tenants in one period, reading page by page. */
-  async *usageByTenant({ pageSize, ...rest }: Period & Paging): AsyncGenerator<Usage, void> {
+  async *usageByTenant({ pageSize, ...rest }: UsageQuery & Paging): AsyncGenerator<Usage, void> {
     const query = toQuery({ ...rest, limit: pageSize });
-    const decode = (row: Warned<Usage>, warnings: string[]): Usage => ({ warnings: [...warnings], ...row });
+    const decode = (row: Warned<Usage>, { warnings = [], window }: Shared): Usage => ({
+      warnings: [...warnings],
+      ...(window === undefined ? {} : { window }),
+      ...row,
+    });
     for await (const usage of this.#pages("/usage", query, decode)) {
       // The default end of a period moves every quarter of an hour.
       const last = usage.buckets.at(-1);
@@ -255,18 +275,14 @@ export class Client {
     if (failures.length > 0) throw new DeliveryError(failures);
   }
 
-  async *#pages<T>(
-    path: string,
-    query: URLSearchParams,
-    decode: (row: T, warnings: string[]) => T,
-  ): AsyncGenerator<T, void> {
+  async *#pages<T>(path: string, query: URLSearchParams, decode: (row: T, page: Shared) => T): AsyncGenerator<T, void> {
     const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
     for (;;) {
-      const page = await this.#read<{ tenants: T[]; next_cursor?: string; warnings?: string[] }>(path, query, concerns);
+      const page = await this.#read<Shared & { tenants: T[]; next_cursor?: string }>(path, query, concerns);
       if (page.next_cursor && page.next_cursor === query.get("cursor")) {
         throw new RequestError("a page repeats; check that no proxy ignores the query", { status: 200 });
       }
-      const rows = page.tenants.map((row) => decode(row, page.warnings ?? []));
+      const rows = page.tenants.map((row) => decode(row, page));
       yield* exact(page, rows);
       if (!page.next_cursor) return;
       query.set("cursor", page.next_cursor);

@@ -6,6 +6,7 @@ import { RequestError } from "./errors.js";
 /** What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule. */
 const CHANGES_IN_PATH = /[^ -~\x80-\uffff]|[/\\%?#;]|^ |[ .]$/;
 const OF_METERS = /^\/(?:readings|meters|items\/[^/]+\/(?:readings|meters)|tenant\/(?:reading|meters?))(?:[/?]|$)/;
+const OF_COHORTS = /^\/(?:items\/[^/]+|tenant)\/cohorts(?:\?|$)/;
 
 export interface Route {
   readonly path: string;
@@ -23,14 +24,24 @@ export function route(byPath: string, byQuery: string, names: Record<string, str
   return { path, query: new URLSearchParams() };
 }
 
-/** Explains the 404 of a release that has no meters, or takes names only in paths. */
+/** Explains the refusal of a release that lacks a feature, or takes names only in paths. */
 export function explain(target: string, error: RequestError): RequestError {
-  const isOfMeters = OF_METERS.test(target);
-  if (error.status !== 404 || !(isOfMeters || /^\/tenant[/?]/.test(target))) return error;
-  const detail = isOfMeters
-    ? "the release of the service has no readings and meters yet, so upgrade the service; " +
-      "or the URL is not that of a coordinator, or a proxy hides the path"
-    : "a proxy could change this name in a path, and the service has no routes below /tenant: " +
-      "upgrade it, or let the proxy pass them";
-  return new RequestError(`404: ${detail}`, { status: error.status, type: error.type, foreign: error.foreign });
+  const { status, type, foreign } = error;
+  const detail = explanation(target, error);
+  if (status === undefined || detail === undefined) return error;
+  return new RequestError(`${String(status)}: ${detail}`, { status, type, foreign });
+}
+
+function explanation(target: string, { status, message }: RequestError): string | undefined {
+  const lacks = (feature: string) => `the release of the service has no ${feature} yet, so upgrade the service`;
+  const feature = OF_METERS.test(target) ? "readings and meters" : OF_COHORTS.test(target) ? "cohorts" : undefined;
+  // Only usage has windows, in any release.
+  if (!feature && message.startsWith('400: Unknown parameter "window"')) return lacks("rolling windows");
+  if (status !== 404) return undefined;
+  if (feature) return `${lacks(feature)}; or the URL is not that of a coordinator, or a proxy hides the path`;
+  if (!/^\/tenant[/?]/.test(target)) return undefined;
+  return (
+    "a proxy could change this name in a path, and the service has no routes below /tenant: " +
+    "upgrade it, or let the proxy pass them"
+  );
 }

@@ -67,6 +67,11 @@ export interface Period {
   measure?: "distinct" | "new";
 }
 
+export interface UsageQuery extends Period {
+  /** Each bucket counts the ids of so many steps that end with it. It needs `step`, and the measure `distinct`. */
+  window?: number | undefined;
+}
+
 export interface Paging {
   /** What the names of the tenants begin with. */
   prefix?: string;
@@ -86,6 +91,29 @@ export interface Usage {
   /** Each id of the period once, so it may be less than the sum of the buckets. */
   total: number;
   buckets: Bucket[];
+  /** Present if each bucket counts so many steps. `total` is still that of the period. */
+  window?: number;
+  /** What the service finds doubtful about the period. */
+  warnings: string[];
+  /** Present if the tenant is erased. */
+  erased?: true;
+}
+
+/** A period of at most 100 buckets. */
+export type CohortsQuery = Omit<Period, "measure">;
+
+/** The ids whose earliest time ever is in one bucket. Its times are in RFC 3339, with the offset of the zone. */
+export interface Cohort {
+  from: string;
+  to: string;
+  /** At k, how many were seen k buckets later, up to the end of the period. The first is the size of the cohort. */
+  active: number[];
+}
+
+export interface Cohorts {
+  tenant: string;
+  /** One for each bucket, also those without ids. */
+  cohorts: Cohort[];
   /** What the service finds doubtful about the period. */
   warnings: string[];
   /** Present if the tenant is erased. */

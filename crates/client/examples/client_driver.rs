@@ -18,7 +18,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for line in io::stdin().lines() {
         let call: Value = serde_json::from_str(&line?)?;
         let outcome = match &client {
-            Some(client) if call[0] != "open" => run(client, &call).await,
+            Some(client) if call[0] == "why" => Ok(why(client, &call).await),
+            Some(client) if call[0] != "open" => run(client, &call).await.map_err(without_why),
             _ => {
                 client = Some(open(&call[1], &call[2])?);
                 Ok(Value::Null)
@@ -27,6 +28,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         writeln!(io::stdout(), "{}", outcome.unwrap_or_else(|error| error))?;
     }
     Ok(())
+}
+
+async fn why(client: &Client, call: &Value) -> Value {
+    let read = call.as_array().into_iter().flatten().skip(1).cloned();
+    let refusal = run(client, &read.collect()).await.err();
+    refusal.map_or(Value::Null, |it| it["why"].clone())
 }
 
 fn open(urls: &Value, given: &Value) -> Result<Client, ClientError> {
@@ -95,7 +102,28 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         "usage" => json!(client.usage(tenant, &period).await.map_err(failed)?),
         "tenants" => all(client.tenants(tenant).page_size(2)).await?,
         "usage_by_tenant" => all(client.usage_by_tenant(tenant, &period).page_size(2)).await?,
+        "rolling" | "rolling_by_tenant" | "cohorts" => run_on_steps(client, call, &period).await?,
         _ => run_on_meters(client, call).await?,
+    })
+}
+
+async fn run_on_steps(
+    client: &Client,
+    call: &Value,
+    period: &UsageRequest,
+) -> Result<Value, Value> {
+    let [method, tenant] = [0, 1].map(|at| call[at].as_str().unwrap_or_default());
+    let window = call[6].as_u64().unwrap_or_default() as u32;
+    Ok(match method {
+        "cohorts" => json!(client.cohorts(tenant, period).await.map_err(failed)?),
+        "rolling" => {
+            let usage = client.rolling_usage(tenant, period, window).await;
+            json!(usage.map_err(failed)?)
+        }
+        _ => {
+            let pages = client.rolling_usage_by_tenant(tenant, period, window);
+            all(pages.page_size(2)).await?
+        }
     })
 }
 
@@ -127,7 +155,6 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
             }
             json!(rows)
         }
-        "why" => json!(client.meters(tenant).await.err().map(|it| it.to_string())),
         _ => json!("unknown method"),
     })
 }
@@ -194,6 +221,14 @@ fn undelivered(error: DeliveryError) -> Value {
     json!({"undelivered": failures.collect::<Value>()})
 }
 
+/// Messages differ between the languages, so only the method `why` shows them.
+fn without_why(mut error: Value) -> Value {
+    if let Some(fields) = error.as_object_mut() {
+        fields.remove("why");
+    }
+    error
+}
+
 fn refused(error: ClientError) -> Value {
     failed::<()>(error.into())
 }
@@ -202,7 +237,9 @@ fn failed<T: Serialize>(error: ReadError<T>) -> Value {
     match error {
         ReadError::Delivery(error) => undelivered(error),
         ReadError::Inexact(answer) => json!({"inexact": answer}),
-        ReadError::Request(ClientError::Refused { status, .. }) => json!({"status": status}),
+        ReadError::Request(ClientError::Refused { status, detail, .. }) => {
+            json!({"status": status, "why": detail})
+        }
         _ => json!({"status": null}),
     }
 }

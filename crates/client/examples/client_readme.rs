@@ -22,6 +22,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ..UsageRequest::default()
     };
     assert_eq!(client.usage("acme", &period).await?.total, 1);
+    let cohorts = client.cohorts("acme", &period).await?.cohorts;
+    assert_eq!(cohorts[0].active, [1]); // with a step, also those who came back
 
     let mut pages = client.tenants("ac");
     while let Some(page) = pages.next_page().await? {

@@ -4,6 +4,7 @@
 //! request can be retried.
 
 mod batching;
+mod cohorts;
 mod error;
 mod flagged;
 mod meters;
@@ -21,6 +22,7 @@ pub use batching::{
     Client, Count, DeliveryError, Failure, Item, Lookup, MeterPages, MeterValue, Options, Pages,
     ReadError, ReadingLookup,
 };
+pub use cohorts::{Cohort, TenantCohorts};
 pub use error::ClientError;
 pub use flagged::FlaggedItems;
 pub use meters::{
@@ -35,7 +37,7 @@ pub use reading::Reading;
 pub use retries::Retries;
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};
-pub use usage::{Bucket, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
+pub use usage::{Bucket, Rolling, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
 
 /// Returns the root cause of an error, which says more than that a request failed.
 pub fn cause(error: &reqwest::Error) -> String {

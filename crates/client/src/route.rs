@@ -12,6 +12,13 @@ const NEEDS_UPGRADE: &str = "a proxy could change this name in a path, and the s
 const NEEDS_METERS: &str = "the release of the service has no readings and meters yet, so upgrade \
                             the service; or the URL is not that of a coordinator, or a proxy \
                             hides the path";
+const NEEDS_COHORTS: &str = "the release of the service has no cohorts yet, so upgrade the \
+                             service; or the URL is not that of a coordinator, or a proxy hides \
+                             the path";
+const NEEDS_WINDOWS: &str = "the release of the service has no rolling windows yet, so upgrade the \
+                             service";
+/// How a release without rolling windows begins to refuse one.
+const UNKNOWN_WINDOW: &str = "Unknown parameter \"window\"";
 
 /// The target of a request, relative to the address of a coordinator.
 pub(super) struct Route {
@@ -41,6 +48,13 @@ impl Route {
         let name = encoded(tenant)?;
         let by_query = format!("tenant/usage?tenant={name}");
         Ok(Self::of(&[tenant], format!("items/{name}/usage"), by_query))
+    }
+
+    pub(super) fn cohorts(tenant: &str) -> Result<Self, ClientError> {
+        let name = encoded(tenant)?;
+        let by_path = format!("items/{name}/cohorts");
+        let by_query = format!("tenant/cohorts?tenant={name}");
+        Ok(Self::of(&[tenant], by_path, by_query))
     }
 
     pub(super) fn reading(tenant: &str, id: &str) -> Result<Self, ClientError> {
@@ -97,22 +111,28 @@ impl Route {
     }
 }
 
-/// Explains the 404 at `target` of a release that has no meters, or takes names only in paths.
+/// Explains the refusal at `target` of a release that lacks a feature, or names in queries.
 pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
-    if let ClientError::Refused {
-        status: 404,
-        detail,
-        ..
-    } = &mut error
-    {
-        let path = target.split('?').next().unwrap_or_default();
-        match Vec::from_iter(path.split('/'))[..] {
-            ["readings" | "meters", ..]
-            | ["items", _, "readings" | "meters", ..]
-            | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
-            ["tenant", ..] => NEEDS_UPGRADE.clone_into(detail),
-            _ => {}
+    match &mut error {
+        ClientError::Refused {
+            status: 404,
+            detail,
+            ..
+        } => {
+            let path = target.split('?').next().unwrap_or_default();
+            match Vec::from_iter(path.split('/'))[..] {
+                ["readings" | "meters", ..]
+                | ["items", _, "readings" | "meters", ..]
+                | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
+                ["items", _, "cohorts"] | ["tenant", "cohorts"] => NEEDS_COHORTS.clone_into(detail),
+                ["tenant", ..] => NEEDS_UPGRADE.clone_into(detail),
+                _ => {}
+            }
         }
+        ClientError::Refused { detail, .. } if detail.starts_with(UNKNOWN_WINDOW) => {
+            NEEDS_WINDOWS.clone_into(detail);
+        }
+        _ => {}
     }
     error
 }

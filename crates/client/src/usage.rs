@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
@@ -13,6 +14,9 @@ use super::tenants::check_cursor;
 
 /// Timeout of a read of usage. A scan may take a minute, after the wait of any other read.
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+const OF_TENANT: &str = "GET /items/{tenant}/usage";
+const OF_ALL: &str = "GET /usage";
 
 /// The parameters of a read. A name may repeat.
 pub(super) type Query = Vec<(&'static str, String)>;
@@ -60,6 +64,12 @@ impl UsageRequest {
         .filter_map(|(name, value)| Some((name, value?)))
         .collect()
     }
+
+    pub(super) fn rolling_query(&self, window: u32) -> Query {
+        let mut query = self.query();
+        query.push(("window", window.to_string()));
+        query
+    }
 }
 
 /// Which page of tenants to read.
@@ -71,6 +81,15 @@ pub struct UsagePageRequest {
     pub cursor: Option<String>,
     /// Maximum number of tenants; the coordinator's default if absent.
     pub limit: Option<usize>,
+}
+
+impl UsagePageRequest {
+    fn added_to(&self, mut query: Query) -> Query {
+        query.extend(self.prefix.clone().map(|it| ("prefix", it)));
+        query.extend(self.cursor.clone().map(|it| ("cursor", it)));
+        query.extend(self.limit.map(|it| ("limit", it.to_string())));
+        query
+    }
 }
 
 /// A part of a period.
@@ -123,6 +142,16 @@ pub struct UsagePage {
     pub missing_partitions: Vec<u16>,
 }
 
+/// Usage in rolling windows. It serializes as the API answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rolling<T> {
+    /// Each bucket counts the ids of so many steps that end with it, also before the period.
+    pub window: u32,
+    /// The buckets. A total is still that of the period.
+    #[serde(flatten)]
+    pub usage: T,
+}
+
 #[derive(Deserialize)]
 struct Row {
     tenant: String,
@@ -154,11 +183,21 @@ impl PublicClient {
         request: &UsageRequest,
     ) -> Result<TenantUsage, ClientError> {
         let route = Route::usage(tenant)?;
-        let url = endpoint(&self.base, &route.target)?;
-        let request = self.http.get(url).query(request).timeout(USAGE_TIMEOUT);
-        let asked = self.ask(request).await;
-        let asked = asked.map_err(|error| error.needing_events("GET /items/{tenant}/usage"));
-        asked.map_err(|error| explain(&route.target, error))
+        self.scan(&route.target, OF_TENANT, request.query()).await
+    }
+
+    /// The same in windows of `window` steps. That needs a `step`, and the measure `distinct`.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no rolling windows.
+    pub async fn rolling_usage(
+        &self,
+        tenant: &str,
+        request: &UsageRequest,
+        window: u32,
+    ) -> Result<Rolling<TenantUsage>, ClientError> {
+        let (route, query) = (Route::usage(tenant)?, request.rolling_query(window));
+        self.scan(&route.target, OF_TENANT, query).await
     }
 
     /// Returns a page of the usage of all tenants. Give each page the same `to`: its default moves
@@ -171,11 +210,41 @@ impl PublicClient {
         request: &UsageRequest,
         page: &UsagePageRequest,
     ) -> Result<UsagePage, ClientError> {
-        let get = self.http.get(endpoint(&self.base, "usage")?);
-        let asked = self.ask(get.query(request).query(page).timeout(USAGE_TIMEOUT));
-        let listed: Listed = asked.await.map_err(|it| it.needing_events("GET /usage"))?;
+        let query = page.added_to(request.query());
+        let listed: Listed = self.scan("usage", OF_ALL, query).await?;
         check_cursor(page.cursor.as_deref(), listed.next_cursor.as_deref())?;
         Ok(listed.into())
+    }
+
+    /// The same in windows of `window` steps. That needs a `step`, and the measure `distinct`.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no rolling windows.
+    pub async fn rolling_usage_page(
+        &self,
+        request: &UsageRequest,
+        page: &UsagePageRequest,
+        window: u32,
+    ) -> Result<Rolling<UsagePage>, ClientError> {
+        let query = page.added_to(request.rolling_query(window));
+        let listed: Rolling<Listed> = self.scan("usage", OF_ALL, query).await?;
+        check_cursor(page.cursor.as_deref(), listed.usage.next_cursor.as_deref())?;
+        Ok(Rolling {
+            window: listed.window,
+            usage: listed.usage.into(),
+        })
+    }
+
+    /// Reads what may need a scan of events. Errors call it `operation`.
+    pub(super) async fn scan<T: DeserializeOwned>(
+        &self,
+        target: &str,
+        operation: &str,
+        query: Query,
+    ) -> Result<T, ClientError> {
+        let get = self.http.get(endpoint(&self.base, target)?);
+        let asked = self.ask(get.query(&query).timeout(USAGE_TIMEOUT)).await;
+        asked.map_err(|error| explain(target, error.needing_events(operation)))
     }
 }
 

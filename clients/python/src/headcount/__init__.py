@@ -3,6 +3,8 @@
 from ._client import AsyncClient, Client
 from ._types import (
     Bucket,
+    Cohort,
+    Cohorts,
     DeliveryError,
     Failure,
     HeadcountError,
@@ -28,6 +30,8 @@ __all__ = [
     "AsyncClient",
     "Bucket",
     "Client",
+    "Cohort",
+    "Cohorts",
     "DeliveryError",
     "Failure",
     "HeadcountError",

@@ -24,6 +24,7 @@ from ._spooled import SpoolSender
 from ._transport import Json, Transport
 from ._types import (
     Amount,
+    Cohorts,
     DeliveryError,
     Dimension,
     InexactError,
@@ -258,12 +259,26 @@ class Client(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: Measure = "distinct",
+        window: int | None = None,
     ) -> Usage:
         """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
 
-        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC.
+        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC. With `window`, each
+        bucket counts the ids of so many steps that end with it; that needs `step`, and the measure `distinct`.
         """
-        return self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure)))
+        return self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure), window))
+
+    def cohorts(
+        self,
+        tenant: Name,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+    ) -> Cohorts:
+        """Return how many of each bucket's new ids came back. The period is given as for `usage`, up to 100 buckets."""
+        return self._read(_reads.cohorts(tenant, _reads.period(start, end, step, tz, None)))
 
     def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> Iterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
@@ -277,11 +292,13 @@ class Client(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: Measure = "distinct",
+        window: int | None = None,
         prefix: Name = "",
         page_size: int | None = None,
     ) -> Iterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
-        return self._pages(_reads.usage_by_tenant(prefix, page_size, _reads.period(start, end, step, tz, measure)))
+        period = _reads.period(start, end, step, tz, measure)
+        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window))
 
     def add_reading(
         self,
@@ -475,12 +492,26 @@ class AsyncClient(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: Measure = "distinct",
+        window: int | None = None,
     ) -> Usage:
         """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
 
-        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC.
+        Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC. With `window`, each
+        bucket counts the ids of so many steps that end with it; that needs `step`, and the measure `distinct`.
         """
-        return await self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure)))
+        return await self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure), window))
+
+    async def cohorts(
+        self,
+        tenant: Name,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+    ) -> Cohorts:
+        """Return how many of each bucket's new ids came back. The period is given as for `usage`, up to 100 buckets."""
+        return await self._read(_reads.cohorts(tenant, _reads.period(start, end, step, tz, None)))
 
     def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> AsyncIterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
@@ -494,11 +525,13 @@ class AsyncClient(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: Measure = "distinct",
+        window: int | None = None,
         prefix: Name = "",
         page_size: int | None = None,
     ) -> AsyncIterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
-        return self._pages(_reads.usage_by_tenant(prefix, page_size, _reads.period(start, end, step, tz, measure)))
+        period = _reads.period(start, end, step, tz, measure)
+        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window))
 
     async def add_reading(
         self,

@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 from ._names import text, texts
 from ._routes import Route, choose
 from ._transport import Json
-from ._types import Bucket, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
+from ._types import Bucket, Cohort, Cohorts, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
 
 # The length of the names in one query. With the tokens, that stays below the 8 KiB that nginx takes.
 NAMES_BYTES_MAX = 3500
@@ -92,9 +92,14 @@ def lookup(tenant: Name, id: Name) -> Read[Lookup]:
     return Read(path, _lookup, {**names}, is_tenant(tenant))
 
 
-def usage(tenant: Name, period: Json) -> Read[Usage]:
+def usage(tenant: Name, period: Json, window: int | None) -> Read[Usage]:
     path, names = route("/items/{tenant}/usage", "/tenant/usage", tenant=tenant)
-    return Read(path, _usage, {**names, **period}, is_tenant(tenant))
+    return Read(path, _usage, {**names, **period, "window": window}, is_tenant(tenant))
+
+
+def cohorts(tenant: Name, period: Json) -> Read[Cohorts]:
+    path, names = route("/items/{tenant}/cohorts", "/tenant/cohorts", tenant=tenant)
+    return Read(path, _cohorts, {**names, **period}, is_tenant(tenant))
 
 
 def tenants(prefix: Name, limit: int | None) -> Read[list[TenantCount]]:
@@ -102,12 +107,12 @@ def tenants(prefix: Name, limit: int | None) -> Read[list[TenantCount]]:
     return Read("/tenants", lambda page: _counts(page["tenants"]), params, begins_with(prefix))
 
 
-def usage_by_tenant(prefix: Name, limit: int | None, period: Json) -> Read[list[Usage]]:
-    params = {**period, "prefix": encodable(prefix), "limit": limit}
+def usage_by_tenant(prefix: Name, limit: int | None, period: Json, window: int | None) -> Read[list[Usage]]:
+    params = {**period, "window": window, "prefix": encodable(prefix), "limit": limit}
     return Read("/usage", _usages, params, begins_with(prefix))
 
 
-def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: str) -> Json:
+def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: str | None) -> Json:
     first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
     if tz is None:
         # A start with an offset of its own decides alone.
@@ -153,11 +158,18 @@ def _counts(rows: list[Json]) -> list[TenantCount]:
 
 def _usage(row: Json) -> Usage:
     buckets = [Bucket(instant(it["from"]), instant(it["to"]), it["count"]) for it in row["buckets"]]
-    return Usage(row["tenant"], row["total"], buckets, row.get("erased", False), row.get("warnings", []))
+    erased, warnings = row.get("erased", False), row.get("warnings", [])
+    return Usage(row["tenant"], row["total"], buckets, erased, warnings, row.get("window"))
 
 
 def _usages(page: Json) -> list[Usage]:
-    return [_usage({"warnings": list(page.get("warnings", ())), **row}) for row in page["tenants"]]
+    window, warnings = page.get("window"), page.get("warnings", ())
+    return [_usage({"window": window, "warnings": list(warnings), **row}) for row in page["tenants"]]
+
+
+def _cohorts(answer: Json) -> Cohorts:
+    rows = [Cohort(instant(it["from"]), instant(it["to"]), it["active"]) for it in answer["cohorts"]]
+    return Cohorts(answer["tenant"], rows, answer.get("erased", False), answer.get("warnings", []))
 
 
 def instant(rfc3339: str) -> datetime:

@@ -14,6 +14,7 @@ from ._types import RequestError
 # What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule.
 CHANGES_IN_PATH = re.compile(r"[\x00-\x1f\x7f/\\%?#;]|\A |[ .]\Z")
 OF_METERS = re.compile(r"/(?:readings|meters|items/[^/]+/(?:readings|meters)|tenant/(?:reading|meters?))(?:[/?]|\Z)")
+OF_COHORTS = re.compile(r"/(?:items/[^/]+|tenant)/cohorts(?:\?|\Z)")
 
 
 class Route(NamedTuple):
@@ -32,10 +33,13 @@ def choose(by_path: str, by_query: str, **names: str) -> Route:
 
 
 def explain(path: str, status: int, detail: str) -> str:
-    """Explain the 404 of a release that has no meters, or takes names only in paths."""
-    if status == 404 and OF_METERS.match(path):
+    """Explain the refusal of a release that lacks a feature, or takes names only in paths."""
+    if status == 400 and detail.startswith('Unknown parameter "window"'):
+        return "the release of the service has no rolling windows yet, so upgrade the service"
+    feature = "readings and meters" if OF_METERS.match(path) else "cohorts" if OF_COHORTS.match(path) else None
+    if status == 404 and feature:
         return (
-            "the release of the service has no readings and meters yet, so upgrade the service; "
+            f"the release of the service has no {feature} yet, so upgrade the service; "
             "or the URL is not that of a coordinator, or a proxy hides the path"
         )
     if status != 404 or path.split("/")[1] != "tenant":

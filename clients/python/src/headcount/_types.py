@@ -91,6 +91,28 @@ class Usage:
     erased: bool = False
     # What the service finds doubtful about the period.
     warnings: list[str] = field(default_factory=list)
+    # If set, each bucket counts the ids of so many steps that end with it. `total` is still that of the period.
+    window: int | None = None
+
+
+@dataclass(frozen=True)
+class Cohort:
+    """The ids whose earliest time ever is in one bucket. `active[k]` were seen k buckets later; `active[0]` is all."""
+
+    start: datetime
+    end: datetime
+    active: list[int]
+
+
+@dataclass(frozen=True)
+class Cohorts:
+    """A cohort for each bucket of a period, also for those without ids. Each `active` ends with the period."""
+
+    tenant: str
+    cohorts: list[Cohort]
+    erased: bool = False
+    # What the service finds doubtful about the period.
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

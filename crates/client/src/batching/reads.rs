@@ -10,11 +10,12 @@ use serde_json::Value;
 
 use super::Client;
 use super::types::ReadError;
+use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
 use crate::public::{TenantCount, requests};
 use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
-use crate::usage::{self, Query, TenantUsage, UsagePage, UsageRequest};
+use crate::usage::{self, Query, Rolling, TenantUsage, UsagePage, UsageRequest};
 
 /// How long the service may scan for a read of usage.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -106,6 +107,34 @@ impl Client {
         exact(&self.read(&route.target, period.query()).await?, decode)
     }
 
+    /// Returns the usage of a tenant, in which each bucket counts the ids of the `window` steps
+    /// that end with it. That needs a `step`, and the measure `distinct`.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn rolling_usage(
+        &self,
+        tenant: &str,
+        period: &UsageRequest,
+        window: u32,
+    ) -> Result<Rolling<TenantUsage>, ReadError<Rolling<TenantUsage>>> {
+        let (route, query) = (Route::usage(tenant)?, period.rolling_query(window));
+        exact(&self.read(&route.target, query).await?, decode)
+    }
+
+    /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn cohorts(
+        &self,
+        tenant: &str,
+        period: &UsageRequest,
+    ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
+        let route = Route::cohorts(tenant)?;
+        exact(&self.read(&route.target, period.query()).await?, decode)
+    }
+
     /// Lists the tenants that begin with `prefix`, with their counts.
     pub fn tenants(&self, prefix: &str) -> Pages<TenantCount> {
         self.pages("tenants", prefix, Query::new(), counts)
@@ -115,6 +144,20 @@ impl Client {
     pub fn usage_by_tenant(&self, prefix: &str, period: &UsageRequest) -> Pages<TenantUsage> {
         self.pages("usage", prefix, period.query(), |page| {
             Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
+        })
+    }
+
+    /// The same with the windows of [`rolling_usage`](Self::rolling_usage).
+    pub fn rolling_usage_by_tenant(
+        &self,
+        prefix: &str,
+        period: &UsageRequest,
+        window: u32,
+    ) -> Pages<Rolling<TenantUsage>> {
+        self.pages("usage", prefix, period.rolling_query(window), |page| {
+            let Rolling { window, usage } = decode::<Rolling<usage::Listed>>(page)?;
+            let tenants = UsagePage::from(usage).tenants.into_iter();
+            Ok(tenants.map(|usage| Rolling { window, usage }).collect())
         })
     }
 

@@ -1,0 +1,62 @@
+//! The cohorts of a tenant: how many of the ids that are new in a bucket come back.
+//!
+//! Invariant: the answer says whether it is exact, as that of usage does.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::ClientError;
+use super::public::PublicClient;
+use super::route::Route;
+use super::usage::UsageRequest;
+
+/// The ids whose earliest time ever is in one bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Cohort {
+    /// The beginning of the bucket in RFC 3339, with the offset of the zone.
+    pub from: String,
+    /// Its end, which is excluded.
+    pub to: String,
+    /// At `k`, how many of the ids were seen `k` buckets later, up to the end of the period. The
+    /// first is the size of the cohort.
+    pub active: Vec<u64>,
+}
+
+/// The cohorts of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TenantCohorts {
+    /// The tenant.
+    pub tenant: String,
+    /// The time zone.
+    pub tz: String,
+    /// One for each bucket in order, also those without ids.
+    pub cohorts: Vec<Cohort>,
+    /// Whether it includes everything that the read requires.
+    pub exact: bool,
+    /// The partitions whose events are not included, because none of their counters answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_partitions: Vec<u16>,
+    /// Whether the tenant is erased.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erased: bool,
+    /// Why the buckets may not be those that were meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl PublicClient {
+    /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator has no cohorts.
+    pub async fn cohorts(
+        &self,
+        tenant: &str,
+        period: &UsageRequest,
+    ) -> Result<TenantCohorts, ClientError> {
+        let route = Route::cohorts(tenant)?;
+        self.scan(&route.target, "GET /items/{tenant}/cohorts", period.query())
+            .await
+    }
+}
