@@ -87,6 +87,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Tenants(args) => asked(cli::tenants(&args).await, format),
         Command::Export(args) => asked(cli::export(&args).await, format),
         Command::Usage(args) => asked(cli::usage(&args).await, format),
+        Command::Cohorts(args) => asked(cli::cohorts(&args).await, format),
         Command::Health(args) => asked(cli::health(args).await, format),
         Command::Status(args) => asked(cli::status(&args).await, format),
         Command::Load(args) => match cli::load(&args).await {
@@ -99,11 +100,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         },
         Command::Erase(args) => asked(cli::erase(&args).await, format),
         Command::Purge(args) => asked(cli::purge(&args).await, format),
-        Command::Bench(args) => {
-            let output = &mut std::io::stdout();
-            let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
-            done(run.await, format)
-        }
+        Command::Bench(args) => bench(&args, format).await,
         Command::Verify(store) => asked(cli::verify(&store), format),
         Command::Salvage(args) => asked(cli::salvage(&args), format),
         Command::Repartition(args) => asked(cli::repartition(&args), format),
@@ -117,6 +114,12 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Completions(args) => ExitCode::from(u8::from(!cli::completions(&args))),
         Command::Man(args) => done(cli::man(&args), format),
     }
+}
+
+async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
+    let output = &mut std::io::stdout();
+    let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
+    done(run.await, format)
 }
 
 /// Runs the whole service. With the boxes it is compiled once for `serve` and `demo`.

@@ -18,7 +18,7 @@ use super::operator_args::{
 };
 use super::placement::PlacementCommand;
 use super::taking_back::{EraseArgs, PurgeArgs, VoidArgs};
-use super::usage::UsageArgs;
+use super::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
@@ -118,12 +118,28 @@ Export all tenants, or some:
 Active users on each day of this month:
   headcount usage acme --step day --tz Europe/Berlin
 
+Users of the last 30 days, on each day of this month:
+  headcount usage acme --step day --window 30
+
 Billable events of all tenants in May:
   headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv
 
 Tokens by model on each day of this month:
   headcount usage acme --meter tokens --by model --step day")]
     Usage(UsageArgs),
+    /// Print how many of a tenant's new ids came back in each later bucket.
+    ///
+    /// A cohort is the ids whose earliest time ever is in one bucket. Column +k of the table has
+    /// the share of them that was seen k buckets later, and the average weighs cohorts by their
+    /// size. A period has at most 100 buckets. Only events count. The exit status is 0 only if the
+    /// answer is as exact as asked for.
+    #[command(after_help = "\
+Retention by month:
+  headcount cohorts acme --from 2025-01-01 --to 2026-01-01 --step month
+
+Counts by week, for a spreadsheet:
+  headcount cohorts acme --from 2025-01-06 --to 2025-06-30 --step week --format csv")]
+    Cohorts(CohortsArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.
@@ -336,6 +352,7 @@ impl Command {
             Self::Serve(args) => args.api.check().and(args.common.tls.check()),
             Self::Coordinator(args) => args.check(),
             Self::Counter(args) => args.check(),
+            Self::Usage(args) => args.check(),
             Self::Placement { command } => command.check(),
             Self::RemoveCounter(args) => args.broker.check(),
             Self::SkipPoison(args) => args.broker.check(),

@@ -1,4 +1,4 @@
-//! The arguments of `headcount usage`.
+//! The arguments of `headcount usage`, and the period that `headcount cohorts` shares.
 //!
 //! Invariant: a flag means what the parameter with its name means in the API. Only `--from` has a
 //! default of its own.
@@ -7,11 +7,12 @@ use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
 use headcount_calendar::{Step, zone};
 use headcount_client::{MeterRequest, MeterTenants, UsageRequest};
-use headcount_model::{Decimal, Measure, TenantName, check_meter_name};
+use headcount_model::{BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::cli::ListArgs;
+use crate::config::InvalidSetting;
 
 const PERIOD: &str = "Period";
 const METERS: &str = "Meters";
@@ -49,20 +50,14 @@ pub struct UsageArgs {
     /// Like --format json, with warnings and errors in JSON too.
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
-    /// day of this month.
-    #[arg(long, value_name = "DATE", help_heading = PERIOD)]
-    pub from: Option<String>,
-    /// End, which is excluded. By default that of the present quarter-hour.
-    #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
-    pub to: Option<String>,
-    /// Length of a bucket, counted from --from. Without it, the period is one bucket.
-    #[arg(long, value_name = "STEP", help_heading = PERIOD,
-          value_parser = Step::ALL.map(Step::as_str))]
-    pub step: Option<String>,
-    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
-    #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
-    pub tz: Option<TimeZone>,
+    /// The period.
+    #[command(flatten)]
+    pub period: PeriodArgs,
+    /// Count in each bucket the ids of the N steps that end with it, also before --from. The total
+    /// stays that of the period.
+    #[arg(long, value_name = "N", help_heading = PERIOD, allow_negative_numbers = true,
+          value_parser = steps)]
+    pub window: Option<u32>,
     /// Print the amounts of this meter instead of a count of ids.
     #[arg(long, value_name = "NAME", help_heading = METERS, value_parser = name)]
     pub meter: Option<String>,
@@ -79,6 +74,50 @@ pub struct UsageArgs {
     #[arg(long, value_name = "AMOUNT", help_heading = METERS, requires = "meter",
           allow_negative_numbers = true, value_parser = amount)]
     pub at_least: Option<Decimal>,
+}
+
+/// A period and its buckets.
+#[derive(Debug, Args)]
+pub struct PeriodArgs {
+    /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
+    /// day of this month.
+    #[arg(long, value_name = "DATE", help_heading = PERIOD)]
+    pub from: Option<String>,
+    /// End, which is excluded. By default that of the present quarter-hour.
+    #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
+    pub to: Option<String>,
+    /// Length of a bucket, counted from --from. Without it, the period is one bucket.
+    #[arg(long, value_name = "STEP", help_heading = PERIOD,
+          value_parser = Step::ALL.map(Step::as_str))]
+    pub step: Option<String>,
+    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
+    #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
+    pub tz: Option<TimeZone>,
+}
+
+impl PeriodArgs {
+    /// The period when the clock shows `now`.
+    pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
+        let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
+        let month = || zone.to_datetime(now).date().first_of_month().to_string();
+        UsageRequest {
+            from: self.from.clone().unwrap_or_else(month),
+            to: self.to.clone(),
+            step: self.step.clone(),
+            tz: self
+                .tz
+                .as_ref()
+                .and_then(TimeZone::iana_name)
+                .map(str::to_owned),
+            ..UsageRequest::default()
+        }
+    }
+}
+
+pub(super) fn steps(text: &str) -> Result<u32, String> {
+    let is_allowed = |it: &u32| (1..=BUCKETS_MAX).contains(&(*it as usize));
+    let steps = text.parse().ok().filter(is_allowed);
+    steps.ok_or_else(|| format!("it must be a number of steps from 1 to {BUCKETS_MAX}"))
 }
 
 fn name(text: &str) -> Result<String, String> {
@@ -118,6 +157,20 @@ pub enum UsageFormat {
 }
 
 impl UsageArgs {
+    /// Checks that a window has steps of distinct ids.
+    pub(in crate::cli) fn check(&self) -> Result<(), InvalidSetting> {
+        let fault = match self.window {
+            Some(_) if self.meter.is_some() => "meters have no window; drop --window or --meter",
+            Some(_) if Measure::named(&self.measure) != Some(Measure::Distinct) => {
+                "a window counts distinct ids; drop --window or --measure"
+            }
+            Some(_) if self.period.step.is_none() => "it counts steps; add one such as --step day",
+            _ => return Ok(()),
+        };
+        let key = "window";
+        Err(InvalidSetting { key, fault })
+    }
+
     /// The format to write.
     pub(super) fn layout(&self) -> UsageFormat {
         match (self.json, self.format) {
@@ -153,20 +206,11 @@ impl UsageArgs {
 
     /// What to ask for when the clock shows `now`.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
-        let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
-        let month = || zone.to_datetime(now).date().first_of_month().to_string();
         UsageRequest {
-            from: self.from.clone().unwrap_or_else(month),
-            to: self.to.clone(),
-            step: self.step.clone(),
-            tz: self
-                .tz
-                .as_ref()
-                .and_then(TimeZone::iana_name)
-                .map(str::to_owned),
             measure: Some(self.measure.clone()),
             consistency: self.list.consistency.clone(),
             after: self.list.after.clone(),
+            ..self.period.request(now)
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use headcount_client::{TenantUsage, UsagePage};
+use headcount_client::{Rolling, TenantUsage, UsagePage};
 
 use super::args::{UsageArgs, UsageFormat};
 use super::table;
@@ -12,6 +12,8 @@ use crate::cli::listing::{csv_field, visible};
 
 /// It has no rows of totals, which a spreadsheet would add to the buckets.
 const CSV_HEADER: &str = "tenant,measure,from,to,count,exact\n";
+/// The window is last, so that the other columns are where they are without one.
+const ROLLING_CSV_HEADER: &str = "tenant,measure,from,to,count,exact,window\n";
 
 /// Writes the pages of one answer.
 pub(super) struct Layout<'a> {
@@ -40,21 +42,26 @@ impl<'a> Layout<'a> {
 
     /// The next page. The first has the head, so that a failure leaves no empty list.
     pub(super) fn page(&mut self, page: &UsagePage) -> String {
+        let (step, window) = (self.args.period.step.as_deref(), self.args.window);
         let mut text = String::from(match self.format {
+            UsageFormat::Csv if !self.has_begun && window.is_some() => ROLLING_CSV_HEADER,
             UsageFormat::Csv if !self.has_begun => CSV_HEADER,
             UsageFormat::Json if !self.has_begun => "{\"tenants\":[",
             _ => "",
         });
-        let is_list = self.args.tenant.is_none() && self.args.step.is_none();
+        let is_list = self.args.tenant.is_none() && step.is_none();
         for (usage, index) in page.tenants.iter().zip(self.listed..) {
             // Serializing fails only for maps with keys that are not strings.
-            let json = || serde_json::to_string(usage).unwrap_or_default();
+            let json = || match window {
+                Some(window) => serde_json::to_string(&Rolling { window, usage }),
+                None => serde_json::to_string(usage),
+            };
+            let json = || json().unwrap_or_default();
             let joint = |joint| if index == 0 { "" } else { joint };
             let _ = match self.format {
                 UsageFormat::Table if is_list => break,
                 UsageFormat::Table => {
-                    let step = self.args.step.as_deref();
-                    let table = table::of_tenant(usage, step, self.terminal);
+                    let table = table::of_tenant(usage, step, window, self.terminal);
                     write!(text, "{}{table}", joint("\n"))
                 }
                 UsageFormat::Csv => self.csv(usage, &mut text),
@@ -83,9 +90,14 @@ impl<'a> Layout<'a> {
     fn csv(&self, usage: &TenantUsage, text: &mut String) -> std::fmt::Result {
         let field = |text: &str| csv_field(&visible(text, self.terminal)).into_owned();
         let (tenant, measure, exact) = (field(&usage.tenant), field(&usage.measure), usage.exact);
+        let window = self.args.window.map(|it| format!(",{it}"));
+        let window = window.unwrap_or_default();
         usage.buckets.iter().try_for_each(|bucket| {
             let (from, to, count) = (field(&bucket.from), field(&bucket.to), bucket.count);
-            writeln!(text, "{tenant},{measure},{from},{to},{count},{exact}")
+            writeln!(
+                text,
+                "{tenant},{measure},{from},{to},{count},{exact}{window}"
+            )
         })
     }
 }

@@ -99,7 +99,8 @@ pub(super) async fn print_pages(
     if let Some(hint) = hint(args, &request, &pager, &seen).await {
         tell(&hint);
     }
-    verdict(args, !seen.is_inexact, seen.missing).map(|()| is_written)
+    let consistency = args.list.consistency.as_deref();
+    verdict(consistency, !seen.is_inexact, seen.missing).map(|()| is_written)
 }
 
 /// The API takes `at_least` only for all tenants.

@@ -80,8 +80,9 @@ impl<'a> MeterLayout<'a> {
             _ => {}
         }
         let UsageArgs {
-            tenant, step, by, ..
+            tenant, period, by, ..
         } = self.args;
+        let step = &period.step;
         if self.format == UsageFormat::Table && tenant.is_none() && step.is_none() && by.is_empty()
         {
             let table = self.table(page).of_totals(self.listed == 0);

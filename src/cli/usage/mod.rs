@@ -4,6 +4,8 @@
 //! only if the answer is complete, and as exact as asked for.
 
 mod args;
+mod cohort_table;
+mod cohorts;
 mod layout;
 mod meter;
 mod meter_layout;
@@ -18,8 +20,9 @@ use indicatif::ProgressBar;
 use jiff::Timestamp;
 use thiserror::Error;
 
-pub use self::args::UsageArgs;
 use self::args::UsageFormat;
+pub use self::args::{PeriodArgs, UsageArgs};
+pub use self::cohorts::{CohortsArgs, cohorts};
 use self::layout::Layout;
 use super::export::progress_bar;
 use super::print::print;
@@ -34,6 +37,7 @@ const PAGE_DIVISOR: usize = 10;
 /// What a user sees who has posted only items.
 const NO_EVENTS: &str = "there are no such events in this period. Items without a time are in \
     none: post to /events, or use load --time-column or add --time";
+const ERASED: &str = "the tenant is erased, with all its events";
 
 /// Why the usage is not what was asked for.
 #[derive(Debug, Error)]
@@ -100,7 +104,9 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
             return Ok(false);
         }
         exact &= page.exact;
-        has_events |= page.tenants.iter().any(|tenant| tenant.total > 0);
+        // A window may have ids although the period has none.
+        let mut buckets = page.tenants.iter().flat_map(|tenant| &tenant.buckets);
+        has_events |= buckets.any(|bucket| bucket.count > 0);
         is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
         missing.extend(page.missing_partitions);
         // The default end moves with the clock of the service.
@@ -115,16 +121,20 @@ async fn print_pages(args: &UsageArgs, progress: &ProgressBar) -> Result<bool, U
     }
     let is_written = print(&layout.tail(exact));
     if is_erased {
-        tell("the tenant is erased, with all its events");
+        tell(ERASED);
     } else if exact && !has_events && args.format == UsageFormat::Table && !args.json {
         tell(NO_EVENTS);
     }
-    verdict(args, exact, missing).map(|()| is_written)
+    verdict(args.list.consistency.as_deref(), exact, missing).map(|()| is_written)
 }
 
 /// Checks that a complete answer is as exact as asked for.
-fn verdict(args: &UsageArgs, exact: bool, missing: BTreeSet<u16>) -> Result<(), UsageError> {
-    let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
+fn verdict(
+    consistency: Option<&str>,
+    exact: bool,
+    missing: BTreeSet<u16>,
+) -> Result<(), UsageError> {
+    let may_be_inexact = consistency == Some("eventual");
     match (missing.is_empty(), exact || may_be_inexact) {
         (false, _) => Err(UsageError::Partial(missing.into_iter().collect())),
         (true, false) => Err(UsageError::NotExact),
@@ -187,9 +197,19 @@ async fn read(
             cursor,
             limit: Some(limit),
         };
-        return client.usage_page(request, &page).await;
+        return match args.window {
+            Some(steps) => Ok(client
+                .rolling_usage_page(request, &page, steps)
+                .await?
+                .usage),
+            None => client.usage_page(request, &page).await,
+        };
     };
-    let usage = client.usage(tenant.as_str(), request).await?;
+    let tenant = tenant.as_str();
+    let usage = match args.window {
+        Some(steps) => client.rolling_usage(tenant, request, steps).await?.usage,
+        None => client.usage(tenant, request).await?,
+    };
     Ok(UsagePage {
         next_cursor: None,
         exact: usage.exact,

@@ -21,7 +21,12 @@ const LABEL_COLUMNS_MAX: usize = 40;
 type Row = (String, u64, bool);
 
 /// A tenant's buckets, and its total.
-pub(super) fn of_tenant(usage: &TenantUsage, step: Option<&str>, terminal: bool) -> String {
+pub(super) fn of_tenant(
+    usage: &TenantUsage,
+    step: Option<&str>,
+    window: Option<u32>,
+    terminal: bool,
+) -> String {
     let buckets = usage.buckets.iter().filter(|_| step.is_some());
     let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
     let mut rows: Vec<Row> = Vec::new();
@@ -31,11 +36,17 @@ pub(super) fn of_tenant(usage: &TenantUsage, step: Option<&str>, terminal: bool)
     }
     let sum = rows.iter().fold(0, |sum: u64, it| sum.saturating_add(it.1));
     let label = match sum > usage.total {
+        _ if window.is_some() => "the period",
         true => "each once",
         false => "total",
     };
     rows.push((label.to_owned(), usage.total, false));
-    let heading = format!("{}: {}", usage.tenant, period(usage, step));
+    let rolling = window.zip(step).map(|(window, step)| {
+        let length = in_steps(window as usize, step);
+        format!(" of the last {length},")
+    });
+    let rolling = rolling.unwrap_or_default();
+    let heading = format!("{}: {}", usage.tenant, period(usage, step, &rolling));
     let lines = lines(&rows, usage.exact, terminal);
     format!("{}\n{lines}", visible(&heading, terminal))
 }
@@ -47,15 +58,23 @@ pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> Str
     let row = |usage: &TenantUsage| (usage.tenant.clone(), usage.total, has_bars);
     let rows: Vec<Row> = page.tenants.iter().map(row).collect();
     let heading = page.tenants.first().filter(|_| is_first);
-    let heading = heading.map(|usage| visible(&period(usage, None), terminal).into_owned() + "\n");
+    let heading = heading.map(|it| visible(&period(it, None, ""), terminal).into_owned() + "\n");
     heading.unwrap_or_default() + &lines(&rows, page.exact, terminal)
 }
 
 /// What is counted, and when.
-fn period(usage: &TenantUsage, step: Option<&str>) -> String {
+fn period(usage: &TenantUsage, step: Option<&str>, rolling: &str) -> String {
     let from = usage.buckets.first().map_or("", |it| &it.from);
     let to = usage.buckets.last().map_or("", |it| &it.to);
-    format!("{} ids{}", usage.measure, span([from, to], step, &usage.tz))
+    let span = span([from, to], step, &usage.tz);
+    format!("{} ids{rolling}{span}", usage.measure)
+}
+
+/// A number of steps, such as `30 days`.
+pub(super) fn in_steps(count: usize, step: &str) -> String {
+    let unit = if step == "15m" { "quarter-hour" } else { step };
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {unit}{plural}")
 }
 
 /// The end of a heading: the step, the period and the zone.

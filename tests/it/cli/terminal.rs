@@ -41,6 +41,7 @@ async fn no_command_lets_a_name_turn_a_terminal_around() {
         "tenants",
         "export --format ndjson",
         "usage --from 2025-05-01",
+        "cohorts $N",
         "void --dry-run --tenant $N --id $N",
         "void --dry-run --tenant $N --id $N --json",
         "void --dry-run $N.json",

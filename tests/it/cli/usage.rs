@@ -11,7 +11,7 @@ use crate::node::{Node, run};
 const MAY: &str = "--from 2025-05-01 --to 2025-05-04";
 
 /// Loads events, each with its tenant, its id and its day in May.
-fn fill(node: &Node, events: impl IntoIterator<Item = (impl AsRef<str>, u32, u32)>) {
+pub(super) fn fill(node: &Node, events: impl IntoIterator<Item = (impl AsRef<str>, u32, u32)>) {
     let lines = events.into_iter().map(|(tenant, id, day)| {
         let time = format!("2025-05-{day:02}T12:00:00Z");
         json!({"tenant": tenant.as_ref(), "id": id, "time": time}).to_string() + "\n"
@@ -61,6 +61,40 @@ async fn each_format_has_the_counts_of_the_api() {
     assert_eq!(parsed(&out("--prefix a --step day --json")), all);
     let none = json!({"tenants": [], "exact": true});
     assert_eq!(parsed(&out("--prefix c --format json")), none);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_format_names_the_window() {
+    let node = Node::start(&[]);
+    fill(&node, [("a", 1, 1), ("a", 2, 2), ("b", 1, 1)]);
+    let asked = "usage --from 2025-05-02 --to 2025-05-04 --step day --window 2";
+    let out = |flags: &str| output(node.url(), &format!("{asked} {flags}"));
+    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let table = format!(
+        "a: distinct ids of the last 2 days, by day from 2025-05-02 to 2025-05-04 (excluded), UTC\n\
+         2025-05-02  2  {full}\n2025-05-03  1  {half}\nthe period  1\n"
+    );
+    assert_eq!(out("a"), table);
+    assert_eq!(out("--prefix a"), table);
+    assert_eq!(at(node.url(), &format!("{asked} b")).stderr, "");
+    let csv = "tenant,measure,from,to,count,exact,window\n\
+        b,distinct,2025-05-02T00:00:00Z,2025-05-03T00:00:00Z,1,true,2\n";
+    assert!(out("--prefix b --format csv").starts_with(csv));
+    let path = "/items/a/usage?from=2025-05-02&to=2025-05-04&step=day&window=2";
+    let api = parsed(&node.get(path).await.text);
+    assert_eq!(parsed(&out("a --json")), api);
+    assert_eq!(parsed(&out("--json"))["tenants"][0], api);
+    for (flags, why) in [
+        ("2", "such as --step day"),
+        ("2 --step day --measure new", "counts distinct ids"),
+        ("2 --step day --meter m", "meters have no window"),
+        ("0 --step day", "steps from 1 to"),
+        ("-1 --step day", "steps from 1 to"),
+    ] {
+        let ran = at(node.url(), &format!("usage a --window {flags}"));
+        assert_eq!(ran.status.code(), Some(2), "{flags}");
+        assert!(ran.stderr.contains(why), "{flags}: {}", ran.stderr);
+    }
 }
 
 #[test]
