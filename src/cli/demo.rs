@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::fmt::Write;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::iter::repeat_n;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,8 @@ use headcount_client::{ClientError, PublicClient};
 use headcount_net::SocketAddress;
 
 const HISTORY_DAYS: i64 = 120;
+/// Users sign up this long before the history too, so that it does not begin without regulars.
+const EARLIER_DAYS: i64 = 90;
 const DAY_SECONDS: i64 = 86_400;
 
 /// Retries also let a service that is stopped while it is filled end without an error.
@@ -30,18 +33,23 @@ const RETRY: RetryArgs = RetryArgs {
     retry_for_s: Duration::from_secs(10),
 };
 
-/// Each tenant, with its number of users on the first day and today.
+/// Each tenant, with its sign-ups in 100 working days, at the pace of the first day and of today.
 const TENANTS: [(&str, i64, i64); 6] = [
-    ("demo-shop", 300, 1_200),
-    ("demo-chat", 20, 700),
-    ("demo-wiki", 250, 300),
-    ("demo-forum", 240, 60),
-    ("demo-helpdesk", 40, 90),
-    ("demo-trial", 0, 15),
+    ("demo-shop", 900, 2_200),
+    ("demo-chat", 50, 2_000),
+    ("demo-wiki", 600, 500),
+    ("demo-forum", 700, 0),
+    ("demo-helpdesk", 120, 300),
+    ("demo-trial", 0, 150),
 ];
 
-/// The tenants whose users also spend tokens, with the input tokens of a user and day.
-const METERED: [(&str, i64); 2] = [("demo-chat", 9_000), ("demo-helpdesk", 30_000)];
+/// The tenants that also spend tokens, with the input tokens of the first day and of today.
+const METERED: [(&str, i64, i64); 4] = [
+    ("demo-chat", 180_000, 6_300_000),
+    ("demo-helpdesk", 1_200_000, 2_700_000),
+    ("demo-shop", 400_000, 1_500_000),
+    ("demo-forum", 900_000, 100_000),
+];
 /// Each model, with its percentage of the tokens on the first day and today, and its price in cents
 /// for a million input tokens.
 const MODELS: [(&str, i64, i64, i64); 3] = [
@@ -141,13 +149,18 @@ fn events(day: i64, now: i64) -> String {
     let (date, is_weekend) = date_of(day, now);
     let mut lines = String::new();
     for (tenant, first, last) in TENANTS {
-        for user in 0..between(first, last, day) {
+        let ages = (-EARLIER_DAYS..=day)
+            .flat_map(|then| repeat_n(day - then, sign_ups((first, last), then, now)));
+        for (user, age) in (0..).zip(ages) {
             let draw = |nth, below| noise([last, user, date, nth]) % below;
             // Some users come rarely, so that a month has many more than a day.
-            let percent = (2 + user * 37 % 60) / if is_weekend { 2 } else { 1 };
+            let percent = (8 + user * 37 % 60) / if is_weekend { 2 } else { 1 };
+            if age > 0 && (age > lifetime(user) || draw(2, 100) >= percent) {
+                continue;
+            }
             // A sum of two draws peaks at noon.
             let time = date * DAY_SECONDS + draw(0, DAY_SECONDS / 2) + draw(1, DAY_SECONDS / 2);
-            if draw(2, 100) < percent && time <= now {
+            if time <= now {
                 // Writing to a `String` can't fail.
                 let _ = writeln!(
                     lines,
@@ -159,15 +172,27 @@ fn events(day: i64, now: i64) -> String {
     lines
 }
 
+/// How many users a tenant of [`TENANTS`] gains on `day`.
+fn sign_ups((first, last): (i64, i64), day: i64, now: i64) -> usize {
+    let (date, is_weekend) = date_of(day, now);
+    let draw = |nth, below| noise([first, last, date, nth]) % below;
+    let pace = between(first, last, day.max(0)) / if is_weekend { 2 } else { 1 };
+    let hundredths = pace * (70 + draw(0, 60)) / 100;
+    usize::try_from((hundredths + draw(1, 100)) / 100).unwrap_or_default()
+}
+
+/// The days after which a user stops coming: 60% stay for a week, 34% for a month, 20% for three.
+fn lifetime(user: i64) -> i64 {
+    let rank = 1 + user * 617 % 1_000;
+    4_000_000 / (rank * rank) - 4
+}
+
 /// The readings of one day, as NDJSON: one for each tenant, model and region.
 fn readings(day: i64, now: i64) -> String {
     let (date, is_weekend) = date_of(day, now);
     let mut lines = String::new();
-    for (tenant, first, last) in TENANTS {
-        let Some((_, of_user)) = METERED.iter().find(|(name, _)| *name == tenant) else {
-            continue;
-        };
-        let tokens = between(first, last, day) * of_user / if is_weekend { 2 } else { 1 };
+    for (tenant, first, last) in METERED {
+        let tokens = between(first, last, day) / if is_weekend { 2 } else { 1 };
         for (model, then, today, cents) in MODELS {
             for (region, percent) in REGIONS {
                 let draw = |nth, below| noise([last, cents + percent, date, nth]) % below;

@@ -48,6 +48,12 @@ fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
     let chat = &costs["tenants"][0];
     assert_eq!(chat["tenant"], "demo-chat", "{costs}");
     assert_eq!(chat["groups"].as_array().map(Vec::len), Some(9), "{costs}");
+    let ask = format!("curl -fsS '{url}/items/demo-shop/cohorts?from={from}&step=week'");
+    let cohorts = try_run(&ask).expect("an answer").stdout;
+    let cohorts: Value = serde_json::from_str(&cohorts).expect("JSON");
+    let active = |week: usize| cohorts["cohorts"][0]["active"][week].as_u64();
+    let is_decaying = [0, 1, 11].map(active).is_sorted_by(|a, b| a > b);
+    assert!(is_decaying && active(11) > Some(0), "{cohorts}");
     // A closed terminal, which the demo passes on as SIGTERM.
     demo.signal(rustix::process::Signal::HUP);
     assert!(demo.wait().success());
