@@ -4,12 +4,12 @@ browser.py open URL PROCESS             a service without keys, and the number o
 browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line before ADMIN must be revoked
 browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
-browser.py pictures URL DIR             writes the pictures of the README
+browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
+browser.py all-usage URL                an empty service without keys
 browser.py meters URL                   an empty service without keys
 browser.py taking-back URL              an empty service without keys
 browser.py usage URL                    an empty service without keys
 browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
-browser.py usage-pictures URL DIR       posts events to an empty service, and writes the pictures of usage
 """
 
 import json
@@ -18,10 +18,11 @@ import signal
 import sys
 import urllib.request
 
+from browser_all_usage import run_all_usage
 from browser_flagged import run_flagged
 from browser_meters import run_meters
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
-from browser_usage import run_usage, run_usage_keys, run_usage_pictures
+from browser_usage import run_usage, run_usage_keys
 from pages import check_accessible, new_page, sign_in
 from playwright.sync_api import expect, sync_playwright
 
@@ -30,6 +31,11 @@ CHROMIUM = "/usr/bin/chromium"
 expect.set_options(timeout=120_000)
 ODD = ["<script>document.title='run'</script>", "a/b?c#d%", "مرحبا", "🦀", "x" * 256, "  two  spaces"]
 VIEWS = ["#/", "#/counters", "#/tenants", "#/tenants/asd"]
+PICTURES = [
+    ("all-usage", "", "canvas"),
+    ("usage", "#/tenants/demo-shop?range=90d", "canvas"),
+    ("cohorts", "#/tenants/demo-shop?range=90d&measure=cohorts", ".heat"),
+]
 
 
 OVERVIEW = """
@@ -98,7 +104,7 @@ def tile(page, label):
 
 def is_live(page, url):
     """The values change while the page is open, and it says when it has lost the service."""
-    page.goto(url)
+    page.goto(f"{url}/#/")
     expect(page.get_by_text("Nothing is counted yet")).to_be_visible()
     post(url, items("asd", 0, 120))
     expect(tile(page, "Items")).to_have_text("120")
@@ -153,7 +159,7 @@ def works_by_keyboard(page, url):
     expect(page.get_by_text("Live")).to_be_visible()
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
-    for _ in range(3):
+    for _ in range(4):
         page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="Counters")).to_be_visible()
@@ -206,6 +212,8 @@ def run_keys(browser, url, write, read, admin):
     sign_in(page, "hck_wrong")
     expect(page.get_by_text("This key is wrong, revoked or expired.")).to_be_visible()
     sign_in(page, read)
+    expect(page.get_by_text("Bearer $HEADCOUNT_KEY")).to_be_visible()
+    page.get_by_role("link", name="Overview").click()
     expect(page.get_by_text("does not have the scope metrics")).to_be_visible()
     page.get_by_role("link", name="Tenants").click()
     expect(page.get_by_text("No tenant has items yet.")).to_be_visible()
@@ -274,15 +282,17 @@ def run_cluster(browser, url, name):
     expect(card).to_contain_text("complete")
     print("kill", flush=True)
     expect(card).to_contain_text("unreachable")
-    page.get_by_role("link", name="Overview").click()
+    page.get_by_role("link", name="Usage").click()
     expect(page.get_by_text(f"Counter {name} is unreachable")).to_be_visible()
+    page.get_by_role("link", name="See the reasons").click()
+    expect(page.get_by_text(f"Counter {name} is unreachable", exact=True)).to_be_visible()
     expect(page.get_by_text("Posts are accepted")).to_be_visible()
     check_accessible(page, "the overview with a dead counter")
 
 
 def run_move(browser, url, name, way, partitions):
     page = new_page(browser, [])
-    page.goto(url)
+    page.goto(f"{url}/#/")
     expect(page.get_by_text(f"Counter {name} is {way} partition {partitions}.")).to_be_visible()
     check_accessible(page, "the overview during a move")
     page.get_by_role("link", name="Counters").click()
@@ -291,12 +301,17 @@ def run_move(browser, url, name, way, partitions):
 
 
 def run_pictures(browser, url, directory):
-    for scheme in ["light", "dark"]:
-        page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 760})
-        page.goto(url)
-        expect(page.get_by_text("Live")).to_be_visible()
-        page.wait_for_timeout(1_500)
-        page.screenshot(path=f"{directory}/overview-{scheme}.png")
+    for name, view, shown in PICTURES:
+        for scheme in ["light", "dark"]:
+            page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 900})
+            page.goto(f"{url}/{view}")
+            expect(page.get_by_text("Live")).to_be_visible()
+            expect(page.locator(shown)).to_be_visible()
+            # The meters are offered a moment later.
+            page.wait_for_timeout(1_000)
+            box = page.locator(".usage").bounding_box()
+            clip = {"x": 0, "y": 0, "width": 1200, "height": box["y"] + box["height"] + 12}
+            page.screenshot(path=f"{directory}/{name}-{scheme}.png", full_page=True, clip=clip)
 
 
 with sync_playwright() as playwright:
@@ -305,7 +320,7 @@ with sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
-                 "usage-keys": run_usage_keys, "usage-pictures": run_usage_pictures, "taking-back": run_taking_back,
+                 "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
                  "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters}
     scenarios[what](browser, *arguments)
     browser.close()

@@ -11,7 +11,7 @@ def run_flagged(browser: Browser, url: str, admin: str, customer: str) -> None:
     page = new_page(browser, [])
     page.goto(url)
     sign_in(page, admin)
-    expect(page.get_by_text("Posts are accepted")).to_be_visible()
+    expect(page.get_by_text("Nothing is counted yet")).to_be_visible()
     box = page.locator(".flagged")
     expect(box).to_be_hidden()
     events = [{"id": "secret", "tenant": tenant, "time": "2025-05-01 12:00"} for tenant in ["acme", OTHER, OTHER]]

@@ -3,10 +3,9 @@
 import csv
 import json
 import os
-import random
 import subprocess
 import urllib.request
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from urllib.parse import quote
 
 from pages import check_accessible, new_page, sign_in
@@ -256,27 +255,19 @@ def run_usage(browser: Browser, url: str) -> None:
 
 def run_usage_keys(browser: Browser, url: str, write: str, read: str) -> None:
     page = new_page(browser, [])
-    visit(page, url, "range=7d")
+    page.goto(url)
     sign_in(page, read)
+    expect(page.get_by_text("The tenants of this key have no items yet.")).to_be_visible()
+    visit(page, url, "range=7d")
     expect(page.get_by_label("Range")).to_have_value("7d")
     follow_advice(page, write)
+    other = {"id": "1", "tenant": "other"}
+    assert page.request.post(f"{url}/events", data=other, headers={"Authorization": f"Bearer {write}"}).ok
+    page.get_by_role("link", name="Usage").click()
+    expect(page.locator(".totals tbody th")).to_have_text(["acme"])
+    with page.expect_download() as started:
+        page.get_by_role("button", name="Download invoice run").click()
+    assert [row.split(",")[0] for row in started.value.path().read_text("utf-8").splitlines()[1:]] == ["acme"]
     visit(page, url, "", "other")
     expect(page.get_by_role("alert")).to_contain_text("The API key does not allow this")
     expect(total(page)).to_be_hidden()
-
-
-def run_usage_pictures(browser: Browser, url: str, directory: str) -> None:
-    """Posts four months of a growing product that people use at work, and draws three."""
-    chance = random.Random(1)
-    habits = [chance.betavariate(0.9, 1.6) for _ in range(9_000)]
-    for number in range(122):
-        day = datetime(2025, 3, 1, 12, tzinfo=timezone.utc) + timedelta(days=number)
-        share = [0.96, 1, 1, 0.97, 0.85, 0.33, 0.38][day.weekday()] * chance.uniform(0.95, 1.05)
-        users = list(enumerate(habits))[20 * number : 3_000 + 42 * number]
-        post(url, "acme", [(f"user-{n}", day.isoformat()) for n, habit in users if chance.random() < habit * share])
-    for scheme in ["light", "dark"]:
-        page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 832})
-        visit(page, url, "from=2025-04-01&to=2025-07-01&step=day&tz=Europe/Berlin")
-        expect(page.get_by_text("Live")).to_be_visible()
-        expect(page.locator("canvas")).to_be_visible()
-        page.screenshot(path=f"{directory}/usage-{scheme}.png")

@@ -38,6 +38,12 @@ fn people_choose_read_and_download_usage_in_any_zone() {
 }
 
 #[test]
+fn people_compare_and_invoice_all_tenants_and_see_windows_and_cohorts() {
+    let node = Node::start(&[]);
+    Browser::start("all-usage", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn people_stack_and_download_the_exact_amounts_of_a_meter() {
     let node = Node::start(&[]);
     Browser::start("meters", &[node.url()]).expect("ok");

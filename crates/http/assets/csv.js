@@ -15,6 +15,9 @@ export function csvField(text) {
   return isQuoted ? `"${mark}${text.replaceAll('"', '""')}"` : text;
 }
 
+/** @type {(text: string) => string} A name as a part of a file's name. */
+export const filePart = (text) => text.replace(/[^\w-]+/g, "_").slice(0, 64);
+
 /**
  * Saves a CSV file.
  * @param {BlobPart[]} parts

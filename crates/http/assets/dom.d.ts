@@ -9,9 +9,13 @@ export function h<Tag extends keyof HTMLElementTagNameMap>(
 ): HTMLElementTagNameMap[Tag];
 export function setText(element: Element, text: string): void;
 export function refill(parent: Element, ...children: Child[]): void;
+export function name(text: string): HTMLElement;
 export function count(value: number | null): string;
 export function trouble(title: string, detail?: string): HTMLElement;
 export function request(path: string, options?: RequestInit): Promise<unknown>;
+export function read<Answer>(path: string, signal: AbortSignal): Promise<Answer>;
+export function refreshing(work: () => Promise<number | null>, signal: AbortSignal): Promise<void>;
+export function mayPass(failure: Failure): boolean;
 
 export class Failure extends Error {
   constructor(status: number | null, title: string, detail?: string);

@@ -96,6 +96,20 @@ export async function request(path, { limitMs = 35_000, ...options } = {}) {
   throw failure;
 }
 
+/** How long a read may wait and scan, in milliseconds. */
+const READ_MS = 100_000;
+
+/** A request that may scan, and that `signal` ends. */
+export async function read(path, signal) {
+  const options = { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
+  const answer = await request(path, options).finally(() => signal.throwIfAborted());
+  if (!answer) throw new Failure(0, "The answer broke off", "This page tries again.");
+  return answer;
+}
+
+/** Whether the same request may succeed later. */
+export const mayPass = ({ status }) => status >= 500 || [0, 408, 429].includes(status);
+
 /** Whether the key of a session has a scope. A service without keys allows everything. */
 export const may = ({ key, scopes }, scope) => key == null || scopes.includes(scope) || scopes.includes("admin");
 
@@ -119,4 +133,14 @@ export function repeat(work, ms) {
     ended = true;
     clearTimeout(timer);
   };
+}
+
+/** Calls `work` now and after each pause that it returns, while the page is visible, until it returns null. */
+export async function refreshing(work, signal) {
+  const pause = await work();
+  if (pause == null) return;
+  setTimeout(() => {
+    if (document.hidden) document.addEventListener("visibilitychange", () => refreshing(work, signal), { signal, once: true });
+    else if (!signal.aborted) refreshing(work, signal);
+  }, pause);
 }

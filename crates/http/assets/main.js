@@ -1,7 +1,8 @@
 // The frame of the page: which view is shown, who is signed in, and the events of the service.
 
+import { allUsage } from "./all-usage.js";
 import { Failure, h, may, refill, repeat, request, setText, trouble } from "./dom.js";
-import { overview } from "./overview.js";
+import { overview, withProblems } from "./overview.js";
 import { counters } from "./counters.js";
 import { tenant, tenants } from "./tenants.js";
 
@@ -21,14 +22,17 @@ let source = null;
 let overdue;
 /** Who is signed in. */
 let session = null;
-/** What is shown: an element, and functions that take an event and that end it. */
+/** What is shown: an element, `close`, and `update` if it needs the events or `watch` if it can do without. */
 let view = null;
 
 /** The view of an address such as `#/tenants/a%2Fb` or `#/tenants?prefix=a`. */
 function viewOf(hash) {
+  // The bare address is the first page that the key may see. `#/` has always been the overview.
+  if (hash === "" && may(session, "read")) return viewOf("#/usage");
   const [path, query] = hash.replace(/^#\/?/, "").split("?");
   const [page, ...rest] = path.split("/");
   if (page === "") return { page, title: "Overview", ...overview(session) };
+  if (page === "usage") return { page, title: "Usage", ...withProblems(allUsage(new URLSearchParams(query), session)) };
   if (page === "counters") return { page, title: "Counters", ...counters() };
   if (page === "tenants" && rest.length === 0) {
     return { page, title: "Tenants", ...tenants(new URLSearchParams(query), session) };
@@ -50,7 +54,7 @@ function show({ focus }) {
   }
   if (view.update && !may(session, "metrics")) {
     view.close?.();
-    const detail = `The key ${session.key} does not have the scope metrics. Tenants can be seen with the scope read.`;
+    const detail = `The key ${session.key} does not have the scope metrics. Usage and tenants can be seen with the scope read.`;
     view = { page: view.page, title: view.title, element: trouble("This key does not show the state of the cluster", detail) };
   }
   document.title = `${view.title} · Headcount`;
@@ -60,7 +64,7 @@ function show({ focus }) {
     else link.removeAttribute("aria-current");
   }
   main.replaceChildren(view.element);
-  if (live) view.update?.(live);
+  if (live) (view.update ?? view.watch)?.(live);
   if (focus) main.focus();
   const { element, close } = view;
   let list;
@@ -103,7 +107,7 @@ function follow() {
     overdue = setTimeout(retry, SILENCE_MS);
     live = JSON.parse(data);
     setConnection("live", "Live");
-    view?.update?.(live);
+    (view?.update ?? view?.watch)?.(live);
   };
   source.onerror = retry;
   overdue = setTimeout(retry, SILENCE_MS);

@@ -1,10 +1,10 @@
 // A tenant's meter by period: reads it with all its groups, and says what the page shows and saves of it.
 // Invariant: names and dimensions stay text, amounts keep every digit, and a file has either all groups or none.
 
-import { csvField, saveCsv } from "./csv.js";
+import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
 import { count, h, trouble } from "./dom.js";
-import { addDays, addressOf, spanLabel, todayIn } from "./period.js";
+import { addDays, addressOf, spanLabel, spanOf, todayIn } from "./period.js";
 import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
 
 /** @typedef {import("./stacks.js").Group} Group */
@@ -65,7 +65,7 @@ function download(answer, by, groups) {
     // An amount is a number even with its minus, so it gets no mark.
     return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}\n`).join("");
   });
-  const name = [meter, tenant].map((part) => part.replace(/[^\w-]+/g, "_").slice(0, 64)).join("-");
+  const name = [meter, tenant].map(filePart).join("-");
   saveCsv([`${head.join()}\n`, ...rows], `${name}-${buckets[0].from.slice(0, 10)}.csv`);
 }
 
@@ -75,7 +75,7 @@ const headlineOf = ({ total, meter, measure, exact, buckets, tz }) => [
   ` ${measure} of `,
   h("bdi", { class: "name" }, meter),
   exact ? "" : " (not exact)",
-  h("span", { class: "quiet" }, ` · ${spanLabel({ from: buckets[0].from, to: buckets[buckets.length - 1].to })} · ${tz}`),
+  h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(buckets))} · ${tz}`),
 ];
 
 /**

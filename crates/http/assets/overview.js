@@ -44,6 +44,26 @@ function troubles(counter) {
   return [[title, found.map(sentence).join(" ")]];
 }
 
+/** The problems of all counters, each as a title and a detail. */
+function problems(counters) {
+  const conflicts = counters.some((counter) => counter.conflicting_readings);
+  return [...counters.flatMap(troubles), ...(conflicts ? [["Some readings conflict", CONFLICTS]] : [])];
+}
+
+/** A view with the titles of whatever is wrong above it, so that operators see them on the first page. */
+export function withProblems({ element, close }) {
+  const notice = h("div", { role: "status" });
+  const watch = (live) => {
+    const titles = [
+      live.refuses_posts == null ? null : "Posts are refused",
+      live.is_inexact == null ? null : "Counts are not exact",
+      ...problems(byName(live.counters)).map(([title]) => title),
+    ].filter(Boolean);
+    refill(notice, titles.length ? trouble(titles.join(" · "), h("a", { href: "#/" }, "See the reasons")) : null);
+  };
+  return { element: h("div", {}, notice, element), watch, close };
+}
+
 /** A chart over the last hour. `lines` are a label and the field of a point for each. */
 function chart(title, lines, format) {
   const plot = h("div", { class: "plot" });
@@ -195,8 +215,7 @@ export function overview(session) {
     const counters = byName(live.counters);
     setText(moving, counters.flatMap(moves).join(" "));
     moving.hidden = moving.textContent === "";
-    const found = counters.flatMap(troubles);
-    if (counters.some((counter) => counter.conflicting_readings)) found.push(["Some readings conflict", CONFLICTS]);
+    const found = problems(counters);
     refill(wrong, found.map(([title, detail]) => trouble(title, detail)));
     wrong.hidden = found.length === 0;
     const last = recent.at(-1) ?? points?.at(-1);

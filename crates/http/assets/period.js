@@ -5,7 +5,10 @@ import { Failure } from "./dom.js";
 
 /** @typedef {{from: string, to: string}} Span Its end is excluded. */
 
-const DAY_MS = 86_400_000;
+export const DAY_MS = 86_400_000;
+export const QUARTER_MS = 900_000;
+/** @type {Record<string, string>} What each step is called after a number. */
+export const UNITS = { "15m": "quarter-hour", hour: "hour", day: "day", week: "week", month: "month", year: "year" };
 const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
 
 /**
@@ -22,28 +25,53 @@ export function addDays(date, days) {
 const monthOf = (date, months) =>
   new Date(Date.UTC(Number(date.slice(0, 4)), Number(date.slice(5, 7)) - 1 + months)).toISOString().slice(0, 10);
 
-/** @type {Map<string, [string, (today: string) => string, ((today: string) => string)?]>} Label, from and to. */
+/**
+ * A local time, without its offset, some months and days later. As in the service, a short month ends on its last day.
+ * @param {string} time
+ * @param {{months?: number, days?: number}} by
+ */
+export function shifted(time, { months = 0, days = 0 }) {
+  const [day, last] = [addDays(monthOf(time, months), Number(time.slice(8, 10)) - 1), addDays(monthOf(time, months + 1), -1)];
+  return addDays(day < last ? day : last, days) + time.slice(10, 19);
+}
+
+/** @type {(buckets: Span[]) => Span} */
+export const spanOf = (buckets) => ({ from: buckets[0].from, to: buckets[buckets.length - 1].to });
+
+/**
+ * @typedef {object} Range
+ * @property {string} label
+ * @property {(today: string) => string} from
+ * @property {(today: string) => string} [to] By default tomorrow.
+ * @property {number} [months] The calendar months of which it is the beginning.
+ */
+
+/** @type {Map<string, Range>} */
 export const RANGES = new Map([
-  ["today", ["Today", (today) => today]],
-  ["7d", ["Last 7 days", (today) => addDays(today, -6)]],
-  ["30d", ["Last 30 days", (today) => addDays(today, -29)]],
-  ["90d", ["Last 90 days", (today) => addDays(today, -89)]],
-  ["this-month", ["This month", (today) => monthOf(today, 0)]],
-  ["last-month", ["Last month", (today) => monthOf(today, -1), (today) => monthOf(today, 0)]],
-  ["12mo", ["Last 12 months", (today) => monthOf(today, -11)]],
+  ["today", { label: "Today", from: (today) => today }],
+  ["7d", { label: "Last 7 days", from: (today) => addDays(today, -6) }],
+  ["30d", { label: "Last 30 days", from: (today) => addDays(today, -29) }],
+  ["90d", { label: "Last 90 days", from: (today) => addDays(today, -89) }],
+  ["this-month", { label: "This month", from: (today) => monthOf(today, 0), months: 1 }],
+  ["last-month", { label: "Last month", from: (today) => monthOf(today, -1), to: (today) => monthOf(today, 0) }],
+  ["12mo", { label: "Last 12 months", from: (today) => monthOf(today, -11), months: 12 }],
 ]);
 
-/** @param {string} timeZone */
-export function todayIn(timeZone) {
+/** @type {(timeZone: string, ms: number) => string} A moment as a zone's clocks show it, such as 2025-05-01T14:00:00. */
+export function localTime(timeZone, ms) {
   try {
-    const format = new Intl.DateTimeFormat("en-US", { timeZone, year: "numeric", month: "2-digit", day: "2-digit" });
-    const parts = Object.fromEntries(format.formatToParts().map(({ type, value }) => [type, value]));
-    return `${parts.year}-${parts.month}-${parts.day}`;
+    const two = "2-digit";
+    const format = new Intl.DateTimeFormat("en-US", { timeZone, year: "numeric", month: two, day: two, hour: two, minute: two, hourCycle: "h23" });
+    const parts = Object.fromEntries(format.formatToParts(ms).map(({ type, value }) => [type, value]));
+    return `${parts.year}-${parts.month}-${parts.day}T${parts.hour}:${parts.minute}:00`;
   } catch {
     // The service says what is wrong with the zone.
-    return new Date().toISOString().slice(0, 10);
+    return new Date(ms).toISOString().slice(0, 19);
   }
 }
+
+/** @type {(timeZone: string) => string} */
+export const todayIn = (timeZone) => localTime(timeZone, Date.now()).slice(0, 10);
 
 /**
  * What an address chooses. `range` is empty if it has dates, `step` if that follows from their distance.
@@ -56,8 +84,8 @@ export function choiceOf(address) {
   const tz = get("tz").replace("GMT ", "GMT+") || "UTC";
   const meter = get("meter");
   const measure = get("measure") || (meter ? "sum" : "distinct");
-  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, by: meter && get("by") };
-  const [, from, to] = RANGES.get(range) ?? [];
+  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, by: meter && get("by"), window: get("window") };
+  const { from, to } = RANGES.get(range) ?? {};
   const today = todayIn(tz);
   return from ? { ...choice, from: from(today), to: to?.(today) ?? addDays(today, 1) } : choice;
 }
@@ -71,9 +99,13 @@ const given = (fields) => new URLSearchParams(Object.entries(fields).filter(([, 
 export const addressOf = (choice) =>
   `${given(choice.range ? { ...choice, from: "", to: "" } : choice)}`.replaceAll("%2F", "/");
 
-/** @param {Span} span */
-function fittingStep({ from, to }) {
+/** @param {Omit<Choice, "range">} choice */
+function fittingStep({ from, to, measure, window }) {
+  // A window of 30 must not turn from days into months with the range.
+  if (window) return "day";
   const days = ((to ? Date.parse(to) : Date.now()) - Date.parse(from)) / DAY_MS;
+  if (measure === "cohorts" && days <= 190) return days <= 1 ? "hour" : days <= 21 ? "day" : "week";
+  if (measure === "cohorts") return days <= 1900 ? "month" : "year";
   if (days <= 3) return "hour";
   if (days > 3700) return "year";
   return days > 190 ? "month" : "day";

@@ -1,20 +1,15 @@
 // The tenants: a list by prefix, and a page for each.
 
-import { csvField, saveCsv } from "./csv.js";
-import { Failure, count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
+import { csvField } from "./csv.js";
+import { count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
+import { download } from "./download.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
 /** How often lists and counts are read again, in milliseconds. */
 const REFRESH_MS = 2000;
 /** Tenants in one request of a download, and in one that every release allows. */
-const DOWNLOAD_PAGE = 10_000;
-const SMALL_PAGE = 1000;
-/** The largest download, in bytes: the browser holds all of it. */
-const DOWNLOAD_BYTES_MAX = 256 * 2 ** 20;
-/** How often a download asks for one page, and how long it waits in between, in milliseconds. */
-const ATTEMPTS_MAX = 4;
-const RETRY_MS = 1000;
+const DOWNLOAD_LIMITS = [10_000, 1000];
 
 const hrefOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
 
@@ -31,75 +26,16 @@ function row({ tenant, count: value }) {
   return { element, set: (value) => setText(cell, count(value)) };
 }
 
-/** Reads a page of a download, again if that may help. After a failure, `query` asks for small pages. */
-async function readPage(query) {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      const answer = await request(`tenants?${query}`);
-      if (answer?.tenants) return answer;
-      throw new Failure(0, "The answer broke off");
-    } catch (failure) {
-      // Behind a balancer, a coordinator of an earlier release may answer.
-      const isTooLarge = failure.status === 400 && Number(query.get("limit")) > SMALL_PAGE;
-      const mayPass = isTooLarge || failure.status >= 500 || [0, 408, 429].includes(failure.status);
-      if (!mayPass || attempt === ATTEMPTS_MAX) throw failure;
-      query.set("limit", SMALL_PAGE);
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-    }
-  }
-}
-
-/** All tenants with a prefix as a CSV file. Fails unless every page is exact: a file carries no warning. */
-async function csvFile(prefix, signal, progress) {
-  const query = new URLSearchParams({ prefix, limit: DOWNLOAD_PAGE });
-  const parts = ["tenant,count\n"];
-  let [listed, size] = [0, 0];
-  for (;;) {
-    progress(listed);
-    const answer = await readPage(query);
-    signal.throwIfAborted();
-    if (!answer.exact) throw new Failure(null, "The counts are not exact", "See the overview, then try again.");
-    parts.push(new Blob([answer.tenants.map(({ tenant, count }) => `${csvField(tenant)},${count}\n`).join("")]));
-    listed += answer.tenants.length;
-    size += parts.at(-1).size;
-    if (size > DOWNLOAD_BYTES_MAX) throw new Failure(null, "The list is too large for a browser", "Use headcount export.");
-    if (!answer.next_cursor) return { parts, listed };
-    query.set("cursor", answer.next_cursor);
-  }
-}
-
-/** A button that downloads the list or cancels that, and what it has to say. */
-function download(prefix) {
-  const status = h("div", { role: "status" });
-  const say = (text) => refill(status, h("p", { class: "quiet" }, text));
-  let running = null;
-  const stop = () => {
-    running?.abort();
-    running = null;
-    setText(button, "Download CSV");
-  };
-  const cancel = () => {
-    stop();
-    say("The download is cancelled.");
-  };
-  const start = async () => {
-    running = new AbortController();
-    const { signal } = running;
-    setText(button, "Cancel download");
-    try {
-      const { parts, listed } = await csvFile(prefix, signal, (listed) => say(`Reading tenants: ${count(listed)}`));
-      saveCsv(parts, "tenants.csv");
-      say(`Downloaded ${count(listed)} ${listed === 1 ? "tenant" : "tenants"}.`);
-    } catch (failure) {
-      if (signal.aborted) return;
-      const remedy = (failure.status !== 0 && failure.detail) || "Try again.";
-      refill(status, trouble("Nothing was downloaded", `${failure.message}. ${remedy}`));
-    }
-    stop();
-  };
-  const button = h("button", { type: "button", onclick: () => (running ? cancel() : start()) }, "Download CSV");
-  return { button, status, stop };
-}
+/** All tenants with a prefix, as `headcount export` writes them. */
+const listing = (prefix) => ({
+  route: "tenants",
+  query: new URLSearchParams({ prefix }),
+  limits: DOWNLOAD_LIMITS,
+  head: "tenant,count",
+  row: ({ tenant, count }) => `${csvField(tenant)},${count}`,
+  name: "tenants.csv",
+  command: "headcount export",
+});
 
 export function tenants(parameters) {
   const prefix = parameters.get("prefix") ?? "";
@@ -122,7 +58,7 @@ export function tenants(parameters) {
     rows);
   const note = h("div", { role: "status" }, h("p", { class: "quiet" }, "Loading…"));
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
-  const saving = download(prefix);
+  const saving = download("Download CSV", () => listing(prefix));
   const element = h("div", {},
     h("h1", {}, "Tenants"),
     h("form", { class: "row", role: "search", onsubmit: go },
@@ -160,7 +96,7 @@ export function tenants(parameters) {
   }, REFRESH_MS);
   const leave = () => {
     close();
-    saving.stop();
+    saving.cancel();
   };
   return { element, close: leave };
 }

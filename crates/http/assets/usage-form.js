@@ -1,12 +1,17 @@
-// The form that chooses a period, its step and zone, the meter, the measure, and the dimension.
+// The forms that choose usage, of one tenant and of all: a period and its zone, the meter, the measure, and more.
+// Lists apply at once. Dates and texts wait for the button: they pass through other values while they are typed.
 
 import { h, refill } from "./dom.js";
-import { RANGES, addDays } from "./period.js";
+import { RANGES, UNITS, addDays } from "./period.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
 /** @typedef {{meter: string, dimensions: string[]}} Meter */
 
 const STEPS = { "": "Automatic", "15m": "15 minutes", hour: "Hour", day: "Day", week: "Week", month: "Month", year: "Year", none: "Whole range" };
+/** @type {Record<string, number[]>} The windows that are offered for each step. An address may choose any. */
+const WINDOWS = { "15m": [4, 96], hour: [6, 24, 168], day: [7, 14, 28, 30, 90], week: [2, 4, 13], month: [3, 6, 12], year: [2, 3] };
+/** The value of the entry that lets the user type a meter. No meter's name has a slash. */
+const TYPED = "/";
 const METER_MEASURES = [["sum", "Sum"], ["count", "Count"], ["max", "Maximum"], ["latest", "Latest"]];
 
 /** @type {(options: string[][]) => HTMLSelectElement} */
@@ -18,56 +23,132 @@ function offerNames(list, none, names, chosen) {
   list.value = chosen;
 }
 
+/** @type {(properties: Record<string, unknown>) => HTMLInputElement} */
+const text = (properties) => h("input", { autocomplete: "off", spellcheck: "false", ...properties });
+
+/** @type {(field: HTMLElement, isShown: boolean) => void} */
+const reveal = (field, isShown) => void field.parentElement?.toggleAttribute("hidden", !isShown);
+
+/** @type {(list: HTMLSelectElement, step: string, chosen: string) => void} */
+function offerWindows(list, step, chosen) {
+  const unit = Object.hasOwn(UNITS, step) ? step : "day";
+  const label = (/** @type {string} */ size) => (size ? `${size} ${UNITS[unit]}${size === "1" ? "" : "s"}` : "None");
+  refill(list, [...new Set(["", ...WINDOWS[unit].map(String), chosen])].map((value) => h("option", { value }, label(value))));
+  list.value = chosen;
+}
+
 /**
- * Lists apply at once. Dates and the zone wait for the button: they pass through other values while they are typed.
- * @param {(choice: Choice) => void} apply
+ * The fields that both forms have.
+ * @param {string[][]} more Further measures of ids.
  */
-export function usageForm(apply) {
-  const range = select([...[...RANGES].map(([value, [label]]) => [value, label]), ["", "Custom"]]);
+function commonFields(more) {
+  const range = select([...[...RANGES].map(([value, { label }]) => [value, label]), ["", "Custom"]]);
   const [first, last] = [0, 1].map(() => h("input", { type: "date", max: "9998-12-31", oninput: () => (range.value = "") }));
-  const step = select(Object.entries(STEPS));
-  const zone = h("input", { list: "zones", maxlength: 64, autocomplete: "off", spellcheck: "false" });
-  const measure = select([["distinct", "Distinct ids"], ["new", "New ids"]]);
+  const zone = text({ list: "zones", maxlength: 64 });
+  const measure = select([["distinct", "Distinct ids"], ["new", "New ids"], ...more]);
   const [ofIds, ofMeters] = [[...measure.options], [...select(METER_MEASURES).options]];
-  const [meter, by] = [select([]), select([])];
-  const zones = new Set(["UTC", Intl.DateTimeFormat().resolvedOptions().timeZone, ...Intl.supportedValuesOf("timeZone")]);
-  const fields = { Range: range, "First day": first, "Last day": last, Step: step, "Time zone": zone, Meter: meter, Measure: measure, "Group by": by };
-  let shown = { from: "", to: "", meter: "", by: "" };
-  /** @type {Meter[]} */
-  let meters = [];
-  const dimensions = () => meters.find((it) => it.meter === meter.value)?.dimensions ?? [];
-  const submit = (/** @type {Event} */ event) => {
-    event.preventDefault();
+  let shown = { from: "", to: "", meter: "" };
+  const get = (/** @type {string} */ meter) => {
     // An address may have instants, which these fields can't show. They stay until a day is chosen.
     const from = first.value === addDays(shown.from, 0) ? shown.from : first.value;
     const to = last.value === addDays(shown.to, -1) ? shown.to : addDays(last.value, 1);
-    // Ids and meters share no measure, and another meter may lack the dimension.
-    if (!meter.value !== !shown.meter) measure.replaceChildren((meter.value ? ofMeters : ofIds)[0]);
-    if (meter.value !== shown.meter && !dimensions().includes(by.value)) by.value = "";
-    apply({ range: range.value, from, to, step: step.value, tz: zone.value.trim(), meter: meter.value, measure: measure.value, by: by.value });
+    // Ids and meters share no measure.
+    if (!meter !== !shown.meter) measure.replaceChildren((meter ? ofMeters : ofIds)[0]);
+    return { range: range.value, from, to, step: "", tz: zone.value.trim(), meter, measure: measure.value, by: "", window: "" };
   };
-  for (const list of [range, step, meter, measure, by]) list.addEventListener("change", submit);
-  const element = h("form", { class: "fields", onsubmit: submit },
+  const set = (/** @type {Choice} */ choice) => {
+    shown = choice;
+    measure.replaceChildren(...(choice.meter ? ofMeters : ofIds));
+    [range.value, zone.value, measure.value] = [choice.range, choice.tz, choice.measure];
+    [first.value, last.value] = [addDays(choice.from, 0), addDays(choice.to, -1)];
+  };
+  return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, get, set };
+}
+
+/** @type {(fields: Record<string, HTMLElement>, submit: () => void) => HTMLFormElement} */
+function formOf(fields, submit) {
+  const zones = new Set(["UTC", Intl.DateTimeFormat().resolvedOptions().timeZone, ...Intl.supportedValuesOf("timeZone")]);
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    submit();
+  };
+  return h("form", { class: "fields", onsubmit },
     Object.entries(fields).map(([label, field], index) => {
       field.id = `usage-${index}`;
+      if (field instanceof HTMLSelectElement) field.addEventListener("change", submit);
       return h("div", {}, h("label", { for: field.id }, label), field);
     }),
     h("datalist", { id: "zones" }, [...zones].map((value) => h("option", { value }))),
     h("button", {}, "Show"));
+}
+
+/** @param {(choice: Choice) => void} apply */
+export function usageForm(apply) {
+  const common = commonFields([["cohorts", "Cohorts"]]);
+  const [step, meter, by, rolling] = [select(Object.entries(STEPS)), select([]), select([]), select([])];
+  let shown = { step: "", meter: "", by: "" };
+  /** @type {Meter[]} */
+  let meters = [];
+  const dimensions = () => meters.find((it) => it.meter === meter.value)?.dimensions ?? [];
+  const canRoll = () => common.measure.value === "distinct" && step.value !== "none";
+  const submit = () => {
+    const choice = common.get(meter.value);
+    // Another meter may lack the dimension, and with another step 30 days would become 30 weeks.
+    if (meter.value !== shown.meter && !dimensions().includes(by.value)) by.value = "";
+    if (!canRoll() || (step.value || "day") !== (shown.step || "day")) rolling.value = "";
+    apply({ ...choice, step: step.value, by: by.value, window: rolling.value });
+  };
+  const fields = { ...common.days, Step: step, "Time zone": common.zone, Meter: meter, Measure: common.measure, "Rolling window": rolling, "Group by": by };
+  const element = formOf(fields, submit);
   const offer = (/** @type {Meter[]} */ next) => {
     meters = next;
     offerNames(meter, "None (ids)", meters.map((it) => it.meter), shown.meter);
     offerNames(by, "Nothing", dimensions(), shown.by);
-    by.disabled = !shown.meter;
-    const isMetered = element.classList.toggle("metered", meter.length > 1);
-    for (const list of [meter, by]) list.parentElement?.toggleAttribute("hidden", !isMetered);
+    reveal(meter, meter.length > 1);
   };
   const set = (/** @type {Choice} */ choice) => {
     shown = choice;
     offer(meters);
-    measure.replaceChildren(...(choice.meter ? ofMeters : ofIds));
-    [range.value, step.value, zone.value, measure.value] = [choice.range, choice.step, choice.tz, choice.measure];
-    [first.value, last.value] = [addDays(choice.from, 0), addDays(choice.to, -1)];
+    common.set(choice);
+    step.value = choice.step;
+    offerWindows(rolling, choice.step, choice.window);
+    rolling.disabled = !canRoll();
+    reveal(rolling, !choice.meter);
+    reveal(by, Boolean(choice.meter));
+  };
+  return { element, set, offer };
+}
+
+/** @param {(selection: import("./totals.js").Selection) => void} apply */
+export function allUsageForm(apply) {
+  const common = commonFields([]);
+  const [meter, typed, prefix] = [select([]), text({ maxlength: 64 }), text({ type: "search", maxlength: 256 })];
+  let chosen = "";
+  /** @type {string[]} */
+  let meters = [];
+  const submit = () => {
+    reveal(typed, meter.value === TYPED);
+    if (meter.value === TYPED && !typed.value) return typed.focus();
+    apply({ ...common.get(meter.value === TYPED ? typed.value : meter.value), prefix: prefix.value, cursor: "" });
+  };
+  const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Tenant prefix": prefix };
+  const element = formOf(fields, submit);
+  /** @type {(value: string) => void} */
+  const list = (value) => {
+    const names = [...new Set(["", ...meters, chosen])].map((name) => [name, name || "None (ids)"]);
+    refill(meter, [...select([...names, [TYPED, "Another…"]]).options]);
+    meter.value = value;
+  };
+  const offer = (/** @type {string[]} */ next) => {
+    meters = next;
+    list(meter.value);
+  };
+  const set = (/** @type {import("./totals.js").Selection} */ selection) => {
+    [chosen, prefix.value, typed.value] = [selection.meter, selection.prefix, ""];
+    list(chosen);
+    if (document.activeElement === typed) meter.focus();
+    reveal(typed, false);
+    common.set(selection);
   };
   return { element, set, offer };
 }

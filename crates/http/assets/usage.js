@@ -1,56 +1,185 @@
 // A tenant's usage by period. The address has the choice, and only the answer to the latest request is shown.
 
 import { bars, idCounts } from "./bars.js";
-import { csvField, saveCsv } from "./csv.js";
-import { Failure, count, h, refill, request, setText, trouble } from "./dom.js";
-import { addDays, addressOf, choiceOf, queryOf, spanLabel, todayIn } from "./period.js";
+import { csvField, filePart, saveCsv } from "./csv.js";
+import { Failure, count, h, mayPass, read, refill, refreshing, setText, trouble } from "./dom.js";
+import { howToSend, warning } from "./notices.js";
+import { UNITS, addDays, addressOf, choiceOf, queryOf, spanLabel, spanOf, todayIn } from "./period.js";
 import { usageForm } from "./usage-form.js";
 
 /** @typedef {import("./bars.js").Bucket} Bucket */
 /** @typedef {import("./period.js").Span} Span */
 /**
  * @typedef {{tenant: string, measure: string, tz: string, total: number, buckets: Bucket[], exact: boolean,
- *   missing_partitions?: number[]}} Usage
+ *   window?: number, missing_partitions?: number[]}} Usage
  */
-/** @typedef {Pick<Usage, "exact" | "missing_partitions">} Exactness */
+/** @typedef {import("./notices.js").Exactness} Exactness */
+/**
+ * @typedef {Exactness & {headline: (Node | string)[], meaning: string, isEmpty: boolean, save: () => void,
+ *   legend?: Node | null, notice?: Node | null, buckets?: Span[], content?: import("./bars.js").Content,
+ *   explain: () => Promise<HTMLElement[]>}} Report The parts of the page for an answer. `explain` says why it is empty.
+ */
+/**
+ * @typedef {object} Reading What one read of the page works with.
+ * @property {string} tenant
+ * @property {boolean} hasKey
+ * @property {import("./period.js").Choice} choice
+ * @property {Map<string, Span | null>} months Those with events, by zone. Finding them scans everything, so it is done once.
+ * @property {AbortSignal} signal
+ */
 
 /** The pause between two reads, each of which may be a scan, in milliseconds. */
 const REFRESH_MS = 60_000;
-/** How long a read may wait and scan, in milliseconds. */
-const READ_MS = 100_000;
-const QUARTER_MS = 900_000;
-
-/** @type {(buckets: Bucket[]) => Span} */
-const spanOf = (buckets) => ({ from: buckets[0].from, to: buckets[buckets.length - 1].to });
 
 /** @param {Usage} usage */
-function download({ tenant, measure, buckets, exact }) {
-  const rows = buckets.map((it) => `${csvField(tenant)},${measure},${it.from},${it.to},${it.count},${exact}\n`);
-  const name = `usage-${tenant.replace(/[^\w-]+/g, "_").slice(0, 64)}-${buckets[0].from.slice(0, 10)}.csv`;
-  saveCsv(["tenant,measure,from,to,count,exact\n", ...rows], name);
+function download({ tenant, measure, window, buckets, exact }) {
+  const [column, cell] = window ? [",window", `,${window}`] : ["", ""];
+  const rows = buckets.map((it) => `${csvField(tenant)},${measure},${it.from},${it.to},${it.count},${exact}${cell}\n`);
+  const head = `tenant,measure,from,to,count,exact${column}\n`;
+  saveCsv([head, ...rows], `usage-${filePart(tenant)}-${buckets[0].from.slice(0, 10)}.csv`);
 }
 
-/** @param {Exactness} usage */
-function warning({ exact, missing_partitions: missing }) {
-  const cause = missing ? `Partitions that did not answer: ${missing.join(", ")}.` : "Events or readings may be missing.";
-  return exact ? null : trouble("These numbers are not exact", `${cause} See the overview.`);
+/** @type {(usage: Usage, step: string) => string} */
+function meaningOf({ measure, window, buckets }, step) {
+  if (measure === "new") return "An id counts once, in the bar of its earliest event ever. The total is the sum of the bars.";
+  if (!window) return "The total is not the sum of the bars: an id counts in each bar in which it was seen, and once in the total.";
+  const steps = window === 1 ? `its ${UNITS[step]}` : `the ${count(window)} ${UNITS[step]}s that end with it`;
+  return `Each bar counts the ids of ${steps}: ${count(buckets[buckets.length - 1].count)} in the last. The total is that of the range alone.`;
 }
 
-/** @type {(tenant: string, hasKey: boolean) => HTMLElement[]} */
-function howToSend(tenant, hasKey) {
-  // As escapes of JSON, quotes can't end the shell's string, and invisible characters survive copying.
-  const escape = (/** @type {string} */ text) =>
-    text.split("").map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`).join("");
-  const time = new Date(Date.now() - (Date.now() % QUARTER_MS)).toISOString().replace(".000", "");
-  const body = JSON.stringify({ id: "user-1", tenant, time }).replace(/(?! )['\p{C}\p{Z}]/gu, escape);
-  const url = new URL("events", document.baseURI).href.replaceAll("'", "%27");
-  const key = hasKey ? ' -H "Authorization: Bearer $HEADCOUNT_KEY"' : "";
-  return [
-    h("p", {}, h("strong", {}, "This tenant has no events yet."), " Only items with a time are in a period. ",
-      `This command counts the id user-1${hasKey ? ", with a key that has the scope write" : ""}:`),
-    h("pre", {}, h("code", {}, `curl '${url}'${key} --json '${body}'`)),
-    h("p", {}, "For a file, use ", h("code", {}, "headcount load --time-column"), "."),
-  ];
+/** @type {(part: string) => () => never} */
+const notLoaded = (part) => () => {
+  throw new Failure(null, `The ${part} could not be loaded`, "Reload the page.");
+};
+
+/** @type {(tenant: string) => string} */
+const pageOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
+
+/** @type {<Answer>(reading: Pick<Reading, "tenant" | "signal">, route: string, query?: URLSearchParams) => Promise<Answer>} */
+const get = ({ tenant, signal }, route, query) => read(`${route}?tenant=${encodeURIComponent(tenant)}${query ? `&${query}` : ""}`, signal);
+
+/** @type {(reading: Reading, answer: {tz: string, exact: boolean}) => Promise<HTMLElement[]>} Says why a period has no ids. */
+async function explain(reading, { tz, exact }) {
+  const { tenant, months, choice: { measure } } = reading;
+  const none = `No ${measure === "distinct" ? "events" : "new ids"} ${exact ? "" : "were found "}in this period.`;
+  if (exact && !months.has(tz)) {
+    /** @type {Promise<Usage>} */
+    const ever = get(reading, "tenant/usage", new URLSearchParams({ from: "1979-12-01", to: addDays(todayIn(tz), 3), step: "month", tz }));
+    // Without an exact answer, the page does not claim that there are no events.
+    const all = await ever.catch(() => null);
+    reading.signal.throwIfAborted();
+    if (all?.exact && all.total === 0) return howToSend("This tenant has no events yet.", tenant, reading.hasKey);
+    months.set(tz, all?.total ? spanOf(all.buckets.filter((bucket) => bucket.count)) : null);
+  }
+  const span = months.get(tz);
+  if (!span) return [h("p", {}, none)];
+  const dates = { ...reading.choice, range: "", from: span.from.slice(0, 10), to: span.to.slice(0, 10), step: "", window: "" };
+  return [h("p", {}, `${none} `, h("a", { href: `${pageOf(tenant)}?${addressOf(dates)}` }, "Show the months with events"))];
+}
+
+/** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
+async function ofIds(reading, query) {
+  /** @type {Usage} */
+  const answer = await get(reading, "tenant/usage", query);
+  const { total, measure, buckets, exact, tz } = answer;
+  return {
+    ...answer,
+    headline: [
+      h("span", { class: "total" }, count(total)),
+      ` ${measure} ${total === 1 ? "id" : "ids"}${exact ? "" : " (not exact)"}`,
+      h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(buckets))} · ${tz}`),
+    ],
+    meaning: meaningOf(answer, query.get("step") ?? ""),
+    // A window may have ids from before the range.
+    isEmpty: buckets.every((bucket) => bucket.count === 0),
+    content: idCounts(buckets.map((bucket) => bucket.count)),
+    save: () => download(answer),
+    explain: () => explain(reading, answer),
+  };
+}
+
+/** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
+async function ofCohorts(reading, query) {
+  const { reportOf } = await import("./cohorts.js").catch(notLoaded("cohorts"));
+  query.delete("measure");
+  /** @type {import("./cohorts.js").Answer} */
+  const answer = await get(reading, "tenant/cohorts", query);
+  return { ...reportOf(answer, query.get("step") ?? ""), explain: () => explain(reading, answer) };
+}
+
+/** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
+async function ofMeter(reading, query) {
+  const { readMeter, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
+  /** @type {import("./meter.js").Ask} */
+  const ask = (asked) => get(reading, "tenant/meter", asked);
+  return { ...await readMeter(ask, query), explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
+}
+
+/** @type {(failure: Failure, reading: Reading) => HTMLElement | string} For too many cohorts, a link to fewer. */
+function remedyOf({ status, detail }, { tenant, choice }) {
+  if (status !== 400 || choice.measure !== "cohorts" || !choice.step || !/buckets/.test(detail ?? "")) return "";
+  return h("p", {}, h("a", { href: `${pageOf(tenant)}?${addressOf({ ...choice, step: "" })}` }, "Use a step that fits the range"));
+}
+
+/** The elements that show a report, or why there is none. */
+function results() {
+  /** @type {Report | undefined} */
+  let shown;
+  const chart = bars();
+  const [total, meaning] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
+  const [legend, empty, problem] = [h("div"), h("div", { role: "status" }), h("div", { role: "alert" })];
+  const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
+  const result = h("div", { class: "box", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
+  /** @type {(report: Report, step: string) => Promise<void>} */
+  const show = async (report, step) => {
+    shown = report;
+    save.disabled = result.hidden = false;
+    refill(problem, warning(report), report.notice ?? null);
+    refill(total, report.headline);
+    setText(meaning, report.meaning);
+    // New numbers leave a heat map where its user has scrolled it.
+    const { scrollLeft = 0, scrollTop = 0 } = legend.querySelector(".heat") ?? {};
+    refill(legend, report.legend ?? null);
+    legend.querySelector(".heat")?.scrollTo(scrollLeft, scrollTop);
+    [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
+    if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
+    refill(empty, report.isEmpty ? await report.explain() : null);
+  };
+  /** @type {(failure: Failure, reading: Reading) => void} */
+  const fail = (failure, reading) => {
+    if (!mayPass(failure)) shown = undefined;
+    result.hidden = !shown;
+    const box = trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail);
+    box.append(remedyOf(failure, reading));
+    refill(problem, box, shown ? warning(shown) : null);
+  };
+  /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
+  const expire = () => {
+    shown = undefined;
+    save.disabled = true;
+    empty.replaceChildren();
+  };
+  return { elements: [problem, result], show, fail, expire, close: chart.close };
+}
+
+/**
+ * Offers the meters, and chooses the first if the address leaves that open and there are no ids to show.
+ * @param {Pick<Reading, "tenant" | "signal">} reading
+ * @param {URLSearchParams} address
+ * @param {{offer: (meters: import("./usage-form.js").Meter[]) => void, set: (choice: Reading["choice"]) => void}} form
+ */
+async function findMeters(reading, address, form) {
+  /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
+  const listing = get(reading, "tenant/meters");
+  // What makes these reads fail also fails that of the period, which reports it.
+  const offered = listing.then(({ meters }) => (form.offer(meters), meters), () => []);
+  if (address.get("meter") || address.get("measure") || address.get("window")) return;
+  /** @type {Promise<{counts: {count: number}[]}>} */
+  const counting = get(reading, "counts");
+  const [first] = (await counting.catch(() => null))?.counts[0].count === 0 ? await offered : [];
+  if (!first || reading.signal.aborted) return;
+  address.set("meter", first.meter);
+  form.set(choiceOf(address));
 }
 
 /**
@@ -59,159 +188,49 @@ function howToSend(tenant, hasKey) {
  * @param {{key: string | null}} session
  */
 export function usage(tenant, address, session) {
-  const page = `#/tenants/${encodeURIComponent(tenant)}`;
   let running = new AbortController();
-  /** @type {Exactness & {save: () => void} | undefined} */
-  let shown;
-  /** @type {Map<string, Span | null>} The months with events, by zone. Finding them scans everything, so it is done once. */
-  const months = new Map();
-
-  const chart = bars();
-  const total = h("p", { role: "status" });
-  const meaning = h("p", { class: "quiet" });
-  const legend = h("div");
-  const empty = h("div", { role: "status" });
-  const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
-  const result = h("div", { class: "box", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
-  const problem = h("div", { role: "alert" });
-  const loading = h("span", { class: "quiet", role: "status" });
-
-  /** @type {<Answer>(route: string, query: URLSearchParams | null, signal: AbortSignal) => Promise<Answer>} */
-  const get = async (route, query, signal) => {
-    const options = { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
-    const answer = await request(`${route}?tenant=${encodeURIComponent(tenant)}${query ? `&${query}` : ""}`, options);
-    signal.throwIfAborted();
-    if (!answer) throw new Failure(0, "The answer broke off", "This page tries again.");
-    return /** @type {never} */ (answer);
-  };
-  /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<Usage>} */
-  const read = (query, signal) => get("tenant/usage", query, signal);
-
-  /** @type {(answer: Usage, signal: AbortSignal) => Promise<void>} Says why a period has no ids. */
-  const explain = async ({ tz, measure, exact }, signal) => {
-    const none = `No ${measure === "new" ? "new ids" : "events"} ${exact ? "" : "were found "}in this period.`;
-    if (exact && !months.has(tz)) {
-      const ever = new URLSearchParams({ from: "1979-12-01", to: addDays(todayIn(tz), 3), step: "month", tz });
-      // Without an exact answer, the page does not claim that there are no events.
-      const all = await read(ever, signal).catch(() => null);
-      signal.throwIfAborted();
-      if (all?.exact && all.total === 0) return refill(empty, howToSend(tenant, session.key != null));
-      months.set(tz, all?.total ? spanOf(all.buckets.filter((bucket) => bucket.count)) : null);
-    }
-    const span = months.get(tz);
-    if (!span) return refill(empty, h("p", {}, none));
-    const dates = { range: "", from: span.from.slice(0, 10), to: span.to.slice(0, 10), step: "", tz, meter: "", measure, by: "" };
-    refill(empty, h("p", {}, `${none} `, h("a", { href: `${page}?${addressOf(dates)}` }, "Show the months with events")));
-  };
-
-  /** @type {(answer: Usage, step: string) => void} */
-  const show = (answer, step) => {
-    shown = { ...answer, save: () => download(answer) };
-    legend.replaceChildren();
-    save.disabled = false;
-    refill(problem, warning(answer));
-    refill(total, h("span", { class: "total" }, count(answer.total)),
-      ` ${answer.measure} ${answer.total === 1 ? "id" : "ids"}${answer.exact ? "" : " (not exact)"}`,
-      h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(answer.buckets))} · ${answer.tz}`));
-    setText(meaning, answer.measure === "new"
-      ? "An id counts once, in the bar of its earliest event ever. The total is the sum of the bars."
-      : "The total is not the sum of the bars: an id counts in each bar in which it was seen, and once in the total.");
-    result.hidden = false;
-    meaning.hidden = chart.element.hidden = answer.total === 0;
-    if (answer.total) empty.replaceChildren();
-    chart.set(answer.buckets, step, idCounts(answer.buckets.map((bucket) => bucket.count)));
-  };
-
-  /** @type {(query: URLSearchParams, signal: AbortSignal) => Promise<void>} */
-  const showMeter = async (query, signal) => {
-    const { readMeter, whyEmpty } = await import("./meter.js").catch(() => {
-      throw new Failure(null, "The meters could not be loaded", "Reload the page.");
-    });
-    /** @type {import("./meter.js").Ask} */
-    const ask = (asked) => get("tenant/meter", asked, signal);
-    const report = await readMeter(ask, query);
-    shown = report;
-    save.disabled = result.hidden = false;
-    refill(problem, warning(report), report.notice);
-    refill(total, report.headline);
-    setText(meaning, report.meaning);
-    refill(legend, report.legend);
-    meaning.hidden = chart.element.hidden = report.isEmpty;
-    chart.set(report.buckets, query.get("step") ?? "", report.content);
-    refill(empty, report.isEmpty ? await whyEmpty(ask, choiceOf(address), page, signal) : null);
-  };
-
-  /** @type {(signal: AbortSignal) => Promise<void>} Offers the meters, and opens the first if there are no ids to show. */
-  const findMeters = async (signal) => {
-    /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
-    const listing = get("tenant/meters", null, signal);
-    // What makes these reads fail also fails that of the period, which reports it.
-    const offered = listing.then(({ meters }) => (form.offer(meters), meters), () => []);
-    if (address.get("meter") || address.get("measure")) return;
-    /** @type {Promise<{counts: {count: number}[]}>} */
-    const counting = get("counts", null, signal);
-    const [first] = (await counting.catch(() => null))?.counts[0].count === 0 ? await offered : [];
-    signal.throwIfAborted();
-    if (!first) return;
-    address.set("meter", first.meter);
-    form.set(choiceOf(address));
-  };
-
-  const load = async () => {
-    running.abort();
-    running = new AbortController();
-    const { signal } = running;
+  const [months, view, loading] = [new Map(), results(), h("span", { class: "quiet", role: "status" })];
+  /** @type {(signal: AbortSignal) => Promise<number | null>} */
+  const load = async (signal) => {
+    await findMeters({ tenant, signal }, address, form);
+    const reading = { tenant, signal, months, hasKey: session.key != null, choice: choiceOf(address) };
     try {
-      await findMeters(signal);
-      const query = queryOf(choiceOf(address));
-      if (query.has("meter")) await showMeter(query, signal);
-      else {
-        const answer = await read(query, signal);
-        show(answer, query.get("step") ?? "");
-        if (answer.total === 0) await explain(answer, signal);
-      }
+      const query = queryOf(reading.choice);
+      const reportOf = query.has("meter") ? ofMeter : query.get("measure") === "cohorts" ? ofCohorts : ofIds;
+      await view.show(await reportOf(reading, query), query.get("step") ?? "");
+      return REFRESH_MS;
     } catch (error) {
-      if (signal.aborted) return;
+      if (signal.aborted) return null;
       if (!(error instanceof Failure)) throw error;
-      const { status, message, detail } = error;
-      const mayPass = status != null && (status >= 500 || [0, 408, 429].includes(status));
-      if (!mayPass) shown = undefined;
-      result.hidden = !shown;
-      refill(problem, trouble(shown ? `${message}. The numbers below are old.` : message, detail), shown ? warning(shown) : null);
-      if (!mayPass) return;
+      view.fail(error, reading);
+      return mayPass(error) ? REFRESH_MS : null;
     } finally {
       if (!signal.aborted) setText(loading, "");
     }
-    setTimeout(() => {
-      if (document.hidden) document.addEventListener("visibilitychange", load, { signal });
-      else if (!signal.aborted) load();
-    }, REFRESH_MS);
   };
-
+  const restart = () => {
+    running.abort();
+    const { signal } = (running = new AbortController());
+    refreshing(() => load(signal), signal);
+  };
   const begin = () => {
-    // The last answer stays in view, so that the page does not jump, but is no longer offered for download.
-    shown = undefined;
-    save.disabled = true;
+    view.expire();
     form.set(choiceOf(address));
-    empty.replaceChildren();
     setText(loading, "Loading…");
-    load();
+    restart();
   };
   const form = usageForm((choice) => {
     const next = addressOf(choice);
     // Unlike a new hash, this keeps the page and the focus.
-    if (location.hash !== `${page}?${next}`) history.pushState(null, "", `${page}?${next}`);
+    if (location.hash !== `${pageOf(tenant)}?${next}`) history.pushState(null, "", `${pageOf(tenant)}?${next}`);
     address = new URLSearchParams(next);
     begin();
   });
   begin();
   const reload = () => {
     months.clear();
-    if (!running.signal.aborted) load();
+    if (!running.signal.aborted) restart();
   };
-  const close = () => {
-    running.abort();
-    chart.close();
-  };
-  return { element: h("section", { class: "usage" }, h("div", { class: "row" }, h("h2", {}, "Usage"), loading), form.element, problem, result), reload, close };
+  const title = h("div", { class: "row" }, h("h2", {}, "Usage"), loading);
+  return { element: h("section", { class: "usage" }, title, form.element, view.elements), reload, close: () => [running.abort(), view.close()] };
 }

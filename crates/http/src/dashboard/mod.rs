@@ -1,5 +1,5 @@
-//! The dashboard: a page at `/` that shows the cluster to people, and the routes that only this
-//! page uses.
+//! The dashboard: a page at `/` that shows usage and the cluster to people, and the routes that
+//! only this page uses.
 //!
 //! Invariant: the page loads nothing from other hosts. It shows only what the API key of its user
 //! may see, because it gets everything from routes that check the key.
@@ -24,53 +24,60 @@ use crate::route_table::RouteTable;
 use headcount_keys::Scope;
 
 const JS: &str = "text/javascript; charset=utf-8";
+const CSS: &str = "text/css; charset=utf-8";
+const HTML: &str = "text/html; charset=utf-8";
 
-/// The files of the page: name, media type, content. uPlot's are unchanged; `README.md` beside them
-/// says where they are from.
-const FILES: [(&str, &str, &str); 10] = {
-    const HTML: &str = "text/html; charset=utf-8";
-    const CSS: &str = "text/css; charset=utf-8";
-    [
-        ("", HTML, include_str!("../../assets/index.html")),
-        ("style.css", CSS, include_str!("../../assets/style.css")),
-        ("main.js", JS, include_str!("../../assets/main.js")),
-        ("dom.js", JS, include_str!("../../assets/dom.js")),
-        ("overview.js", JS, include_str!("../../assets/overview.js")),
-        ("counters.js", JS, include_str!("../../assets/counters.js")),
-        ("tenants.js", JS, include_str!("../../assets/tenants.js")),
-        ("csv.js", JS, include_str!("../../assets/csv.js")),
-        (
-            "uplot.js",
-            JS,
-            include_str!("../../assets/uplot/uPlot.iife.min.js"),
-        ),
-        (
-            "uplot.css",
-            CSS,
-            include_str!("../../assets/uplot/uPlot.min.css"),
-        ),
-    ]
-};
+/// A file of the page: name, media type, content.
+type File = (&'static str, &'static str, &'static str);
+
+/// The module of this name in `assets`.
+macro_rules! module {
+    ($name:literal) => {
+        ($name, JS, include_str!(concat!("../../assets/", $name)))
+    };
+}
+
+/// The files of the first load. uPlot's are unchanged; `README.md` beside them says where they are
+/// from.
+const FILES: &[File] = &[
+    ("", HTML, include_str!("../../assets/index.html")),
+    ("style.css", CSS, include_str!("../../assets/style.css")),
+    module!("main.js"),
+    module!("all-usage.js"),
+    module!("bars.js"),
+    module!("change.js"),
+    module!("counters.js"),
+    module!("csv.js"),
+    module!("decimal.js"),
+    module!("dom.js"),
+    module!("download.js"),
+    module!("notices.js"),
+    module!("overview.js"),
+    module!("period.js"),
+    module!("stacks.js"),
+    module!("tenants.js"),
+    module!("totals.js"),
+    module!("totals-view.js"),
+    module!("usage-form.js"),
+    (
+        "uplot.js",
+        JS,
+        include_str!("../../assets/uplot/uPlot.iife.min.js"),
+    ),
+    (
+        "uplot.css",
+        CSS,
+        include_str!("../../assets/uplot/uPlot.min.css"),
+    ),
+];
 
 /// The files that the page loads only when their part is shown.
-const LATER_FILES: [(&str, &str, &str); 9] = [
-    ("usage.js", JS, include_str!("../../assets/usage.js")),
-    (
-        "usage-form.js",
-        JS,
-        include_str!("../../assets/usage-form.js"),
-    ),
-    ("period.js", JS, include_str!("../../assets/period.js")),
-    ("bars.js", JS, include_str!("../../assets/bars.js")),
-    ("meter.js", JS, include_str!("../../assets/meter.js")),
-    ("stacks.js", JS, include_str!("../../assets/stacks.js")),
-    ("decimal.js", JS, include_str!("../../assets/decimal.js")),
-    (
-        "taking-back.js",
-        JS,
-        include_str!("../../assets/taking-back.js"),
-    ),
-    ("flagged.js", JS, include_str!("../../assets/flagged.js")),
+const LATER_FILES: &[File] = &[
+    module!("cohorts.js"),
+    module!("flagged.js"),
+    module!("meter.js"),
+    module!("taking-back.js"),
+    module!("usage.js"),
 ];
 
 /// What the page may load, and who may show it in a frame (Content Security Policy, level 3).
@@ -102,7 +109,7 @@ pub(crate) fn routes(table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
 fn file(name: &str) -> Result<Response, Problem> {
     let found = FILES
         .iter()
-        .chain(&LATER_FILES)
+        .chain(LATER_FILES)
         .find(|(file, ..)| *file == name);
     let (_, kind, content) = found.ok_or_else(Problem::not_found)?;
     let headers = [
@@ -119,7 +126,7 @@ mod tests {
     use super::*;
 
     /// Maximum size of everything that the first visit loads, in bytes, without compression.
-    const FIRST_LOAD_BYTES_MAX: usize = 120 * 1024;
+    const FIRST_LOAD_BYTES_MAX: usize = 240 * 1024;
 
     #[test]
     fn the_page_is_small_and_names_only_its_own_files() {
@@ -136,7 +143,7 @@ mod tests {
             assert!(!is_loaded, "{name} is part of the first load");
         }
         let own = FILES.iter().filter(|(name, ..)| !name.starts_with("uplot"));
-        for (name, _, content) in own.chain(&LATER_FILES) {
+        for (name, _, content) in own.chain(LATER_FILES) {
             let others =
                 content.matches("://").count() - content.matches("http://www.w3.org").count();
             assert_eq!(others, 0, "{name} names another host");
