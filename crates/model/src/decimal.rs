@@ -120,6 +120,17 @@ impl<'t> Written<'t> {
 
     /// `None` if it has more digits before its point.
     fn rounded(&self, digits_max: i64) -> Option<Decimal> {
+        // Nearly all amounts need no rounding, and the store reads each several times.
+        if self.exponent == 0
+            && self.whole.len() as i64 <= VALUE_DIGITS
+            && let Some(zeros) = DECIMALS.checked_sub(self.fraction.len())
+        {
+            let add = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
+            return Some(Decimal {
+                whole: self.whole.iter().fold(0, add).into(),
+                fraction: self.fraction.iter().fold(0, add) * 10_u64.pow(zeros as u32),
+            });
+        }
         let all = || self.whole.iter().chain(self.fraction).map(|it| it - b'0');
         let Some(zeros) = all().position(|digit| digit != 0) else {
             return Some(Decimal::ZERO);

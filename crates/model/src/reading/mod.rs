@@ -210,12 +210,24 @@ fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
 
 /// The meters in the text of a version.
 pub(crate) fn meters_in(version: &str) -> impl Iterator<Item = &str> {
-    names_in(version.split_once('/').map_or("", |(meters, _)| meters))
+    names_in(split_at(version, b'/').map_or("", |(meters, _)| meters))
 }
 
 /// Splits [`VersionParts::names`].
-pub fn names_in(names: &str) -> impl Iterator<Item = &str> + Clone {
-    names.split_terminator(',')
+pub fn names_in(mut names: &str) -> impl Iterator<Item = &str> + Clone {
+    std::iter::from_fn(move || {
+        let name;
+        (name, names) = split_at(names, b',').or((!names.is_empty()).then_some((names, "")))?;
+        Some(name)
+    })
+}
+
+/// [`str::split_once`] for an ASCII character. On texts this short, a plain loop is faster than its
+/// search.
+#[inline]
+fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
+    let at = text.bytes().position(|byte| byte == separator)?;
+    Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
 /// Splits [`VersionParts::texts`].
@@ -231,11 +243,11 @@ pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
 
 impl<'v> VersionParts<'v> {
     fn of(text: &'v str) -> Option<Self> {
-        let (meters, rest) = text.split_once('/')?;
-        let (names, rest) = rest.split_once('/')?;
+        let (meters, rest) = split_at(text, b'/')?;
+        let (names, rest) = split_at(rest, b'/')?;
         let (texts, numbers) = rest.rsplit_once('/')?;
-        let (revision, numbers) = numbers.split_once(',')?;
-        let (time_ms, values) = numbers.split_once(',')?;
+        let (revision, numbers) = split_at(numbers, b',')?;
+        let (time_ms, values) = split_at(numbers, b',')?;
         Some(Self {
             meters,
             names,

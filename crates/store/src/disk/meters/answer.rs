@@ -277,14 +277,17 @@ impl Tallies<'_> {
         let (period, mut first) = (&self.asked.period, prefix.to_vec());
         put_quarter(&mut first, period.quarters().start);
         self.rows.seek(&first)?;
+        let (ends, mut bucket) = (&period.boundaries()[1..], 0);
         while let Some((rest, value)) = self.rows.within(prefix) {
             let row = Dated::decode(rest).zip(Tally::decode(value));
             let row = row.and_then(|(it, tally)| Some((str::from_utf8(it.texts).ok()?, it, tally)));
             let (texts, dated, tally) = row.ok_or_else(|| self.rows.bad_row())?;
-            let bucket = period.passed(dated.quarter).checked_sub(1);
-            let Some(bucket) = bucket.filter(|it| *it < period.buckets()) else {
+            while ends.get(bucket).is_some_and(|end| *end <= dated.quarter) {
+                bucket += 1;
+            }
+            if bucket == ends.len() {
                 break;
-            };
+            }
             let cell = match self.asked.aggregate {
                 Aggregate::Sum => Some((0, tally.sum)),
                 Aggregate::Count => Some((0, tally.count.into())),

@@ -3,6 +3,7 @@
 //! Invariant: it has each key once, ascending, with all its values combined, or ends with an error.
 //! Rows that say nothing are left out.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -66,6 +67,11 @@ impl Source<'_> {
     }
 
     #[inline]
+    fn key(&self) -> Option<&[u8]> {
+        self.row().map(|(key, _)| key)
+    }
+
+    #[inline]
     fn advance(&mut self) -> Result<(), StoreError> {
         match self {
             Self::Run(reader) => return reader.advance(),
@@ -88,6 +94,9 @@ impl Source<'_> {
 /// A place among the merged rows. It has no row before a seek.
 pub(crate) struct RowMerge<'r> {
     sources: Vec<Source<'r>>,
+    /// The places of those that have a row, ascending by its key. Runs mostly hold different times,
+    /// so the first tends to stay first, which one comparison shows.
+    order: Vec<usize>,
     key: Vec<u8>,
     value: Vec<u8>,
     has_row: bool,
@@ -125,6 +134,7 @@ impl<'r> RowMerge<'r> {
             sources: runs
                 .chain(memory.iter().map(|it| Source::Memory(it, 0)))
                 .collect(),
+            order: Vec::new(),
             key: Vec::new(),
             value: Vec::new(),
             has_row: false,
@@ -138,6 +148,11 @@ impl<'r> RowMerge<'r> {
             return Ok(());
         }
         self.sources.iter_mut().try_for_each(|it| it.seek(key))?;
+        let key_of = |at: &usize| self.sources[*at].key();
+        self.order.clear();
+        let live = (0..self.sources.len()).filter(|at| key_of(at).is_some());
+        self.order.extend(live);
+        self.order.sort_unstable_by_key(key_of);
         self.advance()
     }
 
@@ -155,34 +170,47 @@ impl<'r> RowMerge<'r> {
     }
 
     pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
-        loop {
-            let rows = (0..)
-                .zip(&self.sources)
-                .filter_map(|(at, it)| Some((it.row()?, at)));
-            let least = rows.min_by_key(|((key, _), _)| *key);
-            self.has_row = least.is_some();
-            let Some(((key, value), first)) = least else {
-                return Ok(());
-            };
-            self.source = first;
-            if *key <= *self.key {
-                return Err(self.bad_row());
-            }
-            key.clone_into(&mut self.key);
-            value.clone_into(&mut self.value);
-            self.sources[first].advance()?;
-            for at in first..self.sources.len() {
-                while let Some((_, other)) = self.sources[at].row().filter(|it| it.0 == self.key) {
-                    if row::combine(&self.key, &mut self.value, other).is_none() {
+        self.has_row = false;
+        while let Some(&at) = self.order.first()
+            && let Some((key, value)) = self.sources[at].row()
+        {
+            match key.cmp(&self.key) {
+                Ordering::Equal if self.has_row => {
+                    if row::combine(key, &mut self.value, value).is_none() {
                         return Err(self.bad_row());
                     }
-                    self.sources[at].advance()?;
+                }
+                Ordering::Greater if self.has_row && !row::is_blank(&self.value) => return Ok(()),
+                Ordering::Greater => {
+                    (self.source, self.has_row) = (at, true);
+                    key.clone_into(&mut self.key);
+                    value.clone_into(&mut self.value);
+                }
+                Ordering::Equal | Ordering::Less => {
+                    self.source = at;
+                    return Err(self.bad_row());
                 }
             }
-            if !row::is_blank(&self.value) {
-                return Ok(());
-            }
+            self.advance_first(at)?;
         }
+        self.has_row &= !row::is_blank(&self.value);
+        Ok(())
+    }
+
+    /// Advances the first source of the order, and moves it to its new place there.
+    #[inline]
+    fn advance_first(&mut self, at: usize) -> Result<(), StoreError> {
+        self.sources[at].advance()?;
+        let Some(key) = self.sources[at].key() else {
+            self.order.remove(0);
+            return Ok(());
+        };
+        let is_less = |other: &&usize| self.sources[**other].key() < Some(key);
+        let passed = self.order[1..].iter().take_while(is_less).count();
+        if passed > 0 {
+            self.order[..=passed].rotate_left(1);
+        }
+        Ok(())
     }
 
     /// Appends the present row and all later ones to a run.

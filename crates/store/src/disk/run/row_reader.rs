@@ -96,6 +96,14 @@ impl<'r> RowReader<'r> {
     /// Reads the other pieces of the present row.
     #[inline]
     fn join(&mut self) -> Result<(), StoreError> {
+        match self.joined.is_none() && self.cursor.value.len() < VALUE_BYTES_MAX {
+            true => Ok(()),
+            false => self.join_pieces(),
+        }
+    }
+
+    #[cold]
+    fn join_pieces(&mut self) -> Result<(), StoreError> {
         let mut joined = None;
         while !self.is_at_end && self.cursor.value.len() == VALUE_BYTES_MAX {
             let first = || (self.cursor.key.clone(), self.cursor.value.clone());
