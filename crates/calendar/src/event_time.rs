@@ -11,7 +11,7 @@ use thiserror::Error;
 use headcount_model::Quarter;
 
 /// The beginning of 1980, in Unix seconds. Earlier times are mostly zeros, years or durations.
-const EARLIEST: i64 = 315_532_800;
+pub(crate) const EARLIEST: i64 = 315_532_800;
 
 /// How far an event may be ahead of the clock, in seconds.
 const AHEAD_MAX: i64 = 24 * 60 * 60;

@@ -11,7 +11,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 use thiserror::Error;
 
-use crate::event_time::{TimeError, Written, parse_unix};
+use crate::event_time::{EARLIEST, TimeError, Written, parse_unix};
 use headcount_model::{BUCKETS_MAX, Period, QUARTER_SECONDS, Quarter};
 
 /// The length of a bucket.
@@ -241,9 +241,7 @@ impl Schedule {
         let (from, step, zone) = steps.ok_or(ScheduleError::WindowWithoutStep)?;
         let earlier = (1..i64::from(window.get())).rev().map(|count| {
             match step.after(*from, -count, zone) {
-                Some(at) if at.as_second() > Quarter::FIRST.start_seconds() => {
-                    quarter("a boundary", at, zone)
-                }
+                Some(at) if at.as_second() > EARLIEST => quarter("a boundary", at, zone),
                 // No event is that old, so it does not matter that zones had odd offsets then.
                 _ => Ok(Quarter::FIRST),
             }

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::node::{ApiResponse, Node, items, run};
 
+const DAY: u64 = 86_400;
+const MAY: u64 = 1_746_057_600;
+
 async fn post(node: &Node, events: Value) -> String {
     let answer = ApiResponse::of(node.request(Method::POST, "/events").json(&events)).await;
     assert_eq!(answer.status, 200, "{}", answer.text);
@@ -188,10 +191,38 @@ async fn invoice(node: &Node, query: &str) -> (BTreeMap<String, Vec<u64>>, usize
     (all, pages)
 }
 
+/// Compares the first three days of May with events: tenant, id and time, from a day before.
+async fn has_windows_and_cohorts_of(node: &Node, events: &[(u64, u64, u64)]) {
+    let seen = |tenant, days: Range<u64>| {
+        let times = MAY - DAY + days.start * DAY..MAY - DAY + days.end * DAY;
+        let seen = events
+            .iter()
+            .filter(|it| it.0 == tenant && times.contains(&it.2));
+        BTreeSet::from_iter(seen.map(|it| it.1))
+    };
+    let days = "from=2025-05-01&to=2025-05-04&step=day";
+    let (windows, _) = invoice(node, &format!("{days}&window=2&limit=5")).await;
+    for of in 0..11 {
+        let expected = [1..4, 0..2, 1..3, 2..4].map(|days| seen(of, days).len() as u64);
+        assert_eq!(windows[&format!("t{of}")], expected);
+    }
+    let cohort = |first| {
+        let new = &seen(3, first..first + 1) - &seen(3, 0..first);
+        json!(Vec::from_iter(
+            (first..4).map(|day| (&new & &seen(3, day..day + 1)).len())
+        ))
+    };
+    let answer = node.get(&format!("/items/t3/cohorts?{days}")).await;
+    for first in 1..4 {
+        assert_eq!(
+            answer.json["cohorts"][first as usize - 1]["active"],
+            cohort(first)
+        );
+    }
+}
+
 #[tokio::test]
 async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
-    const DAY: u64 = 86_400;
-    const MAY: u64 = 1_746_057_600;
     let node = Node::start(&["--partitions", "3"]);
     // Tenant, id and time, from a day before the period to a day after it.
     let event = |at: u64| (at % 11, at * at % 499, MAY - DAY + at * 7_919 % (5 * DAY));
@@ -227,32 +258,7 @@ async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
             (expected, 3)
         );
     }
-    let seen = |tenant, days: Range<u64>| {
-        let times = MAY - DAY + days.start * DAY..MAY - DAY + days.end * DAY;
-        let seen = events
-            .iter()
-            .filter(|it| it.0 == tenant && times.contains(&it.2));
-        BTreeSet::from_iter(seen.map(|it| it.1))
-    };
-    let days = "from=2025-05-01&to=2025-05-04&step=day";
-    let (windows, _) = invoice(&node, &format!("{days}&window=2&limit=5")).await;
-    for of in 0..11 {
-        let expected = [1..4, 0..2, 1..3, 2..4].map(|days| seen(of, days).len() as u64);
-        assert_eq!(windows[&format!("t{of}")], expected);
-    }
-    let cohort = |first| {
-        let new = &seen(3, first..first + 1) - &seen(3, 0..first);
-        json!(Vec::from_iter(
-            (first..4).map(|day| (&new & &seen(3, day..day + 1)).len())
-        ))
-    };
-    let answer = node.get(&format!("/items/t3/cohorts?{days}")).await;
-    for first in 1..4 {
-        assert_eq!(
-            answer.json["cohorts"][first as usize - 1]["active"],
-            cohort(first)
-        );
-    }
+    has_windows_and_cohorts_of(&node, &events).await;
     let (all, pages) = invoice(&node, "from=2025-02-01&to=2025-05-10&step=15m").await;
     assert_eq!(
         (all.len(), pages),

@@ -65,7 +65,7 @@ fn a_window_begins_whole_steps_before_from() {
             "2025-04-01T22:00:00Z",
         ]
     );
-    let years = ["2025-01-01", "2026-01-01", "year", "Europe/Berlin"];
+    let years = ["2025-01-01", "2026-01-01", "year", "Pacific/Kiritimati"];
     assert_eq!(with(years, 10_000).map(|it| it.buckets()), Ok(10_000));
     assert_eq!(with(years, 10_001), Err(ScheduleError::WindowTooLong));
     let whole = ["2025-01-01", "2026-01-01", "", "UTC"];

@@ -402,8 +402,9 @@ async fn read(
             sightings,
             sightings_max,
         } => Err(Problem::scan_too_large(format!(
-            "A counter would read about {sightings} events, and may read {sightings_max}. Ask for \
-             a shorter period or a smaller page."
+            "A counter would read about {sightings} events and ids, and may read {sightings_max}. \
+             Ask for a shorter period, a smaller window or a smaller page. Cohorts also read all \
+             ids of a tenant, unless they begin before its first event."
         ))),
     }
 }

@@ -7,8 +7,8 @@
 //! (`table`) stays near the processor. It reads the slice's sightings bucket by bucket, from the
 //! runs (`cursor`) and the memtables (`in_memory`). Groups are sorted by hash, so a slice of a
 //! large group is a few adjacent blocks. The table knows the first and the last bucket of each id,
-//! so one pass gives all buckets, windows or cohorts, and the total (`tally`). Cohorts leave out the
-//! ids that the ledger knows from before the period (`older`). Slices run on several threads
+//! so one pass gives all buckets, windows or cohorts, and the total (`tally`). Cohorts leave out
+//! the ids that the ledger knows from before the period (`older`). Slices run on several threads
 //! (`worker`).
 //!
 //! Each slice reads a block of each group. With many ids in many quarter-hours, that would be most

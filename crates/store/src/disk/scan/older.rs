@@ -3,6 +3,8 @@
 //! Invariant: an id is older if any run says so, because its earliest time is the least of its
 //! rows. The rows of a memtable change after the scan's commit, so its sightings stand in for them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::slice::Slice;
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -21,6 +23,7 @@ pub(super) struct Older<'r> {
     reader: RowReader<'r>,
     tenant: &'r [u8],
     from: Earliest,
+    is_cancelled: &'r AtomicBool,
 }
 
 impl<'r> Older<'r> {
@@ -29,6 +32,7 @@ impl<'r> Older<'r> {
         run: &'r Run,
         (tenant, from): (&'r TenantName, Quarter),
         slice: &Slice,
+        is_cancelled: &'r AtomicBool,
     ) -> Result<Self, StoreError> {
         let (tenant, from) = (tenant.as_str().as_bytes(), Earliest::at(from));
         let (mut reader, mut key) = (RowReader::new(run, BLOCKS_AT_ONCE), Vec::new());
@@ -38,11 +42,12 @@ impl<'r> Older<'r> {
             reader,
             tenant,
             from,
+            is_cancelled,
         })
     }
 
     /// Passes the next ones to `take`, ascending, up to the [number] `end`, which is excluded.
-    /// Returns `false` as soon as `take` does.
+    /// Returns `false` as soon as `take` does, or the scan is cancelled.
     pub(super) fn until(
         &mut self,
         end: u128,
@@ -52,7 +57,7 @@ impl<'r> Older<'r> {
             && tenant == self.tenant
             && number(hash) < end
         {
-            if earliest < self.from && !take(hash) {
+            if (earliest < self.from && !take(hash)) || self.is_cancelled.load(Ordering::Relaxed) {
                 return Ok(false);
             }
             self.reader.advance()?;

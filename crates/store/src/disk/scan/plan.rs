@@ -218,7 +218,7 @@ impl Plan {
     pub(crate) fn remember(&self, found: &[Usage], cache: &Mutex<UsageCache>) {
         for ((tenant, extent), usage) in self.asked.tenants.iter().zip(&self.extents).zip(found) {
             if let Some(extent) = extent
-                && usage.sightings >= self.sizes.cached_min
+                && usage.sightings + extent.rows >= self.sizes.cached_min
             {
                 let stamp = (self.reopenings, extent.keys());
                 cache.lock().put(tenant, &self.asked, stamp, usage.clone());

@@ -1,9 +1,9 @@
 //! Turns the sightings of one slice into the counts of a shape.
 //!
-//! Invariant: an id counts once in a bucket, however often it is seen there, and a voided one never.
+//! Invariant: an id counts once in a bucket, however often it is seen there, unless it is void.
 //!
-//! Buckets are numbered from 1. What a sighting adds depends only on its bucket and on the first and
-//! the last one in which its id was seen before, so all shapes take the same single pass.
+//! Buckets are numbered from 1. What a sighting adds depends only on its bucket and on the first
+//! and the last one in which its id was seen before, so all shapes take the same single pass.
 
 use headcount_model::{Period, Shape, Usage};
 

@@ -63,18 +63,6 @@ impl Plan {
         })?;
         Ok((!is_cancelled.load(Ordering::Relaxed)).then(|| found.into_inner()))
     }
-
-    /// The ids in a slice of the tenant at a place that cohorts leave out, by run.
-    fn older(
-        &self,
-        at: usize,
-        extent: &Extent,
-        slice: &Slice,
-    ) -> Result<Vec<Older<'_>>, StoreError> {
-        let of = (&self.asked.tenants[at], self.asked.period.quarters().start);
-        let runs = self.runs_with_rows.iter().filter(|_| extent.rows > 0);
-        runs.map(|run| Older::new(run, of, slice)).collect()
-    }
 }
 
 /// Lets posts and counts have three quarters of a processor that they share with this thread. With
@@ -127,7 +115,7 @@ impl<'w> Worker<'w> {
                         self.ids = Ids::Sorted(Sorter::new(scratch.clone(), sizes.sorted_max))
                     }
                 }
-                let mut older = self.plan.older(at, extent, &slice)?;
+                let mut older = self.older(at, extent, &slice)?;
                 if is_copied
                     && self.read_voids(at, &slice)?
                     && self.ids.void_older(&mut older, &slice)?
@@ -164,6 +152,24 @@ impl<'w> Worker<'w> {
         }
         copies.sort_unstable_by_key(|(cell, _)| *cell);
         copies.len() < copies_max
+    }
+
+    /// The ids in a slice of the tenant at a place that cohorts leave out, by run.
+    fn older(
+        &self,
+        at: usize,
+        extent: &Extent,
+        slice: &Slice,
+    ) -> Result<Vec<Older<'w>>, StoreError> {
+        let Plan {
+            asked,
+            runs_with_rows,
+            ..
+        } = self.plan;
+        let of = (&asked.tenants[at], asked.period.quarters().start);
+        let runs = runs_with_rows.iter().filter(|_| extent.rows > 0);
+        runs.map(|run| Older::new(run, of, slice, self.is_cancelled))
+            .collect()
     }
 
     /// Puts the voids in a slice of the tenant at a place into the table. Returns `false` if it

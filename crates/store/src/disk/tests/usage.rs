@@ -284,7 +284,7 @@ fn remembered_cohorts_lose_an_id_that_turns_out_to_be_older() {
         shape,
         ..plain.clone()
     };
-    for (id, is_flushed) in [(4_000, false), (4_001, false), (4_002, true)] {
+    for (id, is_flushed) in [(4_000, true), (4_001, true), (4_002, false)] {
         let events = (0, 1, id..id + 1);
         assert_eq!(post(&mut store, events.clone(), 0), model.post(events));
         if is_flushed {
