@@ -6,11 +6,12 @@
 use crate::disk::DiskStore;
 use crate::disk::ledger::lookup::{Sought, find};
 use crate::state::earliest::{Earliest, facts};
-use crate::{StoreError, TenantNumber};
+use crate::{Key, StoreError, TenantNumber};
 
 impl DiskStore {
     /// Returns a value for each of the staged [`facts`]; none if all would be [`Earliest::NONE`].
-    pub(super) fn older_facts(&self) -> Result<Vec<Earliest>, StoreError> {
+    /// Where the value is not greater than the fact, it may be any other such value.
+    pub(super) fn older_facts(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let version = self.shared.version();
         let memtable = version.memtable.read();
         if !memtable.tenants.has_other_kinds() && self.staged.tenants().iter().all(|it| it.is_ids())
@@ -18,16 +19,18 @@ impl DiskStore {
             return Ok(Vec::new());
         }
         let frozen = version.frozen.as_ref().map(|it| it.read());
+        let memtables = [Some(&*memtable), frozen.as_deref()];
+        let memtables = Vec::from_iter(memtables.into_iter().flatten());
         let frozen = frozen.as_ref().map(|it| &it.ledger);
+        self.dated.follow(&version.runs);
         let name = |number| self.staged.name(number, &memtable.tenants);
         let (mut older, mut places, mut sought) = (Vec::new(), Vec::new(), Vec::new());
         for (tenant, fact, keys) in facts(self.staged_keys.as_slice(), name) {
-            let tenant = tenant.as_str();
-            let of_ids = self.staged.number(tenant, &memtable.tenants);
-            let is_new =
-                |key: &crate::Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
-            let recent = memtable.ledger.number(tenant);
-            let in_frozen = frozen.and_then(|it| Some((it, it.number(tenant)?)));
+            let of_ids = self.staged.number(tenant.as_str(), &memtable.tenants);
+            let is_new = |key: &Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
+            let recent = memtable.ledger.number(tenant.as_str());
+            let in_frozen = frozen.and_then(|it| Some((it, it.number(tenant.as_str())?)));
+            let first = places.len();
             for key in keys {
                 let (hash, mut found) = (key.hash(), Earliest::NONE);
                 // The value of a later place is less than those of all earlier ones.
@@ -39,7 +42,7 @@ impl DiskStore {
                 } else {
                     places.push(older.len());
                     sought.push(Sought {
-                        tenant,
+                        tenant: tenant.as_str(),
                         hash,
                         fact,
                         found,
@@ -47,6 +50,8 @@ impl DiskStore {
                 }
                 older.push(found);
             }
+            let all = (&memtables[..], &version.runs[..]);
+            self.dated.spare(tenant, &mut sought[first..], all)?;
         }
         find(&version.runs, &mut sought)?;
         for (at, id) in places.into_iter().zip(sought) {

@@ -13,6 +13,7 @@ use super::{compaction, flush};
 use crate::data_dir::DataDir;
 use crate::disk::files::generation;
 use crate::disk::files::journal::Journal;
+use crate::disk::ledger::dated::DatedTenants;
 use crate::disk::memtable::KeySet;
 use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::lookup::Lookups;
@@ -45,6 +46,7 @@ pub struct DiskStore {
     pub(crate) allowed: Vec<GroupKind>,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
+    pub(crate) dated: DatedTenants,
     pub(crate) staged_readings: StagedReadings,
     /// Whether all that was inserted since the last commit is marks; `None` if nothing was.
     pub(crate) only_erases: Option<bool>,
@@ -127,6 +129,7 @@ impl DiskStore {
             commit,
             staged: WriteBatch::default(),
             staged_keys: KeySet::with_capacity(0),
+            dated: DatedTenants::default(),
             staged_readings: StagedReadings::default(),
             only_erases: None,
             erased_before: None,

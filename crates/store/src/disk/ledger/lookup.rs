@@ -34,7 +34,8 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [Sought<'_>]) -> Result<(), Stor
     }
     let fingerprint =
         |id: &Sought<'_>| Fingerprint::of(name_hash(id.tenant, STORED_SEEDS), &id.hash);
-    let mut open = Vec::from_iter(ids.iter_mut().map(|id| (fingerprint(id), id)));
+    let open = ids.iter_mut().filter(|id| id.fact < id.found);
+    let mut open = Vec::from_iter(open.map(|id| (fingerprint(id), id)));
     // In this order, a block is read once.
     open.sort_unstable_by_key(|(_, id)| (id.tenant, id.hash));
     // By run: the places in `open` of the ids that its filter lacks.

@@ -78,6 +78,12 @@ impl Memtable {
         number.is_some_and(|number| self.keys.contains(&Key::new(number, hash)))
     }
 
+    /// The number of its keys in a group.
+    pub(crate) fn count(&self, group: &GroupName) -> u64 {
+        let number = self.tenants.number(group.as_str());
+        number.map_or(0, |number| self.tenants.counts_of(number).iter().sum())
+    }
+
     /// Memory of the memtable in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.keys.bytes() + self.tenants.bytes() + self.ledger.bytes() + self.meters.bytes()

@@ -48,9 +48,7 @@ impl MemtableView {
 
     /// At least as many as it has keys of a tenant.
     pub(crate) fn count_max(&self, group: &GroupName) -> u64 {
-        let tenants = &self.memtable.read().tenants;
-        let number = tenants.number(group.as_str());
-        number.map_or(0, |number| tenants.counts_of(number).iter().sum())
+        self.memtable.read().count(group)
     }
 
     /// Passes the keys to `take`.

@@ -132,10 +132,58 @@ fn an_id_moves_from_whichever_run_has_its_least_value() {
 }
 
 #[test]
+fn returning_ids_are_spared_a_look_up_only_if_their_events_change_nothing() {
+    let dated = || vec![Event(1, 0..200, 2), Void(1, 0..9)];
+    let returning = || Event(1, 0..200, 3);
+    let with = |more| [dated(), vec![more]].concat();
+    // No commit causes a flush, which would end the proofs.
+    let roomy = DiskOptions {
+        memory_bytes_max: 1 << 20,
+        ..sample::options()
+    };
+    let flush = |store: &mut DiskStore| {
+        store.checkpoint().expect("frozen");
+        store.settle().expect("flushed");
+    };
+    // What is flushed, and then each commit.
+    for (flushed, commits) in [
+        (dated(), vec![returning(), Event(1, 0..200, 1)]),
+        (dated(), vec![returning(), Void(1, 0..99)]),
+        (
+            dated(),
+            vec![returning(), Post(1, 200..209), Event(1, 0..209, 2)],
+        ),
+        (with(Post(1, 200..201)), vec![Event(1, 0..201, 3)]),
+        (with(Event(1, 200..201, 9)), vec![Event(1, 0..201, 3)]),
+    ] {
+        let (files, mut model) = (SimFiles::new(), Model::default());
+        let mut store = open_with(&files, roomy);
+        model.commit(&mut store, &flushed);
+        flush(&mut store);
+        for change in commits {
+            model.commit(&mut store, &[change]);
+            check(&model, &store);
+        }
+        // A proof does not outlast the flush of an id without a time.
+        model.commit(&mut store, &[Post(1, 300..301)]);
+        flush(&mut store);
+        model.commit(&mut store, &[Event(1, 300..301, 3)]);
+        drop(store);
+        check(&model, &open(&files));
+    }
+}
+
+#[test]
 fn a_purge_removes_rows_from_a_run_without_keys() {
     let (files, mut model) = without_ledger();
     let mut store = open(&files);
+    let runs = store.shared.version().runs.clone();
+    let of_rows = runs.into_iter().find(|run| run.keys == 0).expect("a run");
     model.commit(&mut store, &[Erase(1)]);
+    // An ordinary compaction may come first, and hide that the purge would overlook it.
+    let hidden = of_rows.hidden_rows(store.reader().committed().erased());
+    assert!(hidden.expect("read").is_some());
+    drop(of_rows);
     store.purge(Some(&tenant(1))).expect("begun");
     store.settle().expect("settled");
     model.0[1].is_erased = false;

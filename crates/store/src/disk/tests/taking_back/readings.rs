@@ -99,9 +99,13 @@ impl Known {
     }
 
     fn commit(&mut self, store: &mut impl Store, posts: &[Post]) {
-        store
-            .insert_all(Partition(0), &groups(posts), None)
-            .expect("inserted");
+        // Versions of an id meet within a batch, and between the batches of a commit.
+        let batches = posts.split_at(posts.len() / 2);
+        for batch in [batches.0, batches.1] {
+            store
+                .insert_all(Partition(0), &groups(batch), None)
+                .expect("inserted");
+        }
         store.commit().expect("committed");
         self.add(posts);
     }
