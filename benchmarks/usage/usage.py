@@ -26,13 +26,15 @@ from numpy.typing import NDArray
 START = 1_748_736_000  # 2025-06-01T00:00:00Z
 DAY = 86_400
 DAYS = 30
+WINDOW = 7
 REPEATS = 3
 CONNECTIONS = 4
 BODY_EVENTS = 1_000
 
 Numbers: TypeAlias = NDArray[np.int64]
 Figures = dict[str, float]
-# The ids of each day, if the question has days, and then those of the month.
+# The ids of each day, if the question has days, and then those of the month. Windows and cohorts have
+# no total. Cohorts begin on the second day, so that some ids are older than all of them.
 Answer = list[int]
 # A question, by the number of its repetition.
 Question = Callable[[int], Answer]
@@ -63,16 +65,23 @@ class Events:
     def answers(self) -> dict[str, Answer]:
         """The right answers for one tenant."""
         seen = np.zeros(self.ids.max() + 1, dtype=bool)
-        distinct, new = [], []
+        days, firsts = [], []
         ends = np.searchsorted(self.times, START + DAY * np.arange(1, DAYS))
         for ids in np.split(self.ids, ends):
             today = np.zeros_like(seen)
             today[ids] = True
-            distinct.append(int(today.sum()))
-            new.append(int((today & ~seen).sum()))
+            days.append(today)
+            firsts.append(np.flatnonzero(today & ~seen))
             seen |= today
         total = [int(seen.sum())]
-        return {"distinct": distinct + total, "new": new + total, "month": total}
+        windows = (days[max(0, day + 1 - WINDOW) : day + 1] for day in range(DAYS))
+        return {
+            "distinct": [int(today.sum()) for today in days] + total,
+            "new": [len(ids) for ids in firsts] + total,
+            "month": total,
+            "rolling": [int(np.logical_or.reduce(window).sum()) for window in windows],
+            "cohorts": [int(later[firsts[day]].sum()) for day in range(1, DAYS) for later in days[day:]],
+        }
 
     def bodies(self, is_dated: bool) -> Iterator[bytes]:
         """NDJSON. Its lines have one length, so that NumPy can write them."""
@@ -172,11 +181,21 @@ class Headcount:
         days = [bucket["count"] for bucket in answer["buckets"][:DAYS]] if more else []
         return [*days, answer["total"]]
 
+    def rolling(self, repetition: int) -> Answer:
+        return self.usage(f"&step=day&window={WINDOW}", repetition)[:DAYS]
+
+    def cohorts(self, repetition: int) -> Answer:
+        period = f"from=2025-06-02&to=2025-07-01T0{repetition}:00:00Z&step=day"
+        cohorts = self.read(f"/items/t000000/cohorts?{period}")["cohorts"]
+        return [ids for day, it in enumerate(cohorts, 1) for ids in it["active"][: DAYS - day]]
+
     def ask(self, events: Events) -> Figures:
         questions: dict[str, Question] = {
             "distinct": partial(self.usage, "&step=day"),
             "new": partial(self.usage, "&step=day&measure=new"),
             "month": partial(self.usage, ""),
+            "rolling": self.rolling,
+            "cohorts": self.cohorts,
         }
         (self.proc / "clear_refs").write_text("5")
         before = self.memory_bytes("VmRSS")
@@ -264,8 +283,21 @@ def deletions(events: Events, options: argparse.Namespace) -> Figures:
         return {name: statistics.median(each) for name, each in figures.items()} | voided.erase()
 
 
-def in_sql(run: Callable[[str], list[list[int]]], distinct: str, daily: str, events: Events) -> Figures:
-    """Asks a database with a table `events`, in which `distinct` counts ids, and `daily` by day."""
+@dataclass
+class Dialect:
+    """The SQL of a database."""
+
+    # The number of ids, and the same by day.
+    distinct: str
+    daily: str
+    # A number with bit `{day}` set for each row of a group.
+    day_bits: str
+    # The bits that `days` and `{}` share.
+    shared_bits: str
+
+
+def in_sql(run: Callable[[str], list[list[int]]], sql: Dialect, events: Events) -> Figures:
+    """Asks a database with a table `events`. With a bit for each day, windows and cohorts need no join."""
     month = f"tenant = 't' and time >= {START} and time < {START + DAYS * DAY}"
     day = f"cast(floor((time - {START}) / {DAY}) as integer)"
     firsts = "select min(time) as time from events where tenant = 't' group by id"
@@ -278,10 +310,27 @@ def in_sql(run: Callable[[str], list[list[int]]], distinct: str, daily: str, eve
         days = {row[1]: row[0] for row in rows}
         return [*(days.get(it, 0) for it in range(DAYS)), total[0]]
 
+    ids = f"(select {sql.day_bits.format(day=day)} as days from events where {month} group by id)"
+
+    def seen(bits: int) -> str:
+        return f"sum(cast({sql.shared_bits.format(bits)} > 0 as integer))"
+
+    def rolling(_: int) -> Answer:
+        windows = (seen((2 << last) - (1 << max(0, last + 1 - WINDOW))) for last in range(DAYS))
+        return run(f"select {', '.join(windows)} from {ids}")[0]
+
+    def cohorts(_: int) -> Answer:
+        each = ", ".join(seen(1 << it) for it in range(DAYS))
+        rows = run(f"select {sql.shared_bits.format('-days')} as earliest, {each} from {ids} group by earliest")
+        active = {row[0]: row[1:] for row in rows}
+        return [count for it in range(1, DAYS) for count in active.get(1 << it, [0] * DAYS)[it:]]
+
     questions: dict[str, Question] = {
-        "distinct": partial(by_day, daily, f"events where {month}"),
+        "distinct": partial(by_day, sql.daily, f"events where {month}"),
         "new": partial(by_day, "count(*)", f"({firsts})"),
-        "month": lambda _: run(f"select {distinct} from events where {month}")[0],
+        "month": lambda _: run(f"select {sql.distinct} from events where {month}")[0],
+        "rolling": rolling,
+        "cohorts": cohorts,
     }
     return ask_all(questions, events)
 
@@ -303,7 +352,8 @@ def clickhouse(events: Events, is_tuned: bool = False) -> Figures:
         lines = str(session.query(sql, "CSV")).split()
         return [[int(field) for field in line.split(",")] for line in lines]
 
-    return in_sql(run, "uniqExact(id)", daily, events)
+    day_bits = "toInt64(groupBitOr(bitShiftLeft(toUInt32(1), {day})))"
+    return in_sql(run, Dialect("uniqExact(id)", daily, day_bits, "bitAnd(days, {})"), events)
 
 
 def duck(events: Events) -> Figures:
@@ -317,7 +367,8 @@ def duck(events: Events) -> Figures:
     def run(sql: str) -> list[list[int]]:
         return [list(row) for row in database.execute(sql).fetchall()]
 
-    return in_sql(run, "count(distinct id)", "count(distinct id)", events)
+    distinct = "count(distinct id)"
+    return in_sql(run, Dialect(distinct, distinct, "bit_or(1 << {day})", "(days & ({}))"), events)
 
 
 def main() -> None:
