@@ -31,7 +31,7 @@ struct Tried {
     outlier: Option<Witness>,
 }
 
-/// The formats that the times so far allow. [`crate::survey`] adds the times of a file.
+/// The formats that the times so far allow. [`crate::survey()`] adds the times of a file.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
     tried: Vec<Tried>,
