@@ -193,7 +193,8 @@ def postgres(options: argparse.Namespace) -> Figures:
     query = importlib.import_module("chdb").query
     with psql() as run:
         kinds = "id bigint, tenant int, time bigint, input_tokens bigint, cost numeric, model text, region text"
-        run(f"create table readings ({kinds})")
+        # Only reads are measured, and the log of the load would take up to 8 GB of disk.
+        run(f"create unlogged table readings ({kinds})")
         for _ in each_month(options):
             Path("readings.csv").write_bytes(query(SELECTED, "CSV").bytes())
             run(f"copy readings from '{Path.cwd()}/readings.csv' csv")

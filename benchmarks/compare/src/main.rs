@@ -1,5 +1,5 @@
 //! The contenders that Headcount is measured against: its own engine alone, another store, a no-op
-//! server, and the load for Valkey and Kvrocks.
+//! server, and the load for Valkey, Kvrocks and RabbitMQ.
 //!
 //! Invariant: every measurement starts with empty data, checks the counts, and prints one JSON
 //! object.
@@ -9,6 +9,7 @@
     reason = "a measurement waits for all that it starts"
 )]
 
+mod broker;
 mod engine;
 mod no_op;
 mod reads;
@@ -24,6 +25,8 @@ use serde_json::{Value, json};
 #[derive(Debug, Parser)]
 #[command(name = "headcount-bench")]
 enum Cli {
+    /// Publish one message at a time to three quorum queues, as a coordinator does
+    Broker(broker::Options),
     /// Drive a store directly: batches of items, each committed durably
     Engine(engine::Options),
     /// Serve responses like Headcount's without counting, until stopped
@@ -34,6 +37,7 @@ enum Cli {
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse() {
+        Cli::Broker(options) => broker::run(&options),
         Cli::Engine(options) => engine::run(&options),
         Cli::NoOp => no_op::run(),
         Cli::Sets(options) => sets::run(&options),

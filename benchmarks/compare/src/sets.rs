@@ -2,7 +2,7 @@
 //! set for each tenant.
 //!
 //! Invariant: ids, tenants and the fields of the result are like those of `headcount bench`, and at
-//! the end each set has grown by exactly the items that were sent to it.
+//! the end each set has grown by exactly the items that were sent to it, on the replicas too.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -18,12 +18,26 @@ use tokio::net::TcpStream;
 use crate::latency_json;
 use crate::workload::{below, mix};
 
+/// Ends a request once the primary and one replica have synced it. A replica reports its offsets
+/// when it is asked, which is before it syncs what came with the question, and otherwise once a
+/// second. So `WAITAOF` alone takes up to a second; after `WAIT` it asks again, after that sync.
+const MAJORITY: &str = "WAIT 1 0\r\nWAITAOF 1 1 0\r\n";
+
+/// The lines of the reply to that: a number, and an array of two.
+const MAJORITY_LINES: usize = 4;
+
+/// Timeout for all replicas to catch up, in milliseconds.
+const CATCH_UP_LIMIT_MS: u32 = 60_000;
+
 /// What to send.
 #[derive(Debug, Args)]
 pub struct Options {
     /// Port of the server, on this machine
     #[arg(long)]
     port: u16,
+    /// Port of a replica of it; can be repeated. A request then waits until one has synced it
+    #[arg(long = "replica", value_name = "PORT")]
+    replicas: Vec<u16>,
     /// Send the commands of a request as one transaction, instead of only pipelining them
     #[arg(long)]
     transaction: bool,
@@ -68,6 +82,7 @@ struct Load<'o> {
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(options: &Options) -> Result<()> {
     let mut control = Connection::open(options.port).await?;
+    control.wait_for_replicas(options.replicas.len()).await?;
     let load = Load {
         options,
         sizes: RefCell::new(control.sizes(options.tenants).await?),
@@ -80,6 +95,12 @@ pub async fn run(options: &Options) -> Result<()> {
     let seconds = load.from.elapsed().as_secs_f64();
     let sizes = control.sizes(options.tenants).await?;
     ensure!(sizes == load.sizes.take(), "the size of a set is wrong");
+    control.wait_for_replicas(options.replicas.len()).await?;
+    for port in &options.replicas {
+        let mut replica = Connection::open(*port).await?;
+        let copied = replica.sizes(options.tenants).await?;
+        ensure!(copied == sizes, "the replica on port {port} has other sets");
+    }
     let latencies_us = load.latencies_us.into_inner();
     let requests = load.ended.get();
     let items = requests * options.items_per_request;
@@ -104,6 +125,7 @@ impl Load<'_> {
         let mut connection = Connection::open(options.port).await?;
         let prefix = format!("{:011x}-{index}-", std::process::id());
         let (mut request, mut items) = (Vec::new(), Vec::new());
+        let has_replicas = !options.replicas.is_empty();
         for first in (0..).step_by(options.items_per_request as usize) {
             let tenant = |number| below(mix(index << 40 | number), options.tenants);
             items.clear();
@@ -111,12 +133,18 @@ impl Load<'_> {
             items.sort_unstable();
             request.clear();
             let lines = adds(&mut request, &prefix, &items, options.transaction);
+            if has_replicas {
+                request.extend_from_slice(MAJORITY.as_bytes());
+            }
             let started = Instant::now();
             if self.is_over(started) {
                 break;
             }
             let mut new = 0;
             connection.call(&request, lines, |it| new += it).await?;
+            if has_replicas {
+                connection.synced(MAJORITY_LINES, 1).await?;
+            }
             let ended = Instant::now();
             ensure!(new == options.items_per_request, "only {new} were new");
             let mut sizes = self.sizes.borrow_mut();
@@ -219,6 +247,30 @@ impl Connection {
             self.call(&request, 1, |size| sizes.push(size)).await?;
         }
         Ok(sizes)
+    }
+
+    /// Waits until that many replicas have synced everything, if there are any.
+    async fn wait_for_replicas(&mut self, replicas: usize) -> Result<()> {
+        if replicas == 0 {
+            return Ok(());
+        }
+        // `WAITAOF` covers only what precedes the last write of its own connection.
+        let request = format!("SET mark 1\r\nWAITAOF 1 {replicas} {CATCH_UP_LIMIT_MS}\r\n");
+        self.stream.write_all(request.as_bytes()).await?;
+        self.synced(4, replicas as u64).await
+    }
+
+    /// Reads lines that end with the reply to `WAITAOF`, and checks that it reports the syncs of
+    /// the primary and of at least `replicas`.
+    async fn synced(&mut self, lines: usize, replicas: u64) -> Result<()> {
+        let mut last = [0; 2];
+        self.call(&[], lines, |it| last = [last[1], it]).await?;
+        let [primary, found] = last;
+        ensure!(
+            primary == 1 && found >= replicas,
+            "only {primary} primary and {found} replicas have synced"
+        );
+        Ok(())
     }
 
     /// Sends a request and reads the lines of its reply. `take` gets each number in them.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use headcount_testkit::{ports, process};
 use serde_json::Value;
 
-use super::plan::{Load, Run};
+use super::plan::{BROKER, Load, REPLICATED, Run};
 use super::processes::{result, start};
 use super::resources::{cpu_seconds, disk_bytes, peak_bytes, wait_until_idle};
 use super::results::{Results, summary};
@@ -44,6 +44,31 @@ const READ_PAUSE: Duration = Duration::from_millis(500);
 /// fewer items, which is to its advantage.
 const FJALL_SECONDS_MAX: &str = "40";
 
+/// The file with the broker's URL, below the directory of an ephemeral [`Cluster`].
+const BROKER_URL: &str = "ephemeral/secrets/amqp-url";
+
+/// A cluster that several works share.
+#[derive(Debug)]
+pub struct Shared {
+    url: String,
+    broker_url: PathBuf,
+    /// The ids of the counters' processes.
+    counters: Vec<u32>,
+}
+
+impl Shared {
+    /// Describes the cluster that [`Tools::cluster`] has started below `dir`.
+    pub fn new(cluster: &Cluster, url: String, dir: &Path) -> Self {
+        let [.., (_, counters)] = cluster.processes();
+        let broker_url = dir.join(BROKER_URL);
+        Self {
+            url,
+            broker_url,
+            counters,
+        }
+    }
+}
+
 /// The programs, and what all measurements share.
 #[derive(Debug)]
 pub struct Tools {
@@ -66,18 +91,24 @@ pub struct Tools {
 }
 
 impl Tools {
-    /// Does the work of `run`, on the cluster at `url` if works share one.
+    /// Does the work of `run`, on or beside the cluster if works share one.
     ///
     /// # Errors
     /// Something is missing or fails, a count is wrong, or everything must stop.
     pub fn measure(
         &self,
         run: Run<'_>,
-        url: Option<&str>,
+        shared: Option<&Shared>,
         results: &Results,
     ) -> Result<Value, String> {
-        if let Some(url) = url {
-            return self.load(run, &Target::Http(url.to_owned()), results);
+        if let Some(shared) = shared {
+            // The compactions of an earlier work must not slow this one down.
+            wait_until_idle(&shared.counters)?;
+            match run.contender {
+                REPLICATED => {}
+                BROKER => return self.broker(&shared.broker_url),
+                _ => return self.load(run, &Target::Http(shared.url.clone()), results),
+            }
         }
         let work = run.work;
         let dir = self.scratch.join("contender");
@@ -85,6 +116,7 @@ impl Tools {
         create(&dir)?;
         let measured = match (&work.usage, run.cluster) {
             (Some(options), _) => self.usage(run, options, &dir),
+            _ if run.contender == REPLICATED => self.server(run, &dir, results),
             (_, Some(size)) => self.fill_cluster(run, size, &dir),
             _ if work.files => self.script("benchmarks/files.sh", run, &dir),
             _ if work.connections == 0 => self.engine(run),
@@ -107,6 +139,14 @@ impl Tools {
         Ok((cluster, format!("http://{listen}")))
     }
 
+    /// Publishes to queues of its own on the broker of a cluster.
+    fn broker(&self, url_file: &Path) -> Result<Value, String> {
+        let mut command = Command::new(&self.contenders);
+        command.args(["broker", "--url-file"]).arg(url_file);
+        command.args(["--duration-s", &self.seconds.to_string()]);
+        self.result(command)
+    }
+
     /// Drives a store alone. A killed one stays, so that the next work can open it.
     fn engine(&self, run: Run<'_>) -> Result<Value, String> {
         let dir = self.scratch.join("engine");
@@ -122,7 +162,7 @@ impl Tools {
             command.args(["--store", "fjall", "--seconds-max", FJALL_SECONDS_MAX]);
         }
         let result = self.result(command)?;
-        if !run.work.options.contains("--kill-after") {
+        if !run.work.leaves_a_store() {
             remove(&dir)?;
         }
         Ok(result)
@@ -234,7 +274,9 @@ impl Tools {
     fn load(&self, run: Run<'_>, target: &Target, results: &Results) -> Result<Value, String> {
         let work = run.work;
         let mut command = self.timed(target, work.load(), self.seconds);
-        command.args(work.options.split_whitespace());
+        if matches!(target, Target::Http(_)) {
+            command.args(work.options.split_whitespace());
+        }
         if run.contender == "no-op" {
             command.args(["--check", "false"]);
         }
@@ -306,8 +348,13 @@ impl Tools {
         });
         match target {
             Target::Http(url) => command.args(["bench", "--json", "--url", url]),
-            Target::Sets { port, syncs_each } => command
+            Target::Sets {
+                port,
+                syncs_each,
+                replicas,
+            } => command
                 .args(["sets", "--port", &port.to_string()])
+                .args(replicas.iter().map(|port| format!("--replica={port}")))
                 .args((*syncs_each && load.tenants > PIPELINED_MAX).then_some("--transaction")),
         };
         command

@@ -28,7 +28,7 @@ use clap::Args;
 
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
 use crate::{pgo, tools};
-use measure::{Tools, create, remove};
+use measure::{Shared, Tools, create, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;
@@ -72,6 +72,9 @@ pub struct Options {
     /// Measure the last build
     #[arg(long)]
     no_build: bool,
+    /// Continue the last run, which was interrupted or failed, with the same commit and options
+    #[arg(long)]
+    resume: bool,
     /// Only write the report and the manual's figures again from results.json
     #[arg(long)]
     render: bool,
@@ -96,49 +99,90 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         (false, false) => Scale::Headline,
     };
     let runs = plan.runs(&options.rows, scale)?;
-    tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
-    let tools = build(workspace, options, &runs)?;
     let report = options.output.clone();
     let report = report.unwrap_or_else(|| workspace.target.join("bench/report"));
+    let path = report.join(RESULTS);
+    let earlier = options.resume.then(|| resumed(workspace, &path));
+    let earlier = earlier.transpose()?;
+    tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
+    let tools = build(workspace, options, &runs)?;
     for dir in [&report, &tools.scratch] {
         create(dir)?;
     }
-    let args: Vec<String> = env::args().skip(1).collect();
+    let results = earlier.unwrap_or_else(|| Results {
+        version: results::VERSION,
+        machine: machine::describe(workspace),
+        commit: workspace.commit(),
+        command: command_line(),
+        started: machine::now(workspace),
+        ..Results::default()
+    });
     let mut benchmark = Benchmark {
         tools: &tools,
         rounds: options.rounds,
-        results: Results {
-            version: results::VERSION,
-            machine: machine::describe(workspace),
-            commit: workspace.commit(),
-            command: format!("cargo xtask {}", args.join(" ")),
-            started: machine::now(workspace),
-            ..Results::default()
-        },
+        path: &path,
+        earlier_seconds: results.seconds,
+        started: Instant::now(),
+        results,
         failures: Vec::new(),
     };
-    let started = Instant::now();
     let outcome = benchmark.measure(&runs);
-    let (mut results, failures) = (benchmark.results, benchmark.failures);
-    results.seconds = started.elapsed().as_secs();
     let cleared = remove(&tools.scratch);
-    results.write(&report.join(RESULTS))?;
+    benchmark.save()?;
+    let (results, failures) = (benchmark.results, benchmark.failures);
     write_report(&plan, &results, &report)?;
     outcome.and(cleared)?;
     if !failures.is_empty() {
         return Err(failures.join("\n"));
     }
-    match options.rows.as_slice() {
-        [] if scale >= Scale::Full && options.output.is_none() => {
-            results.write(&workspace.root.join(REPORT).join(RESULTS))?;
-            publish(workspace, &plan, &results)
-        }
-        [] => PRINTED.iter().try_for_each(|name| {
-            println!("\n{}", tables::markdown(plan.table(name)?, &results));
-            Ok(())
-        }),
-        _ => Ok(()),
+    match options.rows.is_empty() {
+        true => show(
+            workspace,
+            &plan,
+            &results,
+            scale >= Scale::Full && options.output.is_none(),
+        ),
+        false => Ok(()),
     }
+}
+
+/// Publishes the results of a whole run, or else prints its main tables.
+fn show(
+    workspace: &Workspace,
+    plan: &Plan,
+    results: &Results,
+    is_published: bool,
+) -> Result<(), String> {
+    if is_published {
+        results.write(&workspace.root.join(REPORT).join(RESULTS))?;
+        return publish(workspace, plan, results);
+    }
+    PRINTED.iter().try_for_each(|name| {
+        println!("\n{}", tables::markdown(plan.table(name)?, results));
+        Ok(())
+    })
+}
+
+fn command_line() -> String {
+    let args: Vec<String> = env::args().skip(1).collect();
+    format!("cargo xtask {}", args.join(" "))
+}
+
+/// The results in `path`, if this command can add to them.
+fn resumed(workspace: &Workspace, path: &Path) -> Result<Results, String> {
+    fn measuring(command: &str) -> impl Iterator<Item = &str> {
+        let others = ["--resume", "--no-build", "--no-install"];
+        command.split(' ').filter(move |it| !others.contains(it))
+    }
+    let results = Results::read(path).map_err(|why| format!("{why}; omit --resume"))?;
+    let (commit, command) = (workspace.commit(), command_line());
+    if results.commit != commit || !measuring(&results.command).eq(measuring(&command)) {
+        return Err(format!(
+            "the last run was `{}` of commit `{}`; repeat that with --resume, or omit --resume",
+            results.command, results.commit
+        ));
+    }
+    Ok(results)
 }
 
 /// Writes the report in `output` again, or else the published one with the manual's figures.
@@ -157,6 +201,11 @@ struct Benchmark<'a> {
     tools: &'a Tools,
     /// The number of rounds of all works, if it was given.
     rounds: Option<u32>,
+    /// Where the results are saved after each measurement.
+    path: &'a Path,
+    /// The duration of the run before it was resumed.
+    earlier_seconds: u64,
+    started: Instant,
     results: Results,
     /// Errors of failed works; the other works continue.
     failures: Vec<String>,
@@ -166,23 +215,30 @@ impl Benchmark<'_> {
     /// Does all works: those that follow one another on the same cluster, or on none, in rounds.
     fn measure(&mut self, runs: &[Run<'_>]) -> Result<(), String> {
         for runs in runs.chunk_by(|one, next| one.shared_cluster() == next.shared_cluster()) {
-            let Some(size) = runs.first().and_then(Run::shared_cluster) else {
-                self.rounds(runs, None)?;
+            let order = plan::remaining(&plan::in_rounds(runs, self.rounds), &self.results);
+            let Some(size) = order.first().and_then(|(_, run)| run.shared_cluster()) else {
+                self.rounds(&order, None)?;
                 continue;
             };
             let dir = self.tools.scratch.join("cluster");
             let (cluster, url) = self.tools.cluster(size, &dir)?;
-            self.rounds(runs, Some(&url)).and(cluster.stop())?;
+            let shared = Shared::new(&cluster, url, &dir);
+            self.rounds(&order, Some(&shared)).and(cluster.stop())?;
         }
         Ok(())
     }
 
-    fn rounds(&mut self, runs: &[Run<'_>], url: Option<&str>) -> Result<(), String> {
-        for (round, run) in plan::in_rounds(runs, self.rounds) {
+    fn save(&mut self) -> Result<(), String> {
+        self.results.seconds = self.earlier_seconds + self.started.elapsed().as_secs();
+        self.results.write(self.path)
+    }
+
+    fn rounds(&mut self, order: &[(u32, Run<'_>)], shared: Option<&Shared>) -> Result<(), String> {
+        for &(round, run) in order {
             // Writes back the data of the previous work, so that this one does not wait for it.
             let _ = output(&mut Command::new("sync"));
             let (key, started) = (run.key(), Instant::now());
-            let measured = self.tools.measure(run, url, &self.results);
+            let measured = self.tools.measure(run, shared, &self.results);
             check(&self.tools.stop)?;
             match measured {
                 Ok(result) => {
@@ -191,6 +247,7 @@ impl Benchmark<'_> {
                     let took = started.elapsed();
                     println!("round {round}: {key:<30} {rate:>12.0}/s in {took:.1?}");
                     self.results.add(&key, round, result);
+                    self.save()?;
                 }
                 Err(why) => {
                     println!("round {round}: {key:<30} failed: {why}");

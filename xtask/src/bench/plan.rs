@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::results::Results;
 use crate::cluster::Size;
 
 /// The contents of `plan.toml`, which describes the fields.
@@ -33,6 +34,7 @@ pub struct Table {
     pub head: String,
     #[serde(default)]
     pub ahead: bool,
+    pub reference: Option<String>,
     #[serde(default)]
     pub spread: bool,
     pub columns: Vec<(String, String)>,
@@ -123,6 +125,10 @@ const fn thousand() -> u32 {
 /// The contenders of a default run.
 const HEADLINE: [&str; 3] = ["headcount", "valkey", "kvrocks"];
 
+/// The contenders beside a cluster: a Valkey primary with two replicas, and its broker alone.
+pub const REPLICATED: &str = "valkey-replicas";
+pub const BROKER: &str = "rabbitmq";
+
 /// The number of counters that hold an item in a cluster whose size varies.
 const REPLICAS: usize = 3;
 
@@ -167,6 +173,11 @@ impl Work {
         }
     }
 
+    /// Whether its store is killed and stays, so that the next work can open it.
+    pub fn leaves_a_store(&self) -> bool {
+        self.options.contains("--kill-after")
+    }
+
     /// The cluster of a contender: each counter holds one replica of one partition.
     fn cluster(&self, contender: &str) -> Option<Size> {
         let counters = match self.vary.as_deref() {
@@ -192,16 +203,19 @@ impl Run<'_> {
         self.cluster.filter(|_| self.work.ids.is_none())
     }
 
-    /// The tool that it needs in addition to those for building.
-    fn needs(&self) -> Option<&'static str> {
-        match self.contender {
+    /// The tools that its work and its contender need in addition to those for building.
+    fn needs(&self) -> [Option<&'static str>; 2] {
+        let of_work = match self.work {
             _ if self.cluster.is_some() => Some("rabbitmq"),
-            _ if self.work.usage.is_some() => Some("chdb"),
-            _ if self.work.files => Some("file-tools"),
-            "valkey" | "kvrocks" => Some("peers"),
+            work if work.usage.is_some() => Some("chdb"),
+            work => work.files.then_some("file-tools"),
+        };
+        let of_contender = match self.contender {
+            "valkey" | "kvrocks" | REPLICATED => Some("peers"),
             "postgres" => Some("postgresql"),
             _ => None,
-        }
+        };
+        [of_work, of_contender]
     }
 }
 
@@ -272,11 +286,28 @@ pub fn in_rounds<'a>(runs: &[Run<'a>], asked: Option<u32>) -> Vec<(u32, Run<'a>)
     order
 }
 
+/// What is left of `order` after `results`. A round of a work is repeated as a whole, and so is the
+/// work before it if that leaves a store to open.
+pub fn remaining<'a>(order: &[(u32, Run<'a>)], results: &Results) -> Vec<(u32, Run<'a>)> {
+    let rounds = order.chunk_by(|a, b| a.0 == b.0 && a.1.work.name == b.1.work.name);
+    let (mut left, mut is_next_left) = (Vec::new(), false);
+    for runs in rounds.rev() {
+        is_next_left = runs.iter().any(|(round, run)| {
+            !results.has(&run.key(), *round) || (is_next_left && run.work.leaves_a_store())
+        });
+        if is_next_left {
+            left.extend(runs.iter().rev().copied());
+        }
+    }
+    left.reverse();
+    left
+}
+
 /// The tools that `runs` need.
 pub fn needed(runs: &[Run<'_>]) -> Vec<&'static str> {
     ["cc"]
         .into_iter()
-        .chain(runs.iter().filter_map(Run::needs))
+        .chain(runs.iter().flat_map(Run::needs).flatten())
         .collect()
 }
 
@@ -341,6 +372,21 @@ mod tests {
     }
 
     #[test]
+    fn a_resumed_run_repeats_whole_rounds_and_the_store_that_one_opens() {
+        let plan = Plan::read().expect("a plan");
+        let order = in_rounds(&plan.runs(&[1], Scale::Full).expect("a row"), None);
+        let all: Vec<String> = order.iter().map(|(_, run)| run.key()).collect();
+        assert_eq!(all[2..], ["engine-100m/headcount", "open-100m/headcount"]);
+        let mut results = Results::default();
+        for (key, first_left) in all.iter().zip([0, 2, 2, 4]) {
+            results.add(key, 1, serde_json::Value::Null);
+            let left = remaining(&order, &results);
+            let left: Vec<String> = left.iter().map(|(_, run)| run.key()).collect();
+            assert_eq!(left, all[first_left..], "after {key}");
+        }
+    }
+
+    #[test]
     fn each_cluster_of_the_capacity_row_is_new_and_has_three_replicas() {
         let plan = Plan::read().expect("a plan");
         let runs = plan.runs(&[20], Scale::Full).expect("a row");
@@ -363,5 +409,7 @@ mod tests {
         assert_eq!(needs(&[], Scale::Headline), [true, true, false, false]);
         assert_eq!(needs(&[1, 3], Scale::Headline), [true, false, false, false]);
         assert_eq!(needs(&[8], Scale::Headline), [true, false, false, true]);
+        assert_eq!(needs(&[28], Scale::Headline), [true, false, true, false]);
+        assert_eq!(needs(&[29], Scale::Headline), [true, true, false, true]);
     }
 }

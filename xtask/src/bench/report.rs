@@ -102,7 +102,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 42] = [
+const COLUMNS: [(&str, &[&str]); 48] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -125,6 +125,12 @@ const COLUMNS: [(&str, &[&str]); 42] = [
     ("distinct by day, s", &["distinct_seconds"]),
     ("new by day, s", &["new_seconds"]),
     ("the month, s", &["month_seconds"]),
+    ("rolling window, s", &["rolling_seconds"]),
+    ("cohorts, s", &["cohorts_seconds"]),
+    ("largest tenant, µs", &["month_12_largest_us", "sum_us"]),
+    ("during posts, µs", &["month_12_busy_us", "busy_us"]),
+    ("by day and model, µs", &["grouped_us"]),
+    ("invoice run, µs", &["month_12_invoice_us", "invoice_us"]),
     ("again, µs", &["again_us"]),
     ("erase, µs", &["erase_us"]),
     ("all tenants, s", &["invoice_seconds"]),

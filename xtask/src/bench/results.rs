@@ -93,11 +93,20 @@ impl Results {
     /// The file can't be written.
     pub fn write(&self, path: &Path) -> Result<(), String> {
         let text = serde_json::to_string_pretty(self).map_err(|why| why.to_string())?;
-        fs::write(path, text + "\n").map_err(|why| format!("can't write {}: {why}", path.display()))
+        // An interruption must not cost the earlier content.
+        let new = path.with_extension("new");
+        let written = fs::write(&new, text + "\n").and_then(|()| fs::rename(&new, path));
+        written.map_err(|why| format!("can't write {}: {why}", path.display()))
     }
 
-    /// Notes a measurement.
+    /// Whether a round of `key` is measured.
+    pub fn has(&self, key: &str, round: u32) -> bool {
+        (self.runs.iter()).any(|run| run.key == key && run.round == round)
+    }
+
+    /// Notes a measurement, in place of an earlier one of that round.
     pub fn add(&mut self, key: &str, round: u32, result: Value) {
+        self.runs.retain(|run| run.key != key || run.round != round);
         let key = key.to_owned();
         self.runs.push(Measured { key, round, result });
     }

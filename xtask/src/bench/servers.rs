@@ -1,4 +1,4 @@
-//! The servers that run alone under load: how each is started, loaded and stopped.
+//! The servers under load, apart from the cluster: how each is started, loaded and stopped.
 //!
 //! Invariant: every server but the no-op has synced a write to disk before it acknowledges it, and
 //! has the fastest settings that were found for that (docs/performance/README.md).
@@ -10,6 +10,7 @@ use headcount_testkit::ports;
 use headcount_testkit::process::{self, Process};
 
 use super::measure::{Tools, create};
+use super::plan::REPLICATED;
 use super::processes::{self, start};
 use super::resources::wait_until_idle;
 
@@ -36,6 +37,8 @@ pub enum Target {
         port: u16,
         /// Whether it syncs each command, not all that have arrived together.
         syncs_each: bool,
+        /// The ports of its replicas.
+        replicas: Vec<u16>,
     },
 }
 
@@ -47,6 +50,7 @@ pub struct Server {
     pub data: PathBuf,
     /// The command that makes its files as small as they get, and what `INFO` has once it is done.
     compaction: Option<(&'static str, &'static str)>,
+    replicas: Vec<Self>,
 }
 
 impl Server {
@@ -57,7 +61,8 @@ impl Server {
     pub fn start(tools: &Tools, contender: &str, dir: &Path) -> Result<Self, String> {
         let data = dir.join("data");
         let (program, args) = match contender {
-            "valkey" | "kvrocks" => return Self::start_peer(tools, contender, dir),
+            "valkey" | "kvrocks" => return Self::start_peer(tools, contender, dir, &[]),
+            REPLICATED => return Self::start_replicated(tools, dir),
             "no-op" => (&tools.contenders, "no-op"),
             "package" => (&tools.package, HEADCOUNT),
             _ => (&tools.headcount, HEADCOUNT),
@@ -78,10 +83,31 @@ impl Server {
             target: Target::Http(url),
             data,
             compaction: None,
+            replicas: Vec::new(),
         })
     }
 
-    fn start_peer(tools: &Tools, name: &str, dir: &Path) -> Result<Self, String> {
+    /// A Valkey primary with two replicas. The load generator waits until they follow it.
+    fn start_replicated(tools: &Tools, dir: &Path) -> Result<Self, String> {
+        // By default, a primary waits five seconds for more replicas before it serves the first.
+        let at_once = ["--repl-diskless-sync-delay", "0"];
+        let mut primary = Self::start_peer(tools, "valkey", dir, &at_once)?;
+        let Target::Sets { port, replicas, .. } = &mut primary.target else {
+            return Err("Valkey has no port".to_owned());
+        };
+        let port = port.to_string();
+        for name in ["replica-1", "replica-2"] {
+            let follow = ["--replicaof", "127.0.0.1", &port];
+            let replica = Self::start_peer(tools, "valkey", &dir.join(name), &follow)?;
+            if let Target::Sets { port, .. } = &replica.target {
+                replicas.push(*port);
+            }
+            primary.replicas.push(replica);
+        }
+        Ok(primary)
+    }
+
+    fn start_peer(tools: &Tools, name: &str, dir: &Path, more: &[&str]) -> Result<Self, String> {
         let (data, port) = (dir.join("data"), ports::free_port());
         create(&data)?;
         let is_valkey = name == "valkey";
@@ -95,16 +121,20 @@ impl Server {
         };
         let mut command = Command::new(tools.installed.join(program));
         command.args(["--port", &port.to_string(), "--dir"]);
-        command.arg(&data).args(args.split(' '));
+        command.arg(&data).args(more).args(args.split(' '));
         command.args(is_valkey.then_some(""));
         let mut process = start(command, dir);
         processes::ready(&mut process, &tools.stop, |_| ask(tools, port, "ping").ok())?;
-        let syncs_each = !is_valkey;
         Ok(Self {
             process,
-            target: Target::Sets { port, syncs_each },
+            target: Target::Sets {
+                port,
+                syncs_each: !is_valkey,
+                replicas: Vec::new(),
+            },
             data,
             compaction: Some(compaction),
+            replicas: Vec::new(),
         })
     }
 
@@ -124,11 +154,13 @@ impl Server {
         })
     }
 
-    /// Stops the server.
+    /// Stops the server and its replicas.
     ///
     /// # Errors
     /// It reports a failure.
     pub fn stop(&mut self) -> Result<(), String> {
+        // A primary that stops first waits for its replicas.
+        self.replicas.iter_mut().try_for_each(Self::stop)?;
         match self.process.terminate() {
             status if status.success() => Ok(()),
             status => Err(format!("the server ended with {status}")),

@@ -116,15 +116,18 @@ fn digits(value: f64) -> String {
     }
 }
 
-/// The first column against the best of the others.
+/// The first column against the best of the others, without the reference.
 fn ahead(table: &Table, line: &Line, results: &Results) -> String {
     let [(ours, key), peers @ ..] = table.columns.as_slice() else {
         return String::new();
     };
     let of = line.of(key);
     let own = results.series(&of);
+    let peers = peers
+        .iter()
+        .filter(|(_, key)| table.reference.as_ref() != Some(key));
     // Of the medians that the table shows, so that a reader can check it.
-    let leads = peers.iter().filter_map(|(peer, key)| {
+    let leads = peers.filter_map(|(peer, key)| {
         let lead = summary(&own)?.median / summary(&results.series(&line.of(key)))?.median;
         Some((if is_rate(&of) { lead } else { 1.0 / lead }, peer))
     });
@@ -189,6 +192,18 @@ mod tests {
             | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
             <!-- end -->\nb";
         assert_eq!(page.as_deref(), Ok(expected));
+    }
+
+    #[test]
+    fn a_reference_is_shown_but_never_ahead() {
+        let mut results = Results::default();
+        for (key, rate) in [("w/we", 20), ("w/a", 10), ("w/b", 40)] {
+            results.add(key, 1, json!({ "items_per_s": rate }));
+        }
+        let mut table = plan().tables.remove(0);
+        table.reference = Some("b".to_owned());
+        let text = markdown(&table, &results);
+        assert!(text.ends_with("| 40/s | We, 2.0 × |\n"), "{text}");
     }
 
     #[test]
