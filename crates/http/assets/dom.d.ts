@@ -12,6 +12,7 @@ export function refill(parent: Element, ...children: Child[]): void;
 export function name(text: string): HTMLElement;
 export function count(value: number | null): string;
 export function trouble(title: string, detail?: string): HTMLElement;
+export function urlOf(path: string): string;
 export function request(path: string, options?: RequestInit): Promise<unknown>;
 export function read<Answer>(path: string, signal: AbortSignal): Promise<Answer>;
 export function refreshing(work: () => Promise<number | null>, signal: AbortSignal): Promise<void>;

@@ -81,17 +81,28 @@ export class Failure extends Error {
   }
 }
 
+/** The URL of a route, below the page's own path and without a password that its address may have. */
+export const urlOf = (path) => new URL(path, location.origin + location.pathname).href;
+
+/** The port and path of the page, which tell its session from those of other services on the host. */
+const PLACE = (location.port || (location.protocol === "https:" ? 443 : 80)) + location.pathname.replace(/[^/]*$/, "");
+
 /** Sends a request and returns the JSON of its answer, which may take as long as a read may wait. */
-export async function request(path, { limitMs = 35_000, ...options } = {}) {
+export async function request(path, { limitMs = 35_000, headers, ...options } = {}) {
   let response;
   try {
-    response = await fetch(path, { signal: AbortSignal.timeout(limitMs), ...options });
+    response = await fetch(urlOf(path), { signal: AbortSignal.timeout(limitMs), headers: { ...headers, "Headcount-Page": PLACE }, ...options });
   } catch {
     throw new Failure(0, "The service does not answer", "This page tries again.");
   }
   const body = response.status === 204 ? null : await response.json().catch(() => null);
   if (response.ok) return body;
-  const failure = new Failure(response.status, body?.title ?? "The request failed", body?.detail);
+  // Behind basic authentication it comes with 403, so that the browser keeps the proxy's password.
+  const needsKey = body?.type === "urn:headcount:problem:key-required";
+  if (response.status === 401 && !needsKey) {
+    throw new Failure(403, "A proxy refused the request", "It asks for a login of its own. Reload the page to enter it.");
+  }
+  const failure = new Failure(needsKey ? 401 : response.status, body?.title ?? "The request failed", body?.detail);
   if (failure.status === 401) dispatchEvent(new CustomEvent("signed-out"));
   throw failure;
 }

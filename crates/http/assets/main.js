@@ -1,7 +1,7 @@
 // The frame of the page: which view is shown, who is signed in, and the events of the service.
 
 import { allUsage } from "./all-usage.js";
-import { Failure, h, may, refill, repeat, request, setText, trouble } from "./dom.js";
+import { Failure, h, may, refill, repeat, request, setText, trouble, urlOf } from "./dom.js";
 import { overview, withProblems } from "./overview.js";
 import { counters } from "./counters.js";
 import { tenant, tenants } from "./tenants.js";
@@ -101,7 +101,7 @@ function follow() {
   if (!may(session, "metrics")) return setConnection("", "");
   // A browser has few connections to one service, and every tab would keep one.
   if (document.hidden) return;
-  source = new EventSource("dashboard/live");
+  source = new EventSource(urlOf("dashboard/live"));
   source.onmessage = ({ data }) => {
     clearTimeout(overdue);
     overdue = setTimeout(retry, SILENCE_MS);
@@ -124,7 +124,8 @@ function signIn() {
   const answer = h("div", { role: "alert" });
   const submit = async (event) => {
     event.preventDefault();
-    const headers = { Authorization: `Bearer ${key.value.trim()}` };
+    // A proxy with basic authentication needs Authorization for itself.
+    const headers = { "Headcount-Key": key.value.trim() };
     try {
       await request("dashboard/session", { method: "POST", headers });
       await begin();

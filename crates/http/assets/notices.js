@@ -1,7 +1,7 @@
 // What the pages of usage say beside their numbers: that they are not exact, or how to get the first.
 // Invariant: a command works when it is pasted, whatever the tenant's name.
 
-import { h, trouble } from "./dom.js";
+import { h, trouble, urlOf } from "./dom.js";
 import { QUARTER_MS } from "./period.js";
 
 /** @typedef {{exact: boolean, missing_partitions?: number[]}} Exactness */
@@ -19,7 +19,7 @@ export function howToSend(title, tenant, hasKey) {
     text.split("").map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`).join("");
   const time = new Date(Date.now() - (Date.now() % QUARTER_MS)).toISOString().replace(".000", "");
   const body = JSON.stringify({ id: "user-1", tenant, time }).replace(/(?! )['\p{C}\p{Z}]/gu, escape);
-  const url = new URL("events", document.baseURI).href.replaceAll("'", "%27");
+  const url = urlOf("events").replaceAll("'", "%27");
   const key = hasKey ? ' -H "Authorization: Bearer $HEADCOUNT_KEY"' : "";
   return [
     h("p", {}, h("strong", {}, title), " Only items with a time are in a period. ",

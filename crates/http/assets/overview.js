@@ -1,7 +1,7 @@
 // The overview: whether the service works, how much it does, and what is wrong.
 
 import { CONFLICTS, byName, moves } from "./counters.js";
-import { clock, count, duration, h, name, rate, refill, repeat, request, sentence, setText, trouble } from "./dom.js";
+import { clock, count, duration, h, name, rate, refill, repeat, request, sentence, setText, trouble, urlOf } from "./dom.js";
 
 /** Seconds between two points of a chart. */
 const POINT_S = 5;
@@ -181,7 +181,7 @@ export function overview(session) {
   const times = chart("Commit latency", [["p99", "append_p99_ms"], ["p50", "append_p50_ms"]], duration);
   const fastest = growing(session);
   const first = h("p", { class: "hint", hidden: true }, "Nothing is counted yet. Post the first item: ",
-    h("code", {}, `curl ${new URL("items", document.baseURI)} --json '{"id":"5","tenant":"asd"}'`));
+    h("code", {}, `curl ${urlOf("items")} --json '{"id":"5","tenant":"asd"}'`));
   const element = h("div", {},
     h("h1", { class: "hidden" }, "Overview"),
     h("div", { class: "checks", role: "status" }, writes.element, reads.element),

@@ -92,6 +92,7 @@ problems! {
     unreadable_body: 400 "unreadable-body", "The body could not be read";
     unauthorized: 401 "unauthorized", "The cluster secret is missing or wrong";
     no_key: 401 "key-required", "The API key is missing or not valid";
+    signed_out: 403 "key-required", "The API key is missing or not valid";
     forbidden: 403 "forbidden", "The API key does not allow this";
     foreign_origin: 403 "foreign-origin", "The origin is not allowed";
     no_such_path: 404 "not-found", "The path does not exist";

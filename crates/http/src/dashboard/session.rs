@@ -5,17 +5,30 @@
 //! request. Pages of other origins can't use it: browsers do not send it with requests of other
 //! sites, and [`Routes`](crate::Routes) ignores it in requests of allowed origins.
 //!
+//! Each page has a cookie of its own, named after the port and path that the browser shows and
+//! limited to that path. Nothing in it depends on the node, so every coordinator accepts it.
 //! Browsers send a cookie to every port of a host name: docs/security.md says what follows.
 
+use std::sync::Arc;
+
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
+use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::headers::{COOKIE, bearer};
+use crate::request::headers::{cookie_name, cookies, page_place, sign_in_key};
 use crate::response::{Whole, json};
+use headcount_runtime::clock::now_ms;
+
+/// Maximum size of a page's port and path, in bytes. With it, a cookie stays within the 4,096 bytes
+/// that browsers keep (RFC 6265 §6.1).
+const PLACE_BYTES_MAX: usize = 512;
+/// The attribute that removes a cookie.
+const EXPIRED: &str = "; Max-Age=0";
 
 /// Who is signed in.
 #[derive(Debug, Serialize)]
@@ -39,57 +52,116 @@ pub(crate) async fn show(grant: Grant) -> Whole {
     })
 }
 
-/// Signs in with the API key in the header `Authorization`, which was checked before.
-pub(crate) async fn begin(caller: Caller, headers: HeaderMap) -> Result<Response, Problem> {
-    let key = bearer(&headers).and_then(|key| std::str::from_utf8(key).ok());
+/// Signs in with the API key in a header, which was checked before.
+pub(crate) async fn begin(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let key = sign_in_key(&headers).and_then(|key| std::str::from_utf8(key).ok());
     let missing = || Problem::no_key("Send the header Authorization: Bearer KEY.");
     let origin = headers.get(header::ORIGIN).map(HeaderValue::as_bytes);
     // A proxy may have removed the encryption.
     let has_tls = caller.has_tls() || origin.is_some_and(|origin| origin.starts_with(b"https:"));
-    set(
-        key.ok_or_else(missing)?,
-        if has_tls { "; Secure" } else { "" },
-    )
+    let more = if has_tls { "; Secure" } else { "" };
+    set(&app, &headers, key.ok_or_else(missing)?, more)
 }
 
 /// Signs out.
-pub(crate) async fn end() -> Result<Response, Problem> {
-    set("", "; Max-Age=0")
+pub(crate) async fn end(
+    State(app): State<Arc<App>>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    set(&app, &headers, "", EXPIRED)
 }
 
-fn set(value: &str, more: &str) -> Result<Response, Problem> {
-    let cookie = format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{more}");
-    let cookie = HeaderValue::try_from(cookie);
-    let cookie = cookie.map_err(|_| Problem::no_key("The key has characters that no key has."))?;
-    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
+/// Answers with the cookie of the page that asks.
+fn set(app: &App, headers: &HeaderMap, value: &str, more: &str) -> Result<Response, Problem> {
+    let place = page_place(headers);
+    let mut response = StatusCode::NO_CONTENT.into_response();
+    let answer = response.headers_mut();
+    answer.append(header::SET_COOKIE, cookie(place, value, more)?);
+    // A session that an earlier release began here would outlast signing out.
+    let unplaced = cookie_name(None);
+    let earlier = cookies(headers).find(|(name, _)| *name == unplaced.as_bytes());
+    if place.is_some() && earlier.is_some_and(|(_, key)| app.keys.find(key, now_ms).is_some()) {
+        answer.append(header::SET_COOKIE, cookie(None, "", EXPIRED)?);
+    }
+    Ok(response)
+}
+
+fn cookie(place: Option<&[u8]>, value: &str, more: &str) -> Result<HeaderValue, Problem> {
+    let path = place.map_or(Some("/"), path_of).ok_or_else(|| {
+        Problem::invalid_request(format!(
+            "The header Headcount-Page must have a port and a path, such as 443/headcount/, in at \
+             most {PLACE_BYTES_MAX} bytes and without a semicolon. Serve the dashboard at such a \
+             path."
+        ))
+    })?;
+    let name = cookie_name(place);
+    let cookie = format!("{name}={value}; Path={path}; HttpOnly; SameSite=Strict{more}");
+    HeaderValue::try_from(cookie)
+        .map_err(|_| Problem::no_key("The key has characters that no key has."))
+}
+
+/// The path of a page's place, if a cookie can have it.
+fn path_of(place: &[u8]) -> Option<&str> {
+    let is_plain = |byte: &u8| byte.is_ascii_graphic() && *byte != b';';
+    let fits = place.len() <= PLACE_BYTES_MAX && place.iter().all(is_plain);
+    let place = std::str::from_utf8(place).ok().filter(|_| fits)?;
+    let (port, path) = place.split_at(place.find('/')?);
+    port.parse::<u16>().is_ok().then_some(path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::headers::key_of;
+    use crate::request::headers::session_keys;
+
+    fn keys_in(place: Option<&'static str>, lines: &[&'static str]) -> Vec<String> {
+        let mut headers = HeaderMap::new();
+        for line in lines {
+            headers.append(header::COOKIE, HeaderValue::from_static(line));
+        }
+        if let Some(place) = place {
+            headers.insert("headcount-page", HeaderValue::from_static(place));
+        }
+        let keys = session_keys(&headers).map(|key| String::from_utf8_lossy(key).into_owned());
+        keys.collect()
+    }
 
     #[test]
     fn the_key_is_found_among_other_cookies() {
-        let key_in = |cookies: &[&'static str]| {
-            let mut headers = HeaderMap::new();
-            for cookies in cookies {
-                headers.append(header::COOKIE, HeaderValue::from_static(cookies));
-            }
-            key_of(&headers).map(<[u8]>::to_vec)
-        };
-        assert_eq!(
-            key_in(&["a=b; headcount-key=hc_1;c=d"]),
-            Some(b"hc_1".to_vec())
-        );
-        assert_eq!(
-            key_in(&["a=b", "headcount-key=hc_1"]),
-            Some(b"hc_1".to_vec())
-        );
-        assert_eq!(
-            key_in(&["xheadcount-key=hc_1", "headcount-keys=hc_1"]),
-            None
-        );
-        assert_eq!(key_in(&[]), None);
+        assert_eq!(keys_in(None, &["a=b; headcount-key=hc_1;c=d"]), ["hc_1"]);
+        assert_eq!(keys_in(None, &["a=b", "headcount-key=hc_1"]), ["hc_1"]);
+        assert!(keys_in(None, &["xheadcount-key=hc_1", "headcount-keys=hc_1"]).is_empty());
+        assert!(keys_in(None, &[]).is_empty());
+    }
+
+    #[test]
+    fn a_page_has_only_the_session_of_its_port_and_path() {
+        let all = ["headcount-key-80%2Fa%2F=a; headcount-key-80%2F=b; headcount-key=c"];
+        assert_eq!(keys_in(Some("80/a/"), &all), ["a"]);
+        assert_eq!(keys_in(Some("80/"), &all), ["b"]);
+        assert!(keys_in(Some("81/"), &all).is_empty());
+        assert_eq!(keys_in(None, &all), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn a_place_adds_no_attribute_to_the_cookie() {
+        assert_eq!(path_of(b"443/a/b%20c/"), Some("/a/b%20c/"));
+        let long = format!("80/{}", "a".repeat(PLACE_BYTES_MAX));
+        for place in [
+            "",
+            "80",
+            "/a/",
+            "x/",
+            "80/;Domain=a",
+            "80/a b",
+            "80/é",
+            long.as_str(),
+        ] {
+            assert_eq!(path_of(place.as_bytes()), None, "{place}");
+        }
     }
 }

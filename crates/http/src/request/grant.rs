@@ -12,7 +12,7 @@ use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 
-use super::headers::{bearer, key_of};
+use super::headers::{bearer, has_basic, page_place, session_keys, sign_in_key};
 use super::params::tenant;
 use crate::body::memory_budget::{Client, network};
 use crate::error::Problem;
@@ -48,6 +48,37 @@ pub(crate) fn unauthorized() -> Problem {
     )
 }
 
+/// The same, for a request that may have come through a proxy with basic authentication.
+fn without_key(headers: &HeaderMap) -> Problem {
+    if !has_basic(headers) {
+        return unauthorized();
+    }
+    telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 1);
+    match page_place(headers) {
+        // After a 401, a browser forgets the proxy's password and asks its user again.
+        Some(_) => Problem::signed_out("Sign in with a key that has not expired."),
+        None => Problem::no_key(
+            "The header Authorization has a password for basic authentication, so it can't have \
+             the API key too. Send only Authorization: Bearer KEY, with no password in the URL, \
+             and have the proxy let such requests pass. In a browser, sign in to the dashboard.",
+        ),
+    }
+}
+
+/// The valid key of a request. A key in a header counts alone, even if it is wrong.
+fn find_key(keys: &Keys, needed: Needed, headers: &HeaderMap) -> Option<Arc<ActiveKey>> {
+    let given = match needed {
+        Needed::Any => sign_in_key(headers),
+        _ => bearer(headers),
+    };
+    if let Some(text) = given {
+        return keys.find(text, now_ms);
+    }
+    // Services that share their keys accept several, and not each need have the scope.
+    let valid = session_keys(headers).filter_map(|text| keys.find(text, now_ms));
+    valid.min_by_key(|key| matches!(needed, Needed::One(scope) if !key.may(scope)))
+}
+
 /// What a request may do. The default is everything.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Grant {
@@ -68,10 +99,8 @@ impl Grant {
         if !keys.are_needed() || needed == Needed::Nothing {
             return Ok(open);
         }
-        let found = bearer(headers).or_else(|| key_of(headers));
-        let found = found.and_then(|text| keys.find(text, now_ms));
-        let Some(key) = found else {
-            return Err(unauthorized());
+        let Some(key) = find_key(keys, needed, headers) else {
+            return Err(without_key(headers));
         };
         if let Needed::One(scope) = needed
             && !key.may(scope)

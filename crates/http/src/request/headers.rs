@@ -6,6 +6,7 @@
 //! headers that requests have.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 /// The headers that were found.
 #[derive(Debug, Default, Clone, Copy)]
@@ -62,18 +63,60 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     is_bearer.then(|| token.trim_ascii())
 }
 
-/// The name of the cookie.
-pub(crate) const COOKIE: &str = "headcount-key";
-
-/// The API key in the cookie of a request.
-pub(crate) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
-    let cookies = headers.get_all(header::COOKIE).iter();
-    let mut pairs = cookies.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    pairs.find_map(|pair| {
-        pair.trim_ascii()
-            .strip_prefix(COOKIE.as_bytes())?
-            .strip_prefix(b"=")
+/// Whether a request has a user and a password (RFC 7617), which can only be meant for a proxy.
+pub(crate) fn has_basic(headers: &HeaderMap) -> bool {
+    headers.get_all(header::AUTHORIZATION).iter().any(|value| {
+        let scheme = value.as_bytes().get(.."Basic ".len());
+        scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"Basic "))
     })
+}
+
+/// The header with the key that the dashboard signs in with. A proxy may need `Authorization`.
+const SIGN_IN_KEY: &str = "headcount-key";
+
+/// The API key that a request to sign in has.
+pub(crate) fn sign_in_key(headers: &HeaderMap) -> Option<&[u8]> {
+    bearer(headers).or_else(|| headers.get(SIGN_IN_KEY).map(HeaderValue::as_bytes))
+}
+
+/// The port and path at which a browser shows the dashboard that sent a request, such as
+/// `443/headcount/`. Behind a proxy, only the page knows them.
+pub(crate) fn page_place(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get("headcount-page").map(HeaderValue::as_bytes)
+}
+
+/// How the name of each cookie begins, and the whole name for a client that names no place.
+const COOKIE: &str = "headcount-key";
+/// Maximum number of sessions of one request whose keys are looked up.
+const SESSIONS_MAX: usize = 16;
+
+/// The name of the cookie of the page at `place`.
+pub(crate) fn cookie_name(place: Option<&[u8]>) -> String {
+    match place {
+        Some(place) => format!("{COOKIE}-{}", percent_encode(place, NON_ALPHANUMERIC)),
+        None => COOKIE.to_owned(),
+    }
+}
+
+/// The names and values of the cookies of a request.
+pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let lines = headers.get_all(header::COOKIE).iter();
+    let pairs = lines.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(|pair| {
+        let mut parts = pair.trim_ascii().splitn(2, |byte| *byte == b'=');
+        parts.next().zip(parts.next())
+    })
+}
+
+/// The API keys in the cookies of a request: that of its page, if it names one. A link and a stream
+/// of events can't, so they get those of all sessions, some of which may be of other services.
+pub(crate) fn session_keys(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let own = page_place(headers).map(|place| cookie_name(Some(place)));
+    let sessions = cookies(headers).filter(move |(name, _)| match &own {
+        Some(own) => *name == own.as_bytes(),
+        None => matches!(name.strip_prefix(COOKIE.as_bytes()), Some([] | [b'-', ..])),
+    });
+    sessions.map(|(_, key)| key).take(SESSIONS_MAX)
 }
 
 /// Whether a request comes from a page of this service, whose own name a proxy may have replaced.
