@@ -7,6 +7,8 @@ browser.py cluster URL NAME             waits for a line before the counter NAME
 browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
 browser.py all-usage URL                an empty service without keys
 browser.py meters URL                   an empty service without keys
+browser.py sub-paths URL OTHER A B      nginx as in tests/it/dashboard/sub_paths.conf, and two keys
+browser.py sub-path-docs URL            the same nginx
 browser.py taking-back URL              an empty service without keys
 browser.py usage URL                    an empty service without keys
 browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
@@ -21,6 +23,7 @@ import urllib.request
 from browser_all_usage import run_all_usage
 from browser_flagged import run_flagged
 from browser_meters import run_meters
+from browser_sub_paths import run_sub_path_docs, run_sub_paths
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys
 from pages import check_accessible, new_page, sign_in
@@ -321,7 +324,8 @@ with sync_playwright() as playwright:
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
-                 "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters}
+                 "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters,
+                 "sub-paths": run_sub_paths, "sub-path-docs": run_sub_path_docs}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

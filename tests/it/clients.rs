@@ -119,6 +119,17 @@ impl Nginx {
     pub(crate) fn before(node: &Node, dir: &Path, uri: &str, more: &str) -> (Self, String) {
         let address = free_address();
         let upstream = node.url().trim_start_matches("http://");
+        let http = format!(
+            "upstream headcount {{ server {upstream}; keepalive 8; }}\n\
+             server {{ listen {address}; location / {{\n\
+             proxy_pass http://headcount{uri}; proxy_http_version 1.1;\n\
+             proxy_set_header Connection \"\"; {more} }} }}"
+        );
+        (Self::start(dir, &http), format!("http://{address}"))
+    }
+
+    /// Starts with these directives in its block `http`.
+    pub(crate) fn start(dir: &Path, http: &str) -> Self {
         let at = dir.display();
         let config = format!(
             "daemon off; master_process off; pid {at}/pid; error_log {at}/error;\n\
@@ -126,10 +137,7 @@ impl Nginx {
              http {{ access_log off; client_max_body_size 100m;\n\
              client_body_temp_path {at}/body; proxy_temp_path {at}/proxy;\n\
              fastcgi_temp_path {at}/f; uwsgi_temp_path {at}/u; scgi_temp_path {at}/s;\n\
-             upstream headcount {{ server {upstream}; keepalive 8; }}\n\
-             server {{ listen {address}; location / {{\n\
-             proxy_pass http://headcount{uri}; proxy_http_version 1.1;\n\
-             proxy_set_header Connection \"\"; {more} }} }} }}\n"
+             {http} }}\n"
         );
         let path = dir.join("nginx.conf");
         std::fs::write(&path, config).expect("written");
@@ -138,7 +146,7 @@ impl Nginx {
             .arg(&path)
             .spawn()
             .expect("nginx runs");
-        (Self(child), format!("http://{address}"))
+        Self(child)
     }
 }
 

@@ -3,8 +3,10 @@
 //! Invariant: it shows what the service knows while it changes, and to nobody what their key does
 //! not allow.
 
+mod sub_paths;
+
 use reqwest::Method;
-use reqwest::header::{COOKIE, ORIGIN, SET_COOKIE};
+use reqwest::header::{COOKIE, HeaderValue, ORIGIN, SET_COOKIE};
 
 use crate::cli::export::{FIELDS, fill};
 use crate::node::{ApiResponse, Node, run};
@@ -108,4 +110,23 @@ async fn only_pages_of_the_service_use_its_cookie() {
     foreign.assert_problem(401, "key-required");
     let wrong = ApiResponse::of(ask("headcount-key=hck_0")).await;
     wrong.assert_problem(401, "key-required");
+}
+
+#[tokio::test]
+async fn signing_out_ends_a_session_of_an_earlier_release_only_if_it_is_this_services() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let key = add(&data_dir, "ops", &["--scope=read"]);
+    let node = Node::start_in(&data_dir, &[]);
+    for (key, ends) in [(key.as_str(), true), ("hck_0", false)] {
+        let request = node.request(Method::DELETE, "/dashboard/session");
+        let request = request.header(COOKIE, format!("headcount-key={key}"));
+        let answer = request.header("Headcount-Page", "443/a/").send().await;
+        let answer = answer.expect("an answer");
+        let removed = Vec::from_iter(answer.headers().get_all(SET_COOKIE));
+        let own = "headcount-key-443%2Fa%2F=; Path=/a/; HttpOnly; SameSite=Strict; Max-Age=0";
+        assert_eq!(removed[0], own);
+        let is_earlier = |it: &&HeaderValue| it.as_bytes().starts_with(b"headcount-key=; Path=/;");
+        assert_eq!(removed.iter().any(is_earlier), ends);
+    }
 }
