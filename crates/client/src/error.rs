@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use reqwest::header::{HeaderMap, LOCATION, RETRY_AFTER};
+use reqwest::header::{HeaderMap, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -27,6 +27,13 @@ const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
 /// What this client adds to the detail of another server's refusal, likewise.
 const FOREIGN: &str = ", in a response that is not from Headcount";
+/// What it adds after that if the other server asks for a password.
+const ASKS_FOR_PASSWORD: &str = ". A proxy asks for basic authentication. If the service needs no \
+    API key, put the right user and password into the URL. A request can't have both a password \
+    and a key, so otherwise have the proxy let requests with Authorization: Bearer pass, or use an \
+    address behind it.";
+/// Words of that text, and of a coordinator's answer to a password. Another key would not help.
+const BASIC: &str = "basic authentication";
 /// The statuses with which a proxy refuses a request for its size, as a coordinator may.
 const TOO_LARGE: [u16; 3] = [413, 414, 431];
 
@@ -124,6 +131,7 @@ impl ClientError {
     #[must_use]
     pub fn with_remedy(status: u16, detail: String) -> String {
         let remedy = match status {
+            401 if detail.contains(BASIC) => return detail,
             401 => "For this command, set HEADCOUNT_KEY to the key.",
             403 => {
                 "Set HEADCOUNT_KEY to a key that allows this; headcount key list shows what each \
@@ -206,12 +214,25 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
     let is_ours = problem.kind.is_some_and(|it| it.starts_with(TYPE_PREFIX));
     if !is_ours && !TOO_LARGE.contains(&status) {
         detail += FOREIGN;
+        if status == 401 && asks_for_password(headers) {
+            detail += ASKS_FOR_PASSWORD;
+        }
     }
     ClientError::Refused {
         status,
         detail: ClientError::with_remedy(status, detail),
         item_errors: by_index(problem.errors),
     }
+}
+
+/// Whether a response has a challenge of basic authentication (RFC 7617 §2).
+fn asks_for_password(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(WWW_AUTHENTICATE).iter();
+    let mut challenges = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    challenges.any(|challenge| {
+        let scheme = challenge.trim_ascii().split(|byte| *byte == b' ').next();
+        scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"Basic"))
+    })
 }
 
 /// Returns the time to wait from the header `Retry-After`, which has seconds or a date.

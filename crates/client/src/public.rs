@@ -234,7 +234,9 @@ impl PublicClient {
     }
 
     pub(super) async fn send(&self, request: RequestBuilder) -> reqwest::Result<Answer> {
-        let key = self.authorization.iter();
+        // Credentials in the URL take the header, and nginx answers a second one with a bare 400.
+        let has_login = !self.base.username().is_empty() || self.base.password().is_some();
+        let key = self.authorization.iter().filter(|_| !has_login);
         let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
         let response = request.send().await?;
         Ok(Answer {
