@@ -6,7 +6,7 @@ import tempfile
 import textwrap
 
 import pytest
-from harness import PYTHON, ROOT, Driver, Proxy, Service, driver_command, run
+from harness import NODE, PYTHON, ROOT, Driver, Proxy, Service, driver_command, run
 
 
 @pytest.fixture(scope="session")
@@ -87,4 +87,4 @@ def python(app, proxy):
 def node(app, proxy):
     prelude = f"""import assert from "node:assert/strict"; import {{ Client }} from "headcount";
         const client = new Client("{proxy.url}", {{ maxPending: 5 }});"""
-    return lambda code: run("node", "--input-type=module", "-e", prelude + code, cwd=app)
+    return lambda code: run(NODE, "--input-type=module", "-e", prelude + code, cwd=app)

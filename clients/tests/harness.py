@@ -26,6 +26,7 @@ TARGET = Path(os.environ.get("TARGET", ROOT / "target"))
 PROGRAM = os.environ.get("CLIENTS_PROGRAM", TARGET / "debug/headcount")
 EXAMPLES = Path(os.environ.get("CLIENTS_EXAMPLES", TARGET / "debug/examples"))
 PYTHON = os.environ.get("CLIENTS_PYTHON", sys.executable)
+NODE = os.environ.get("CLIENTS_NODE", "node")
 # Only a test that fails waits this long.
 WAIT_MAX_S = 300
 
@@ -140,7 +141,7 @@ def driver_command(name, app):
     return {
         "python": [PYTHON, app / "driver.py", "Client"],
         "asyncio": [PYTHON, app / "driver.py", "AsyncClient"],
-        "typescript": ["node", app / "driver.mjs"],
+        "typescript": [NODE, app / "driver.mjs"],
         "rust": [EXAMPLES / "client_driver"],
     }[name]
 

@@ -4,6 +4,7 @@ import threading
 import time
 from email.utils import formatdate
 
+import pytest
 from harness import WAIT_MAX_S, answer, problem, until
 from httpx import Response
 
@@ -291,6 +292,20 @@ def test_a_response_of_something_else_at_all_urls_fails_at_once(client, proxy, s
             client("add", tenant, tenant)
         assert client("flush") == {"undelivered": [["a", False], ["b", False]]}
     assert len(proxy.seen) == len(second.seen) == len(FOREIGN)
+
+
+@pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
+def test_a_proxy_that_asks_for_a_password_is_named(client, proxy):
+    def why(challenge, **body):
+        proxy.faults = [answer(401, headers={"WWW-Authenticate": challenge}, **body)]
+        return client("why", "count", "a")
+
+    client.open(proxy, key="valid")
+    for challenge in ('Basic realm="staff"', "Negotiate, basic"):
+        message = why(challenge, text="<html>")
+        assert "a proxy" in message and "basic authentication" in message and "key" not in message
+    assert "not from Headcount" in why('Bearer realm="basic plan"', text="<html>")
+    assert "its own" in why("Basic", json={"type": "urn:headcount:problem:key-required", "detail": "its own"})
 
 
 def test_counts_of_many_names_take_several_requests(client, proxy):

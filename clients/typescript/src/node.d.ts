@@ -32,4 +32,10 @@ declare module "path" {
 }
 
 /** Other runtimes lack it, or a part of it. */
-declare const process: { platform?: string; on?(event: "beforeExit" | "exit", listener: () => void): void } | undefined;
+declare const process:
+  | {
+      platform?: string;
+      versions?: { node?: string };
+      on?(event: "beforeExit" | "exit", listener: () => void): void;
+    }
+  | undefined;

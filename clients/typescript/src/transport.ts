@@ -2,6 +2,7 @@
 //
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
+import { tryingAllAddresses } from "./addresses.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
@@ -14,6 +15,10 @@ const BACKOFF_MAX_MS = 2000;
 /** A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this. */
 const RETRY_AFTER_MAX_MS = 10_000;
 const PROBLEM_PREFIX = "urn:headcount:problem:";
+const BASIC_CHALLENGE = /(?:^|,)\s*basic(?:[\s,]|$)/i;
+const PASSWORD_REQUIRED =
+  "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; " +
+  "put them into the URL, percent-encoded";
 /** A longer timer would fire at once. */
 export const TIMER_MAX_MS = 2 ** 31 - 1;
 
@@ -118,13 +123,15 @@ export class Transport {
     };
     const timer = setTimeout(abort, Math.min(timeoutMs, TIMER_MAX_MS));
     try {
+      const init = this.#fetch ? request : { ...request, ...tryingAllAddresses() };
       // A redirect can turn a POST into a GET, which loses its body.
-      const response = await (this.#fetch ?? fetch)(url, { ...request, redirect: "manual", signal: timeout.signal });
+      const response = await (this.#fetch ?? fetch)(url, { ...init, redirect: "manual", signal: timeout.signal });
       const answer = parse(await response.text());
       if (response.ok && answer && field in answer) return { answer };
       const { status } = response;
-      const detail = answer?.detail ?? "the response is not from Headcount";
       const foreign = !String(answer?.type).startsWith(PROBLEM_PREFIX);
+      const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
+      const detail = isBasic ? PASSWORD_REQUIRED : (answer?.detail ?? "the response is not from Headcount");
       return {
         error: new RequestError(`${String(status)}: ${detail}`, { status, type: answer?.type, foreign }),
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),

@@ -9,6 +9,7 @@ import asyncio
 import codecs
 import os
 import random
+import re
 import ssl
 import time
 from collections.abc import Iterator, Sequence
@@ -17,7 +18,7 @@ from typing import Any
 
 import httpx
 
-from . import _endpoints
+from . import _addresses, _endpoints
 from ._log import Throttle
 from ._routes import explain
 from ._session import Session
@@ -28,6 +29,11 @@ BACKOFF_MAX_S = 2.0
 # A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this.
 RETRY_AFTER_MAX_S = 10.0
 PROBLEM_PREFIX = "urn:headcount:problem:"
+BASIC_CHALLENGE = re.compile(r"(?:\A|,)\s*basic(?:[\s,]|\Z)", re.IGNORECASE)
+PASSWORD_REQUIRED = (
+    "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; "
+    "put them into the URL, percent-encoded"
+)
 
 Json = dict[str, Any]
 
@@ -54,7 +60,7 @@ class Transport:
         self._current = 0
         self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(self.urls)
         # Connections belong to one process, and async ones to one event loop. Each URL has a pool.
-        self._pools = {os.getpid(): [httpx.Client(**it) for it in self._settings()]}
+        self._pools = {os.getpid(): self._new_pools()}
         self._async_pools: dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]] = {}
         # The first pool and this codec import modules. If the thread did that during a fork, the child would hang.
         codecs.lookup("idna")
@@ -68,7 +74,7 @@ class Transport:
         wait only for a rate limit.
         """
         pid = os.getpid()
-        pools = self._pools.get(pid) or self._pools.setdefault(pid, [httpx.Client(**it) for it in self._settings()])
+        pools = self._pools.get(pid) or self._pools.setdefault(pid, self._new_pools())
         errors: dict[int, RequestError] = {}
         attempts = self._attempts(errors, once)
         while True:
@@ -119,6 +125,13 @@ class Transport:
     async def aclose(self) -> None:
         for pool in self._async_pools.pop(asyncio.get_running_loop(), ()):
             await pool.aclose()
+
+    def _new_pools(self) -> list[httpx.Client]:
+        pools = []
+        for settings in self._settings():
+            transport = _addresses.transport(settings.pop("verify"), settings.pop("proxy"))
+            pools.append(httpx.Client(transport=transport, **settings))
+        return pools
 
     def _settings(self) -> list[Json]:
         # gevent replaces the class when it patches a worker, and a context from before that cannot wrap its sockets.
@@ -184,6 +197,8 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
     detail = str(body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount"))
     is_foreign = not str(body.get("type")).startswith(PROBLEM_PREFIX)
     status = outcome.status_code
+    if is_foreign and status == 401 and BASIC_CHALLENGE.search(outcome.headers.get("WWW-Authenticate", "")):
+        detail = PASSWORD_REQUIRED
     return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign)
 
 

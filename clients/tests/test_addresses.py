@@ -1,0 +1,170 @@
+"""A name with several addresses, of which some drop packets.
+
+Invariant: the name exists only in the resolver of the client's process, and all its addresses are on loopback.
+"""
+
+import contextlib
+import json
+import os
+import socket
+import ssl
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from harness import NODE, PYTHON, run
+
+NAME = "headcount.test"
+LIVE, SILENT, REFUSING = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+# Long enough that a busy machine does not look like a client that waits for it.
+TIMEOUT_S = 8
+
+IN_PYTHON = """
+import asyncio, inspect, json, socket, ssl, sys, time
+import headcount
+kind, url, addresses, cert, timeout = json.loads(sys.argv[1])
+resolve = socket.getaddrinfo
+socket.getaddrinfo = lambda host, *rest, **named: [
+    found for it in (addresses if "test" in str(host) else [host]) for found in resolve(it, *rest, **named)
+]
+async def main():
+    tls = ssl.create_default_context(cafile=cert)
+    client, start = getattr(headcount, kind)(url, timeout=timeout, retry_for=0, ssl_context=tls), time.monotonic()
+    try:
+        count = client.count("a")
+        count = await count if inspect.isawaitable(count) else count
+    except headcount.RequestError as error:
+        count = str(error)
+    print(json.dumps([count, time.monotonic() - start]))
+asyncio.run(main())
+"""
+IN_NODE = """
+import dns from "node:dns";
+import { Client } from "headcount";
+const [, url, addresses, , timeout] = JSON.parse(process.argv[1]);
+const found = addresses.map((address) => ({ address, family: 4 }));
+dns.lookup = (_, { all }, done) => setImmediate(done, null, ...(all ? [found] : [addresses[0], 4]));
+const [client, start] = [new Client(url, { timeoutMs: timeout * 1000, retryForMs: 0 }), performance.now()];
+const count = await client.count("a").catch((error) => error.message);
+console.log(JSON.stringify([count, (performance.now() - start) / 1000]));
+process.exit();
+"""
+
+
+class Count(BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = json.dumps({"tenant": "a", "count": 7, "exact": True}).encode()
+        self.send_response_only(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_CONNECT(self):
+        """Is the proxy and the far end of its tunnel in one."""
+        self.send_response_only(200)
+        self.end_headers()
+        with self.server.tls.wrap_socket(self.connection, server_side=True) as tunnel:
+            Count(tunnel, self.client_address, self.server)
+
+
+@pytest.fixture(scope="module")
+def cert(tmp_path_factory):
+    path = tmp_path_factory.mktemp("tls") / "cert.pem"
+    subject = ["-subj", f"/CN={NAME}", "-addext", f"subjectAltName=DNS:{NAME}"]
+    run("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", *subject, "-keyout", path, "-out", path)
+    return path
+
+
+@pytest.fixture
+def server(cert):
+    """Listens at LIVE. At SILENT the same port has a full backlog, which drops further connections."""
+    with ThreadingHTTPServer((LIVE, 0), Count) as server, contextlib.ExitStack() as stack:
+        server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server.tls.load_cert_chain(cert)
+        stack.enter_context(socket.create_server((SILENT, server.server_port), backlog=0))
+        stack.enter_context(socket.create_connection((SILENT, server.server_port)))
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def count(app, cert):
+    """Returns the count or the error's message, and the seconds that it took."""
+
+    def count(kind, url, addresses, timeout=TIMEOUT_S, **proxies):
+        command = [NODE, "--input-type=module", "-e", IN_NODE] if kind == "typescript" else [PYTHON, "-c", IN_PYTHON]
+        env = {name: it for name, it in os.environ.items() if not name.lower().endswith("_proxy")}
+        env = {**env, **proxies, "NODE_EXTRA_CA_CERTS": str(cert)}
+        given = json.dumps([kind, url, addresses, str(cert), timeout])
+        return json.loads(run(*command, given, cwd=app, env=env).stdout)
+
+    return count
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient", "typescript"])
+def test_a_silent_address_costs_a_short_delay(count, server, kind, scheme):
+    if scheme == "https":
+        get_plain = server.get_request
+        server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+    counted, seconds = count(kind, f"{scheme}://{NAME}:{server.server_port}", [SILENT, REFUSING, LIVE])
+    assert counted == 7 and seconds < TIMEOUT_S
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
+def test_so_does_that_of_a_proxy(count, server, kind, scheme):
+    proxy = f"http://proxy.test:{server.server_port}"
+    counted, seconds = count(kind, f"{scheme}://{NAME}:1", [SILENT, LIVE], all_proxy=proxy)
+    assert counted == 7 and seconds < TIMEOUT_S
+
+
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient", "typescript"])
+def test_a_single_address_has_the_whole_timeout(count, server, kind):
+    message, seconds = count(kind, f"http://{NAME}:{server.server_port}", [SILENT], timeout=1.2)
+    assert "no response" in message and seconds > 1.1
+
+
+def test_slow_addresses_get_longer_turns_within_one_timeout(python):
+    python("""
+        import httpcore, socket, time
+        from headcount._addresses import Backend
+
+        def connect(_, host, port, timeout, *rest):
+            global now
+            now += min(timeout, takes[host])
+            if takes[host] > timeout:
+                raise httpcore.ConnectTimeout("timed out")
+            return host
+
+        httpcore.SyncBackend.connect_tcp = connect
+        socket.getaddrinfo = lambda *_, **__: [(0, 0, 0, "", (host, 1)) for host in takes]
+        time.monotonic = lambda: now
+        for takes, expected in [({"a": 14}, ("a", 14)), ({"a": 1, "b": 99}, ("a", 2.5)), ({"a": 99, "b": 99}, 15)]:
+            now = 0
+            try:
+                assert (Backend().connect_tcp("name", 1, 15), now) == expected, (takes, now)
+            except httpcore.ConnectTimeout:
+                assert now == expected, (takes, now)
+    """)
+
+
+def test_only_an_old_node_with_its_own_dispatcher_gets_another(node):
+    node("""
+        const key = Symbol.for("undici.globalDispatcher.1");
+        const Agent = new Headers() && globalThis[key].constructor;
+        const dispatcher = async (release, agent) => {
+            Object.defineProperty(process.versions, "node", { value: release });
+            globalThis[key] = agent;
+            let given;
+            globalThis.fetch = async (_, init) => (given = init.dispatcher, Response.json({ count: 7, exact: true }));
+            assert.equal(await client.count("a"), 7);
+            return given;
+        };
+        assert.ok((await dispatcher("18.18.0", new Agent())) instanceof Agent);
+        assert.equal(await dispatcher("20.0.0", new Agent()), undefined);
+        for (const own of [new Agent({ connect: { ca: "mine" } }), new Agent({ factory() {} }), { dispatch() {} }]) {
+            assert.equal(await dispatcher("18.18.0", own), undefined);
+        }
+    """)
