@@ -56,7 +56,7 @@ pub use repartition::repartition;
 pub use retry::RetryArgs;
 pub use status::status;
 pub use taking_back::*;
-pub use usage::{CohortsArgs, PeriodArgs, UsageArgs, UsageError, cohorts, usage};
+pub use usage::{CohortsArgs, PeriodArgs, UsageArgs, UsageError, ZoneGiven, cohorts, usage};
 
 use std::ffi::OsString;
 use std::io::IsTerminal;

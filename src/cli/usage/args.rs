@@ -1,10 +1,11 @@
-//! The arguments of `headcount usage`, and the period that `headcount cohorts` shares.
+//! The arguments of `headcount usage`, and the period of `headcount cohorts`.
 //!
 //! Invariant: a flag means what the parameter with its name means in the API. Only `--from` has a
 //! default of its own.
 
 use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
-use clap::{Args, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use headcount_calendar::{Step, zone};
 use headcount_client::{MeterRequest, MeterTenants, UsageRequest};
 use headcount_model::{BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
@@ -50,9 +51,26 @@ pub struct UsageArgs {
     /// Like --format json, with warnings and errors in JSON too.
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    /// The period.
+    // Not a flattened `PeriodArgs`: programs use these four fields, with these types.
+    /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
+    /// day of this month.
+    #[arg(long, value_name = "DATE", help_heading = PERIOD)]
+    pub from: Option<String>,
+    /// End, which is excluded. By default that of the present quarter-hour.
+    #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
+    pub to: Option<String>,
+    /// Length of a bucket, counted from --from. Without it, the period is one bucket.
+    #[arg(long, value_name = "STEP", help_heading = PERIOD,
+          value_parser = Step::ALL.map(Step::as_str))]
+    pub step: Option<String>,
+    /// Whether --tz was given. If not, and `tz` is UTC, the request has no zone.
+    // It precedes `tz`, because clap forgets an argument when it fills its field.
     #[command(flatten)]
-    pub period: PeriodArgs,
+    pub tz_given: ZoneGiven,
+    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
+    #[arg(long, value_name = "ZONE", help_heading = PERIOD, default_value = "UTC",
+          hide_default_value = true, value_parser = zone)]
+    pub tz: TimeZone,
     /// Count in each bucket the ids of the N steps that end with it, also before --from. The total
     /// stays that of the period.
     #[arg(long, value_name = "N", help_heading = PERIOD, allow_negative_numbers = true,
@@ -74,6 +92,34 @@ pub struct UsageArgs {
     #[arg(long, value_name = "AMOUNT", help_heading = METERS, requires = "meter",
           allow_negative_numbers = true, value_parser = amount)]
     pub at_least: Option<Decimal>,
+}
+
+/// Whether the command line has `--tz`. It adds no flag.
+#[derive(Debug, Clone, Copy)]
+pub struct ZoneGiven(pub bool);
+
+impl FromArgMatches for ZoneGiven {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let source = matches.value_source("tz");
+        Ok(Self(
+            source.is_some_and(|it| it != ValueSource::DefaultValue),
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for ZoneGiven {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
 }
 
 /// A period and its buckets.
@@ -164,7 +210,7 @@ impl UsageArgs {
             Some(_) if Measure::named(&self.measure) != Some(Measure::Distinct) => {
                 "a window counts distinct ids; drop --window or --measure"
             }
-            Some(_) if self.period.step.is_none() => "it counts steps; add one such as --step day",
+            Some(_) if self.step.is_none() => "it counts steps; add one such as --step day",
             _ => return Ok(()),
         };
         let key = "window";
@@ -206,11 +252,19 @@ impl UsageArgs {
 
     /// What to ask for when the clock shows `now`.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
+        // A program may have set the field after parsing.
+        let has_zone = self.tz_given.0 || self.tz.iana_name() != Some("UTC");
+        let period = PeriodArgs {
+            from: self.from.clone(),
+            to: self.to.clone(),
+            step: self.step.clone(),
+            tz: has_zone.then(|| self.tz.clone()),
+        };
         UsageRequest {
             measure: Some(self.measure.clone()),
             consistency: self.list.consistency.clone(),
             after: self.list.after.clone(),
-            ..self.period.request(now)
+            ..period.request(now)
         }
     }
 }
@@ -233,6 +287,39 @@ mod tests {
         for (tz, from) in [("UTC", "2025-05-01"), ("Europe/Berlin", "2025-06-01")] {
             let line = Line::parse_from(["usage", "--tz", tz]);
             assert_eq!(line.args.request(now).from, from);
+        }
+    }
+
+    #[test]
+    fn the_period_has_the_fields_and_types_of_release_0_3() {
+        let line = Line::parse_from(["usage", "--from", "a", "--to", "b", "--step", "day"]);
+        let UsageArgs {
+            from, to, step, tz, ..
+        } = line.args;
+        let texts: [Option<String>; 3] = [from, to, step];
+        assert_eq!(texts, ["a", "b", "day"].map(|it| Some(it.to_owned())));
+        assert_eq!(TimeZone::iana_name(&tz), Some("UTC"));
+    }
+
+    #[test]
+    fn only_a_zone_that_was_given_is_sent() {
+        let sent = |args: &UsageArgs| args.request(Timestamp::UNIX_EPOCH).tz;
+        let given = Line::parse_from(["usage", "--tz", "UTC"]).args;
+        assert_eq!(sent(&given).as_deref(), Some("UTC"));
+        let mut args = Line::parse_from(["usage"]).args;
+        assert_eq!(sent(&args), None);
+        args.tz = zone("Europe/Berlin").unwrap();
+        assert_eq!(sent(&args).as_deref(), Some("Europe/Berlin"));
+    }
+
+    #[test]
+    fn usage_and_cohorts_describe_the_period_alike() {
+        let usage = UsageArgs::augment_args(Command::new("usage"));
+        let period = PeriodArgs::augment_args(Command::new("cohorts"));
+        for flag in period.get_arguments() {
+            let mut flags = usage.get_arguments();
+            let same = flags.find(|it| it.get_id() == flag.get_id()).unwrap();
+            assert_eq!(same.get_help(), flag.get_help());
         }
     }
 }

@@ -42,7 +42,7 @@ impl<'a> Layout<'a> {
 
     /// The next page. The first has the head, so that a failure leaves no empty list.
     pub(super) fn page(&mut self, page: &UsagePage) -> String {
-        let (step, window) = (self.args.period.step.as_deref(), self.args.window);
+        let (step, window) = (self.args.step.as_deref(), self.args.window);
         let mut text = String::from(match self.format {
             UsageFormat::Csv if !self.has_begun && window.is_some() => ROLLING_CSV_HEADER,
             UsageFormat::Csv if !self.has_begun => CSV_HEADER,

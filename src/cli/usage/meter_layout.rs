@@ -80,9 +80,8 @@ impl<'a> MeterLayout<'a> {
             _ => {}
         }
         let UsageArgs {
-            tenant, period, by, ..
+            tenant, step, by, ..
         } = self.args;
-        let step = &period.step;
         if self.format == UsageFormat::Table && tenant.is_none() && step.is_none() && by.is_empty()
         {
             let table = self.table(page).of_totals(self.listed == 0);

@@ -42,7 +42,7 @@ impl MeterTable<'_> {
 
     /// A line for each group, or with steps a table; `is_whole` if the tenant has no others.
     pub(super) fn of_groups(&self, groups: &[MeterGroup], is_whole: bool) -> String {
-        if self.args.period.step.is_none() {
+        if self.args.step.is_none() {
             let rows = groups
                 .iter()
                 .map(|it| (self.label(it), it.total.as_deref(), is_whole));
@@ -63,7 +63,7 @@ impl MeterTable<'_> {
     fn period(&self, usage: &MeterUsage) -> String {
         let from = usage.buckets.first().map_or("", |it| &it.from);
         let to = usage.buckets.last().map_or("", |it| &it.to);
-        let span = span([from, to], self.args.period.step.as_deref(), &self.page.tz);
+        let span = span([from, to], self.args.step.as_deref(), &self.page.tz);
         format!("{} of {}{span}", self.args.measure, self.meter)
     }
 
@@ -76,7 +76,7 @@ impl MeterTable<'_> {
     }
 
     fn buckets(&self, buckets: &[MeterBucket], total: Option<&str>) -> String {
-        let buckets = buckets.iter().filter(|_| self.args.period.step.is_some());
+        let buckets = buckets.iter().filter(|_| self.args.step.is_some());
         let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
         let rows = buckets.map(|it| {
             let label = date(&it.from).filter(|_| are_dates).unwrap_or(&it.from);

@@ -21,7 +21,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use self::args::UsageFormat;
-pub use self::args::{PeriodArgs, UsageArgs};
+pub use self::args::{PeriodArgs, UsageArgs, ZoneGiven};
 pub use self::cohorts::{CohortsArgs, cohorts};
 use self::layout::Layout;
 use super::export::progress_bar;
