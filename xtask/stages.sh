@@ -105,6 +105,11 @@ stage_clients() {
     "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider clients/tests
 }
 
+stage_generators() {
+    stage_build
+    PYTHONPATH=clients/tests "$TOOLS/generators/bin/python" -B -m pytest -q -p no:cacheprovider clients/generated
+}
+
 # Each commit tries other seeds, and always the same ones, so that a failure repeats.
 stage_simulator() {
     base=$(git rev-parse --short=7 HEAD) || base=9e34
@@ -133,7 +138,7 @@ stage_schemathesis() {
     timeout 30 sh -c 'until headcount health --ready; do sleep 0.1; done' >/dev/null 2>&1
     SCHEMATHESIS_HOOKS=schemathesis_hooks schemathesis --config-file "$config" run --no-color --checks=all \
         --max-examples="${HEADCOUNT_TEST_LONG:+10}50" --request-timeout=10 --header "Authorization: Bearer $KEY" \
-        "$HEADCOUNT_URL/openapi.json" || { tail -n 30 server.log; exit 1; }
+        --url "$HEADCOUNT_URL" "$HEADCOUNT_URL/openapi.json" || { tail -n 30 server.log; exit 1; }
     headcount health --ready
     kill "$!"
     wait "$!"

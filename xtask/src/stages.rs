@@ -74,7 +74,7 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 /// A stage: its name, its level, and the tools that it needs beside a C compiler.
 type Stage = (&'static str, Level, &'static str);
 
-const STAGES: [Stage; 30] = [
+const STAGES: [Stage; 31] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -94,6 +94,7 @@ const STAGES: [Stage; 30] = [
         "http-clients playwright rabbitmq promtool",
     ),
     ("schemathesis", Check, "schemathesis"),
+    ("generators", Check, "generators java web"),
     ("cluster", Check, "rabbitmq haproxy promtool"),
     ("rabbitmq-4", Check, "rabbitmq rabbitmq-4"),
     ("stress", Check, ""),

@@ -98,18 +98,28 @@ fn python_library(name: &'static str, version: &str) -> Tool {
     }
 }
 
+/// The packages of PyPI that `directory/requirements.txt` pins, in a virtual environment.
+fn requirements(name: &'static str, directory: &str) -> Tool {
+    let pip = format!("\"$TOOLS/{name}/bin/python\" -m pip");
+    let pinned = format!("--requirement {directory}/requirements.txt");
+    Tool {
+        name,
+        packages: "python3 python3-venv",
+        install: format!(
+            "python3 -m venv --clear \"$TOOLS/{name}\"\n{pip} install --quiet {pinned}\n"
+        ),
+        probe: format!("{pip} install --dry-run --no-index {pinned}"),
+    }
+}
+
 /// What builds the Python client and runs the tests of all clients.
 fn clients() -> Tool {
-    let pip = r#""$TOOLS/clients/bin/python" -m pip"#;
-    let pinned = "--requirement clients/tests/requirements.txt";
+    let tool = requirements("clients", "clients/tests");
     Tool {
-        name: "clients",
         // RQ and Celery need a broker.
         packages: "python3 python3-venv redis-server",
-        install: format!(
-            "python3 -m venv --clear \"$TOOLS/clients\"\n{pip} install --quiet {pinned}\n"
-        ),
-        probe: format!("{pip} install --dry-run --no-index {pinned} && redis-server --version"),
+        probe: format!("{} && redis-server --version", tool.probe),
+        ..tool
     }
 }
 
@@ -231,6 +241,7 @@ fn of_the_system() -> Vec<Tool> {
             "promtool --version && prometheus --version",
         ),
         apt("haproxy", "haproxy", "/usr/sbin/haproxy -v"),
+        apt("java", "default-jre-headless", "java -version"),
         syslog_ng(),
         apt(
             "faketime",
@@ -263,6 +274,7 @@ fn pinned() -> Vec<Tool> {
         python("maturin", "1.17.1", "maturin"),
         web(),
         clients(),
+        requirements("generators", "clients/generated"),
         conda_or(cargo("cargo-deny", "0.19.0"), "0.19.0"),
         cargo("cargo-fuzz", "0.13.2"),
         python(

@@ -2,7 +2,7 @@
 //! renders it without loading anything from other hosts.
 //!
 //! Invariant: the description has every route of the public API, because both come from the same
-//! declaration.
+//! declaration. Every URL is relative, so that a proxy may serve it all under a sub-path.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use utoipa::openapi::RefOr;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::{Modify, OpenApi, openapi};
 use utoipa_swagger_ui::Config;
@@ -31,6 +32,7 @@ use crate::route_table::RouteTable;
             item is lost and no item counts twice.\n\nErrors are `application/problem+json` \
             (RFC 9457). After a 503, the same request can be sent again unchanged.",
     ),
+    servers((url = ".")),
     components(schemas(counts::TenantText)),
     modifiers(&KeyScheme),
     security((), ("key" = [])),
@@ -70,21 +72,37 @@ impl Modify for KeyScheme {
 
 /// Adds the description of the routes in `table`, and the page that renders it.
 pub(crate) fn routes(mut table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
-    // Their own method: serializing here would compile all of their types' code again.
-    let description = Bytes::from(table.take_description().to_json().unwrap_or_default());
+    let description = Bytes::from(to_json(table.take_description()));
     let description = async move || ([(header::CONTENT_TYPE, JSON)], description);
     let named = async |PathParams(path): PathParams<String>| file(&path);
     let (open, get) = (Needed::Nothing, |path| (Method::GET, path));
     table
         .plain(open, get("/openapi.json"), description)
-        .plain(open, get("/docs"), async || Redirect::permanent("/docs/"))
+        .plain(open, get("/docs"), async || Redirect::permanent("docs/"))
         .plain(open, get("/docs/"), async || file(""))
         .plain(open, get("/docs/{*path}"), named)
 }
 
+/// The description, with JSON as the first media type of each body: generated clients send only the
+/// first. utoipa sorts them by name, so JSON is written under a name that comes before all others.
+fn to_json(mut description: openapi::OpenApi) -> String {
+    const NAME: &str = "application/json";
+    const FIRST: &str = "!application/json";
+    for path in description.paths.paths.values_mut() {
+        let body = path.post.as_mut().and_then(|it| it.request_body.as_mut());
+        if let Some(RefOr::T(body)) = body {
+            let json = body.content.remove(NAME);
+            body.content.extend(json.map(|it| (FIRST.to_owned(), it)));
+        }
+    }
+    // Their own method: serializing here would compile all of their types' code again.
+    let text = description.to_json().unwrap_or_default();
+    text.replace(FIRST, NAME)
+}
+
 /// A file of the page.
 fn file(path: &str) -> Result<Response, Problem> {
-    let config = Arc::new(Config::from("/openapi.json").validator_url("none"));
+    let config = Arc::new(Config::from("../openapi.json").validator_url("none"));
     match utoipa_swagger_ui::serve(path, config) {
         Ok(Some(file)) => {
             let kind = HeaderValue::from_str(&file.content_type)
@@ -120,6 +138,51 @@ mod tests {
 
     fn description() -> Value {
         serde_json::to_value(crate::api::public_routes().take_description()).expect("JSON")
+    }
+
+    /// `value` and all values in it.
+    fn nested(value: &Value) -> Vec<&Value> {
+        let members = value.as_object().into_iter().flat_map(|it| it.values());
+        let inner = members.chain(value.as_array().into_iter().flatten());
+        inner.flat_map(nested).chain([value]).collect()
+    }
+
+    /// The stage `generators` runs openapi-generator itself.
+    #[test]
+    fn no_schema_has_what_breaks_generated_clients() {
+        let description = description();
+        for schema in nested(&description) {
+            let properties = schema["properties"].as_object().into_iter();
+            for property in properties.flat_map(|it| it.values()) {
+                assert_ne!(property["type"], "null", "a null property: {schema}");
+            }
+            let members = &schema["additionalProperties"];
+            assert!(members["oneOf"].is_null(), "a map of choices: {schema}");
+            let choices = schema["oneOf"].as_array().map_or(&[][..], Vec::as_slice);
+            for choice in choices {
+                let element = &choice["items"]["$ref"];
+                let twice = element.is_string() && choices.iter().any(|it| it["$ref"] == *element);
+                assert!(!twice, "a schema beside an array of it: {schema}");
+            }
+        }
+    }
+
+    #[test]
+    fn json_is_the_first_media_type_of_every_body() {
+        let text = to_json(crate::api::public_routes().take_description());
+        let bodies = Vec::from_iter(text.split(r#""requestBody":"#).skip(1));
+        assert!(!bodies.is_empty());
+        for body in bodies {
+            let (_, content) = body.split_once(r#""content":{"#).expect("content");
+            assert!(content.starts_with(r#""application/json":"#), "{body}");
+        }
+        let served: Value = serde_json::from_str(&text).expect("JSON");
+        assert_eq!(served, description());
+    }
+
+    #[test]
+    fn the_service_is_where_its_description_is() {
+        assert_eq!(description()["servers"], serde_json::json!([{"url": "."}]));
     }
 
     /// The routes of the fast path are answered without the router.

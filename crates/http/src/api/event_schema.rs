@@ -9,10 +9,11 @@
 
 use serde_json::json;
 use utoipa::openapi::RefOr;
+use utoipa::openapi::extensions::Extensions;
 use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Schema, SchemaType, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-use super::item_schema::{id, tenant};
+use super::item_schema::{id, single, tenant};
 use headcount_model::{ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX};
 
 /// The forms of a time that is a string.
@@ -34,9 +35,20 @@ pub(crate) struct Event;
 #[serde(untagged)]
 pub(crate) enum EventOrEvents {
     /// One event.
-    One(Event),
+    One(SingleEvent),
     /// At most 100,000 events. Either all or none are accepted, unless `partial` is set.
     Many(Vec<Event>),
+}
+
+/// An [`Event`] that is not in an array.
+pub(crate) struct SingleEvent;
+
+impl ToSchema for SingleEvent {}
+
+impl PartialSchema for SingleEvent {
+    fn schema() -> RefOr<Schema> {
+        single::<Event>()
+    }
 }
 
 /// A CloudEvent in its JSON format.
@@ -75,9 +87,13 @@ impl PartialSchema for CloudEvent {
         let subject = text(format!("^(?!\\.{{1,2}}$)[^{CONTROL}]+$"))
             .max_length(Some(TENANT_CHARS_MAX))
             .description(Some("The tenant."));
-        let value = ObjectBuilder::new()
-            .schema_type(Type::Null)
-            .description(Some("Refused by `/events`, which sums nothing."));
+        // Not among the properties, for each of which a generator needs a type of its language.
+        // utoipa has no method for this keyword.
+        let value = json!({
+            "type": "null",
+            "description": "Refused by `/events`, which sums nothing.",
+        });
+        let value = Extensions::from_iter([("patternProperties", json!({"^value$": value}))]);
         let event = ObjectBuilder::new()
             .description(Some(format!(
                 "A CloudEvent 1.0. Its id here is `source`, a space, and `id`: at most \
@@ -92,7 +108,7 @@ impl PartialSchema for CloudEvent {
                 "time",
                 time(SchemaType::from_iter([Type::String, Type::Null])),
             )
-            .property("value", value)
+            .extensions(Some(value))
             .examples([json!({
                 "specversion": "1.0",
                 "type": "request",

@@ -7,8 +7,9 @@
     reason = "used only for the OpenAPI description; `parse` reads bodies"
 )]
 
-use utoipa::ToSchema;
-use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Schema, Type};
+use utoipa::openapi::schema::{AllOfBuilder, ObjectBuilder, OneOfBuilder, Schema, Type};
+use utoipa::openapi::{Ref, RefOr};
+use utoipa::{PartialSchema, ToSchema};
 
 use headcount_model::{ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX};
 
@@ -27,9 +28,30 @@ pub(crate) struct Item {
 #[serde(untagged)]
 pub(crate) enum ItemOrItems {
     /// One item.
-    One(Item),
+    One(SingleItem),
     /// At most 100,000 items. Either all or none are accepted, unless `partial` is set.
     Many(Vec<Item>),
+}
+
+/// An [`Item`] that is not in an array.
+pub(crate) struct SingleItem;
+
+impl ToSchema for SingleItem {}
+
+impl PartialSchema for SingleItem {
+    fn schema() -> RefOr<Schema> {
+        single::<Item>()
+    }
+}
+
+/// `T`, for a schema of another name. For a choice between `T` and an array of `T`, the TypeScript
+/// of openapi-generator imports `T` twice, and does not compile.
+pub(super) fn single<T: ToSchema>() -> RefOr<Schema> {
+    let name = T::name();
+    AllOfBuilder::new()
+        .description(Some(format!("The same as `{name}`, alone in a body.")))
+        .item(Ref::from_schema_name(name))
+        .into()
 }
 
 pub(super) fn id() -> Schema {

@@ -15,7 +15,7 @@ use utoipa::openapi::schema::{
 use utoipa::{PartialSchema, ToSchema};
 
 use super::event_schema::any_time;
-use super::item_schema::{id, tenant};
+use super::item_schema::{id, single, tenant};
 use headcount_model::{DIMENSION_BYTES_MAX, DIMENSIONS_MAX, METER_NAME_BYTES_MAX, VALUES_MAX};
 
 /// An event with amounts.
@@ -26,9 +26,20 @@ pub(crate) struct Reading;
 #[serde(untagged)]
 pub(crate) enum ReadingOrReadings {
     /// One reading.
-    One(Reading),
+    One(SingleReading),
     /// At most 100,000 readings. Either all or none are accepted, unless `partial` is set.
     Many(Vec<Reading>),
+}
+
+/// A [`Reading`] that is not in an array.
+pub(crate) struct SingleReading;
+
+impl ToSchema for SingleReading {}
+
+impl PartialSchema for SingleReading {
+    fn schema() -> RefOr<Schema> {
+        single::<Reading>()
+    }
 }
 
 impl ToSchema for Reading {}
@@ -45,11 +56,9 @@ impl PartialSchema for Reading {
                  control characters and any of `,:/=`."
             )))
             };
-        let text =
-            of(&[Type::String]).pattern(Some("^-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][-+]?[0-9]+)?$"));
-        let amount = OneOfBuilder::new()
-            .item(of(&[Type::Number, Type::Null]))
-            .item(text);
+        // With `oneOf`, the Python of openapi-generator refuses null and rounds integers to floats.
+        let amount = of(&[Type::Number, Type::String, Type::Null])
+            .pattern(Some("^-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][-+]?[0-9]+)?$"));
         let values = format!(
             "1 to {VALUES_MAX} amounts by meter: numbers or strings of one, below 10^16. More than \
              12 decimals are rounded half to even."
