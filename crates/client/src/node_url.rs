@@ -12,7 +12,7 @@ use reqwest::{Client, ClientBuilder, Url};
 use super::ClientError;
 use headcount_net::SocketAddress;
 
-/// Timeout of connecting.
+/// Timeout of connecting. Each address of a name gets an equal part of it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The address of a node.
@@ -145,6 +145,31 @@ mod tests {
             "htp://a:3000",
         ] {
             assert!(NodeUrl::parse(text).is_err(), "{text}");
+        }
+    }
+
+    /// The other users of reqwest rely on the same division of their timeout.
+    #[tokio::test]
+    async fn an_address_that_drops_packets_does_not_hide_the_next() {
+        use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("bound");
+        let full = socket.listen(1).expect("listening");
+        let silent = full.local_addr().expect("an address");
+        let (patience, mut backlog) = (Duration::from_millis(250), Vec::new());
+        while let Ok(stream) = tokio::time::timeout(patience, TcpStream::connect(silent)).await {
+            backlog.push(stream);
+        }
+        let live = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let addresses = [silent, live.local_addr().expect("an address")];
+
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let url = NodeUrl::parse("http://two.localhost").expect("a URL");
+        let client = build_client(|| url.client().resolve_to_addrs("two.localhost", &addresses));
+        tokio::select! {
+            accepted = live.accept() => drop(accepted.expect("accepted")),
+            ended = client.expect("built").get(url.base.clone()).send() => panic!("{ended:?}"),
         }
     }
 

@@ -261,14 +261,13 @@ pub(crate) async fn connect(
     uri.query.frame_max = options.frame_bytes_max;
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
+    let limit = options.connect_timeout;
     #[cfg(feature = "tls")]
-    let connecting = super::transport::open(uri, properties, authorities.as_deref());
+    let connection = super::transport::open(uri, properties, authorities.as_deref(), limit).await?;
     #[cfg(not(feature = "tls"))]
-    let connecting = Connection::connect_uri(uri, properties);
-    let connection = match tokio::time::timeout(options.connect_timeout, connecting).await {
-        Ok(connected) => connected?,
-        Err(_) => return Err(BrokerError::Timeout(options.connect_timeout)),
-    };
+    let connection = tokio::time::timeout(limit, Connection::connect_uri(uri, properties))
+        .await
+        .map_err(|_| BrokerError::Timeout(limit))??;
     match connection.configuration().channel_max() {
         // 0 means no limit (AMQP 0-9-1, connection.tune).
         few @ 1..CHANNELS_MIN => {

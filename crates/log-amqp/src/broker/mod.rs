@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing here decides about a loss; it reports what the broker has.
 
+#[cfg(feature = "tls")]
+mod addresses;
 pub(crate) mod connection;
 pub(crate) mod error;
 pub(crate) mod failure_log;

@@ -15,52 +15,71 @@ use async_compat::{Compat, CompatExt};
 use async_rs::traits::Reactor;
 use async_rs::util::RuntimeParts;
 use async_rs::{Runtime, Tokio};
-use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, TryFutureExt};
 use lapin::tcp::AsyncTcpStream;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{Connection, ConnectionProperties};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls_platform_verifier::Verifier;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
+use super::addresses::{of_socket, reach, within};
+use super::error::BrokerError;
+
 /// Opens a connection. Over `amqps://` it trusts the system's certificate authorities and
-/// `authorities`, certificates in PEM. The future is boxed, so that lapin's code, which is generic
-/// over the sockets, is compiled in this crate only.
+/// `authorities`, certificates in PEM. Each address of the host has `limit`. The future is boxed,
+/// so that lapin's code, which is generic over the sockets, is compiled in this crate only.
 pub(super) fn open(
     uri: AMQPUri,
     properties: ConnectionProperties,
     authorities: Option<&str>,
-) -> BoxFuture<'static, lapin::Result<Connection>> {
+    limit: Duration,
+) -> BoxFuture<'static, Result<Connection, BrokerError>> {
     let tls = match uri.scheme {
         AMQPScheme::AMQP => Ok(None),
         AMQPScheme::AMQPS => tls_config(authorities.unwrap_or_default()).map(Some),
     };
-    Box::pin(async move { open_over(uri, properties, tls?).await })
+    Box::pin(async move {
+        let tls = tls.map_err(of_socket)?;
+        let name = (host(&uri).to_owned(), uri.authority.port);
+        let found = within(limit, lookup_host(name).map_err(of_socket)).await?;
+        let handshake =
+            move |stream| open_over(stream, uri.clone(), properties.clone(), tls.clone());
+        reach(found.collect(), limit, handshake).await
+    })
+}
+
+fn host(uri: &AMQPUri) -> &str {
+    uri.authority.host.trim_matches(['[', ']'])
 }
 
 async fn open_over(
+    stream: TcpStream,
     uri: AMQPUri,
     properties: ConnectionProperties,
     tls: Option<Arc<ClientConfig>>,
-) -> lapin::Result<Connection> {
+) -> Result<Connection, BrokerError> {
     let runtime = Runtime::new(RuntimeParts::new(
         Tokio::current(),
         Sockets(Tokio::current()),
     ));
+    // lapin would ask for a second socket only to recover a connection, which is turned off.
+    let stream = Mutex::new(Some(stream));
     let connect = async move |uri: AMQPUri, _| {
-        let host = uri.authority.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, uri.authority.port)).await?;
+        let stream = stream.lock().take();
+        let stream = stream.ok_or(io::Error::from(io::ErrorKind::NotConnected))?;
         stream.set_nodelay(true)?;
         let socket: Box<dyn Socket> = match &tls {
             None => Box::new(stream),
             Some(config) => {
-                let name = ServerName::try_from(host).map_err(io::Error::other)?;
+                let name = ServerName::try_from(host(&uri)).map_err(io::Error::other)?;
                 let connector = TlsConnector::from(Arc::clone(config));
                 let connected = connector.connect(name.to_owned(), stream).await;
                 Box::new(connected.map_err(|error| {
@@ -73,7 +92,7 @@ async fn open_over(
         };
         Ok(AsyncTcpStream::Plain(socket.compat()))
     };
-    Connection::connector(uri, runtime, connect, properties).await
+    Ok(Connection::connector(uri, runtime, connect, properties).await?)
 }
 
 fn tls_config(authorities: &str) -> io::Result<Arc<ClientConfig>> {
