@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use headcount_counter::LocalCounter;
 use headcount_model::Growth;
 use headcount_rpc::{
-    Answering, Answers, ErasureReply, ErasureRequest, Peer, Query, QueryError, ReadRequirement,
-    Replica, SnapshotStream, Status,
+    Answering, Answers, ErasureReply, ErasureRequest, MeterQuery, Peer, Query, QueryError,
+    ReadRequirement, Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 
@@ -76,6 +76,10 @@ impl<R: StoreReader> Replica for Unadmitted<R> {
 
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         self.guard(|| self.counter.erasure(request))
+    }
+
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
     }
 }
 

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use headcount_log::{Agreement, Log};
 use headcount_model::{BarrierEpochs, Epoch, GroupedItems, Growth, Partitioning};
-use headcount_rpc::{Answers, Replica};
+use headcount_rpc::{Replica, ReplicaQuery};
 use headcount_runtime::supervisor::{Supervisor, UnaskedEnd};
 use membership::members::Members;
 use read::Reader;
@@ -285,14 +285,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// If no counter answers in time, or too many reads are waiting.
-    pub async fn read<Q: Combine>(
+    pub async fn read<Q: Combine + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         self.inner.reader.read(query, options).await
     }
 

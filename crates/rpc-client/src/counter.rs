@@ -305,6 +305,10 @@ impl Replica for RemoteCounter {
             .map(|growth| growth.map_err(RequestFailure::into))
             .boxed()
     }
+
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
+    }
 }
 
 impl Peer for RemoteCounter {

@@ -50,11 +50,7 @@ pub type Answering<'a, Q> = BoxFuture<'a, Result<Answer<<Q as Query>::Value>, Qu
 
 /// A counter that coordinators can query. The module documents the contract.
 pub trait Replica:
-    Answers<CountsQuery>
-    + Answers<ContainsQuery>
-    + Answers<ListQuery>
-    + Answers<UsageQuery>
-    + Answers<MeterQuery>
+    Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery>
 where
     Self: 'static,
 {
@@ -85,6 +81,51 @@ where
     /// Carries out a request about erased tenants. A counter that knows no erasure has none.
     fn erasure(&self, _request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         std::future::ready(Ok(ErasureReply::default())).boxed()
+    }
+
+    /// What answers its queries about readings. Without it they fail. It is no supertrait, because
+    /// implementations that are older than readings must compile.
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        None
+    }
+}
+
+/// A query that any [`Replica`] can be asked.
+pub trait ReplicaQuery: Query {
+    /// Has `replica` [answer](Answers::read) it.
+    fn ask<'a>(
+        &'a self,
+        replica: &'a dyn Replica,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, Self>;
+}
+
+impl<Q: Query> ReplicaQuery for Q
+where
+    dyn Replica: Answers<Q>,
+{
+    fn ask<'a>(
+        &'a self,
+        replica: &'a dyn Replica,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, Self> {
+        replica.read(self, requirement)
+    }
+}
+
+impl ReplicaQuery for MeterQuery {
+    fn ask<'a>(
+        &'a self,
+        replica: &'a dyn Replica,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, Self> {
+        match replica.meters() {
+            Some(meters) => meters.read(self, requirement),
+            None => {
+                let unknown = QueryError::Store("it knows no readings".to_owned());
+                std::future::ready(Err(unknown)).boxed()
+            }
+        }
     }
 }
 
@@ -230,6 +271,9 @@ pub struct Status {
     /// Readings that contradicted a known version, in this incarnation.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub conflicts: u64,
+    /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_ms: Option<u64>,
     /// Its release; empty for one that does not report it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
@@ -257,4 +301,38 @@ impl Status {
 )]
 fn is_zero(number: &u64) -> bool {
     *number == 0
+}
+
+#[cfg(test)]
+mod released_tests {
+    use super::*;
+
+    /// A replica as a program of release 0.3.0 would write it.
+    struct Released;
+
+    macro_rules! answers {
+        ($($query:ty),*) => {$(
+            impl Answers<$query> for Released {
+                fn read(&self, _: &$query, _: &ReadRequirement) -> Answering<'_, $query> {
+                    std::future::pending().boxed()
+                }
+            }
+        )*};
+    }
+    answers!(CountsQuery, ContainsQuery, ListQuery, UsageQuery);
+
+    impl Replica for Released {
+        fn name(&self) -> &str {
+            "released"
+        }
+
+        fn status(&self) -> BoxFuture<'_, Result<Status, QueryError>> {
+            std::future::pending().boxed()
+        }
+    }
+
+    #[test]
+    fn a_replica_need_not_know_readings() {
+        assert!(Released.meters().is_none());
+    }
 }

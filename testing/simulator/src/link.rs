@@ -18,8 +18,8 @@ use crate::machine::RunningCounter;
 use headcount_counter::LocalCounter;
 use headcount_counter::snapshot::SnapshotEncoder;
 use headcount_rpc::{
-    Answering, Answers, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer, Query, QueryError,
-    ReadRequirement, Replica, SnapshotStream, Status,
+    Answering, Answers, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, MeterQuery, Peer, Query,
+    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
@@ -145,6 +145,10 @@ impl Replica for Remote {
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         let answer = async move |target: &RunningCounter| target.counter.erasure(request).await;
         self.call(ERASURE_TIMEOUT, answer).boxed()
+    }
+
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
     }
 }
 

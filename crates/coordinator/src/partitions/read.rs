@@ -15,7 +15,7 @@ use headcount_model::{
     Growth, MeterQuestion, Metered, Partition, Partitioning, TenantGrowth, TenantName,
 };
 use headcount_rpc::{
-    Answers, ContainsQuery, CountsQuery, ListQuery, MeterQuery, Replica, Scanned, UsageQuery,
+    ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
 };
 
 /// The pause before a read is repeated whose answer had a tenant that is erased in part.
@@ -165,14 +165,11 @@ impl PartitionedCoordinator {
     ///
     /// # Errors
     /// If no counter of any partition answers in time, or too many reads are waiting.
-    pub async fn read<Q: Divide>(
+    pub async fn read<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         let read = match &*self.parts {
             [only] => only.read(query, options).await,
             // Boxed, because it would enlarge the future of a read from one partition.
@@ -187,14 +184,11 @@ impl PartitionedCoordinator {
     }
 
     /// Reads until no erasure that is on its way to some partitions shows in the answer.
-    async fn read_several<Q: Divide>(
+    async fn read_several<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         let deadline = Instant::now() + options.timeout;
         let mut read = self.read_once(query, options).await?;
         let is_erased = |tenant: &TenantName| self.is_erased(tenant.as_str());
@@ -217,14 +211,11 @@ impl PartitionedCoordinator {
         Ok(read)
     }
 
-    async fn read_once<Q: Divide>(
+    async fn read_once<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         match query.as_counts() {
             Some((counts, own)) => self.read_counts(counts, options).await.map(|read| Read {
                 value: own(read.value),
@@ -236,14 +227,11 @@ impl PartitionedCoordinator {
         }
     }
 
-    pub(super) async fn read_each<Q: Divide>(
+    pub(super) async fn read_each<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         let concerned = self
             .each()
             .filter(|(partition, _)| query.concerns(self.partitioning, *partition));

@@ -10,9 +10,7 @@ use super::{CounterReport, Reader};
 use crate::membership::floor::{Comparison, Difference, Floor};
 use crate::membership::member::Member;
 use headcount_model::{EpochsDigest, Requirement};
-use headcount_rpc::{
-    Answer, Answers, ColdEpochs, ColdPages, Query, QueryError, ReadRequirement, Replica,
-};
+use headcount_rpc::{Answer, ColdEpochs, ColdPages, QueryError, ReadRequirement, ReplicaQuery};
 
 /// Adds the cold epochs that an answer of `member` left out to those that it `named`. They are
 /// requested unless they are exactly the other epochs of `known`.
@@ -109,17 +107,14 @@ impl Reader {
 
     /// Does what `ask_above` does, without sending the floor. It first finds out what the counter
     /// lacks of the floor, then requires that of the same incarnation.
-    pub(super) async fn ask_above_long<Q: Query>(
+    pub(super) async fn ask_above_long<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
         floor: &Floor,
         deadline: Instant,
-    ) -> Result<Answer<Q::Value>, QueryError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Answer<Q::Value>, QueryError> {
         let mut is_first = true;
         loop {
             let before = self.compare_with_floor(member, floor).await?;

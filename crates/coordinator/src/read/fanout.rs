@@ -19,7 +19,7 @@ use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
 use headcount_model::{LossId, Partition, Requirement};
 use headcount_rpc::{
-    Answer, Answers, ColdEpochs, CountsQuery, Coverage, Query, QueryError, ReadRequirement, Replica,
+    Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, ReplicaQuery,
 };
 
 /// How much longer than the counters a coordinator waits, so that their answers can arrive.
@@ -51,17 +51,14 @@ pub(crate) struct CounterReport {
 impl Reader {
     /// Queries a counter for an answer that also covers the floor, if there is one, and that has no
     /// hole: a batch that is missing below one that the counter holds was acknowledged.
-    pub(super) async fn ask<Q: Query>(
+    pub(super) async fn ask<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
         floor: Option<&Floor>,
         deadline: Instant,
-    ) -> Result<Answer<Q::Value>, QueryError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Answer<Q::Value>, QueryError> {
         let Some(floor) = floor else {
             // Nothing has to be covered, so the answer need not name what is known.
             let requirement = ReadRequirement {
@@ -98,17 +95,14 @@ impl Reader {
     /// Queries a counter for an answer that also covers the floor, unless its current incarnation
     /// is known to cover it. The answer names the epochs in which the counter holds more than the
     /// floor, and possibly others. The deadline applies to the whole call.
-    async fn ask_above<Q: Query>(
+    async fn ask_above<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
         floor: &Floor,
         deadline: Instant,
-    ) -> Result<Answer<Q::Value>, QueryError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Answer<Q::Value>, QueryError> {
         let sent_max = self.writer.options.floor_sent_epochs_max;
         if let Some(known) = member.known()
             && (known.floor >= floor.number
@@ -138,17 +132,14 @@ impl Reader {
     }
 
     /// Does what [`Self::ask_above`] does, for a counter that is not known to cover the floor.
-    async fn ask_unknown<Q: Query>(
+    async fn ask_unknown<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,
         asked: &ReadRequirement,
         floor: &Floor,
         deadline: Instant,
-    ) -> Result<Answer<Q::Value>, QueryError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Answer<Q::Value>, QueryError> {
         let without_floor = || self.ask_above_long(member, query, asked, floor, deadline);
         if floor.batches.len() > self.writer.options.floor_sent_epochs_max {
             return without_floor().await;
@@ -170,16 +161,13 @@ impl Reader {
         Ok(answer)
     }
 
-    pub(super) async fn ask_once<Q: Query>(
+    pub(super) async fn ask_once<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
-    ) -> Result<Answer<Q::Value>, QueryError>
-    where
-        dyn Replica: Answers<Q>,
-    {
-        let answer = member.replica.read(query, requirement).await?;
+    ) -> Result<Answer<Q::Value>, QueryError> {
+        let answer = query.ask(&*member.replica, requirement).await?;
         self.check_for_clone(&answer.coverage);
         member.note_erased(&answer.coverage);
         Ok(answer)

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::membership::members::Members;
 use crate::write::Writer;
 use headcount_model::{Partition, Token};
-use headcount_rpc::{Answers, Replica};
+use headcount_rpc::ReplicaQuery;
 use hedging::HEDGE_DELAY;
 use meters::Meters;
 
@@ -175,14 +175,11 @@ impl Reader {
         let _ = tokio::time::timeout_at(deadline.min(self.startup_ends_at), started).await;
     }
 
-    pub(crate) async fn read<Q: Combine>(
+    pub(crate) async fn read<Q: Combine + ReplicaQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Read<Q::Output>, ReadError> {
         let now = Instant::now();
         let mut deadline = now + options.timeout;
         let is_early = now < self.startup_ends_at && !self.is_started();

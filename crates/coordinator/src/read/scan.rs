@@ -14,7 +14,7 @@ use super::{ReadError, Reader, Selection};
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
-use headcount_rpc::{Answers, CountsQuery, Query, QueryError, ReadRequirement, Replica};
+use headcount_rpc::{CountsQuery, QueryError, ReadRequirement, ReplicaQuery};
 
 /// How often a counter that scans is asked whether it is alive, and how long it may take to answer.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,16 +23,13 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 impl Reader {
     /// Gathers answers to a query that takes long. `deadline` limits the wait for a counter that
     /// covers the requirement, not the work.
-    pub(super) async fn scan<Q: Query>(
+    pub(super) async fn scan<Q: ReplicaQuery>(
         &self,
         members: &MemberSet,
         query: &Q,
         (requirement, floor): (&ReadRequirement, Option<&Floor>),
         deadline: Instant,
-    ) -> Result<Selection<Q::Value>, ReadError>
-    where
-        dyn Replica: Answers<Q>,
-    {
+    ) -> Result<Selection<Q::Value>, ReadError> {
         let nobody = CountsQuery(Arc::new([]));
         let probe = |member| self.ask::<CountsQuery>(member, &nobody, requirement, floor, deadline);
         // It makes a counter that covers the requirement the preferred one.

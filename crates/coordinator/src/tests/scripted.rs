@@ -335,4 +335,8 @@ impl Replica for Scripted {
         };
         std::future::ready(status).boxed()
     }
+
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
+    }
 }

@@ -23,7 +23,7 @@ use super::waiting::Lack;
 use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
     Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, ErasureReply, ErasureRequest,
-    GROWTH_TENANTS, ListQuery, Listing, QueryError, ReadRequirement, Replica, Status,
+    GROWTH_TENANTS, ListQuery, Listing, MeterQuery, QueryError, ReadRequirement, Replica, Status,
 };
 use headcount_store::{Reading, StoreReader};
 
@@ -280,6 +280,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             catch_up: self.progress.catch_up().filter(|_| !committed.complete()),
             last_catch_up,
             last_catch_up_ms_ago: caught_up_at.map(ms_since),
+            certificate_expires_ms: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let answer = if running {
@@ -296,5 +297,9 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
         std::future::ready(Ok(self.reader.growth(GROWTH_TENANTS))).boxed()
+    }
+
+    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
     }
 }

@@ -17,7 +17,7 @@ use crate::request::params::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParam
 use crate::response::{Whole, json_in};
 use headcount_coordinator::{Divide, Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
-use headcount_rpc::{Answers, CountsQuery, Replica};
+use headcount_rpc::{CountsQuery, ReplicaQuery};
 
 /// The route of one tenant's count.
 pub(crate) const COUNT_ROUTE: &str = "/items/{tenant}/count";
@@ -89,16 +89,13 @@ pub(crate) struct CountsAnswer {
 
 /// Answers a read, for as long as its client waits. `query` parses the parameters that are not
 /// options of every read. All parameters are among `known`. Also returns the query.
-pub(crate) async fn read<Q: Divide>(
+pub(crate) async fn read<Q: Divide + ReplicaQuery>(
     app: &App,
     caller: &Caller,
     params: &QueryParams,
     known: &[&str],
     query: impl FnOnce() -> Result<Q, Problem>,
-) -> Result<(Q, Read<Q::Output>), Problem>
-where
-    dyn Replica: Answers<Q>,
-{
+) -> Result<(Q, Read<Q::Output>), Problem> {
     params.only(known)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let query = query()?;
@@ -107,15 +104,12 @@ where
 }
 
 /// Answers a query, for as long as its client waits.
-pub(crate) fn read_with<'a, Q: Divide>(
+pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
     app: &'a App,
     caller: &'a Caller,
     query: &'a Q,
     options: ReadOptions,
-) -> impl Future<Output = Result<Read<Q::Output>, Problem>> + 'a
-where
-    dyn Replica: Answers<Q>,
-{
+) -> impl Future<Output = Result<Read<Q::Output>, Problem>> + 'a {
     let read = move |options| async move { app.coordinator.read(query, &options).await };
     caller.read(options, read)
 }

@@ -5,8 +5,11 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+use rustls::Error::InvalidCertificate;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -20,7 +23,13 @@ const PROTOCOL: &[u8] = b"http/1.1";
 
 /// The certificate of a listener; cheap to clone, and clones change together.
 #[derive(Clone)]
-pub struct Certificate(Arc<RwLock<Arc<ServerConfig>>>);
+pub struct Certificate(Arc<RwLock<Present>>);
+
+/// The certificate that new connections get.
+struct Present {
+    config: Arc<ServerConfig>,
+    expires_ms: Option<u64>,
+}
 
 /// Why a certificate can't be used. The texts show nothing of the key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -72,7 +81,7 @@ impl Certificate {
     /// # Errors
     /// They can't be used.
     pub fn new(chain: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
-        Ok(Self(Arc::new(RwLock::new(config(chain, key)?))))
+        Ok(Self(Arc::new(RwLock::new(parse(chain, key)?))))
     }
 
     /// Replaces it for new connections.
@@ -80,10 +89,17 @@ impl Certificate {
     /// # Errors
     /// The new one can't be used, or not at this time; then the present one stays.
     pub fn replace(&self, chain: &[u8], key: &[u8]) -> Result<(), CertificateError> {
-        let next = config(chain, key)?;
+        let next = parse(chain, key)?;
         Self::check_period(chain)?;
         *self.0.write() = next;
         Ok(())
+    }
+
+    /// The earliest expiry in the present chain, be it of the server's certificate or of an
+    /// intermediate authority's, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.0.read().expires_ms
     }
 
     /// Checks that the present time is within the period of validity of a chain's first
@@ -92,18 +108,10 @@ impl Certificate {
     /// # Errors
     /// [`CertificateError::Expired`] or [`CertificateError::NotYetValid`].
     pub fn check_period(chain: &[u8]) -> Result<(), CertificateError> {
-        use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
-        use rustls::Error::InvalidCertificate;
-
         let Ok(first) = CertificateDer::from_pem_slice(chain) else {
             return Ok(());
         };
-        // Without authorities this always fails, but the period is checked before the issuer.
-        let verified = ParsedCertificate::try_from(&first).and_then(|first| {
-            let (nobody, now) = (RootCertStore::empty(), UnixTime::now());
-            verify_server_cert_signed_by_trust_anchor(&first, &nobody, &[], now, &[])
-        });
-        match verified {
+        match verify_at(&first, UnixTime::now()) {
             Err(InvalidCertificate(ExpiredContext { .. })) => Err(CertificateError::Expired),
             Err(InvalidCertificate(NotValidYetContext { .. })) => {
                 Err(CertificateError::NotYetValid)
@@ -113,7 +121,7 @@ impl Certificate {
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        TlsAcceptor::from(Arc::clone(&self.0.read()))
+        TlsAcceptor::from(Arc::clone(&self.0.read().config))
     }
 }
 
@@ -123,7 +131,27 @@ impl fmt::Debug for Certificate {
     }
 }
 
-fn config(chain: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, CertificateError> {
+/// Without authorities this always fails, but the period is checked before everything else.
+fn verify_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), rustls::Error> {
+    let (parsed, nobody) = (
+        ParsedCertificate::try_from(certificate)?,
+        RootCertStore::empty(),
+    );
+    verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], time, &[])
+}
+
+/// The end of a certificate's validity. rustls tells it only as the reason of a refusal; a second
+/// parser of X.509 would add a dozen crates.
+fn expires_ms(certificate: &CertificateDer<'_>) -> Option<u64> {
+    match verify_at(certificate, UnixTime::since_unix_epoch(Duration::MAX)) {
+        Err(InvalidCertificate(ExpiredContext { not_after, .. })) => {
+            Some(not_after.as_secs().saturating_mul(1_000))
+        }
+        _ => None,
+    }
+}
+
+fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain = chain.ok_or(CertificateError::Pem("tls-cert-file", "certificate"))?;
@@ -145,6 +173,7 @@ fn config(chain: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, CertificateErro
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let signer = provider.key_provider.load_private_key(key.clone_key());
     signer.map_err(|_| CertificateError::UnsupportedKey)?;
+    let expires_ms = chain.iter().filter_map(expires_ms).min();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?
@@ -152,5 +181,6 @@ fn config(chain: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, CertificateErro
         .with_single_cert(chain, key)
         .map_err(unusable)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
-    Ok(Arc::new(config))
+    let config = Arc::new(config);
+    Ok(Present { config, expires_ms })
 }

@@ -27,6 +27,7 @@ use crate::body::message::{message, receive};
 use crate::body::{Bodies, BodyLimits};
 use crate::connection::auth::Guard;
 use crate::connection::caller::Caller;
+use crate::connection::tls::Certificate;
 use crate::error::Problem;
 use crate::request::grant::Needed;
 use crate::request::params::QueryParams;
@@ -41,8 +42,8 @@ use headcount_rpc::messages::{
     Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answers, ContainsQuery, ListQuery, MeterQuery, Peer, Query, QueryError,
-    ReadRequirement, Status, UsageQuery,
+    Answer, ContainsQuery, ListQuery, MeterQuery, Peer, QueryError, ReadRequirement, ReplicaQuery,
+    Status, UsageQuery,
 };
 use headcount_runtime::supervisor::Supervisor;
 use served::ServedCounters;
@@ -62,6 +63,7 @@ pub struct CounterApp {
     refusal: BrokerRefusal,
     /// Answers requests for backups.
     backups: Option<Arc<Backups>>,
+    certificate: Option<Certificate>,
 }
 
 impl CounterApp {
@@ -84,6 +86,7 @@ impl CounterApp {
             supervisor,
             refusal: Box::new(|| None),
             backups: None,
+            certificate: None,
         }
     }
 
@@ -124,6 +127,13 @@ impl CounterApp {
         self
     }
 
+    /// Sets the node's certificate, whose expiry is part of each counter's status.
+    #[must_use]
+    pub fn with_certificate(mut self, certificate: Option<Certificate>) -> Self {
+        self.certificate = certificate;
+        self
+    }
+
     /// Sets the function that returns what the broker refuses; `/readyz` reports it.
     #[must_use]
     pub fn with_refusal(
@@ -158,21 +168,20 @@ pub fn counter_routes(app: CounterApp) -> Routes {
     Routes::new(backup::routes(table, app.backups.clone()), Arc::new(app))
 }
 
-async fn post_query<Q: Query>(
+async fn post_query<Q: ReplicaQuery>(
     State(app): State<Arc<CounterApp>>,
     caller: Caller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem>
 where
-    dyn Peer: Answers<Q>,
     Asked<Q>: Message,
     Answer<Q::Value>: Message,
 {
     let counter = app.meant(&headers)?;
     let mut asked: Asked<Q> = receive(&app.bodies, &headers, body).await?;
     limit_wait(&mut asked.requirement);
-    let answer = counter.read(&asked.query, &asked.requirement);
+    let answer = asked.query.ask(&*counter, &asked.requirement);
     Ok(message(&caller.unless_gone(answer).await??))
 }
 
@@ -190,7 +199,10 @@ async fn get_status(
     State(app): State<Arc<CounterApp>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    Ok(message(&app.meant(&headers)?.status().await?))
+    Ok(message(&Status {
+        certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
+        ..app.meant(&headers)?.status().await?
+    }))
 }
 
 async fn get_growth(
@@ -406,7 +418,7 @@ pub(crate) mod tests {
     use headcount_counter::{CounterTask, LocalCounter};
     use headcount_log::{Deliveries, Delivery, DeliveryError, DeliveryTag, LocalLog, local};
     use headcount_model::Partitioning;
-    use headcount_rpc::{Answering, Replica, SnapshotStream};
+    use headcount_rpc::{Answering, Answers, Query, Replica, SnapshotStream};
     use headcount_runtime::supervisor::{Ended, Task};
     use headcount_store::memory::{MemoryReader, MemoryStore};
     use headcount_store::{Store, StoreShape};
