@@ -25,6 +25,12 @@ use crate::telemetry::{self, LogLine};
 /// Exit status for an invalid command line or setting.
 const EXIT_USAGE: u8 = 2;
 
+/// Whether this build is of the profile `dev`, as that of a plain `cargo run`.
+const IS_UNOPTIMIZED: bool = cfg!(debug_assertions);
+
+const UNOPTIMIZED: &str = "this program is unoptimized and many times slower; for real data and \
+    measurements, build it with --release";
+
 /// Runs the program with the given command line, whose first argument is the program's name.
 /// Returns its exit status.
 pub fn run(args: ArgsOs) -> ExitCode {
@@ -119,7 +125,12 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
 async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
     let output = &mut std::io::stdout();
     let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
-    done(run.await, format)
+    let ended = run.await;
+    // Beside the figures, which it qualifies. An error stays one line.
+    if IS_UNOPTIMIZED && ended.is_ok() {
+        format.warning(UNOPTIMIZED);
+    }
+    done(ended, format)
 }
 
 /// Runs the whole service. With the boxes it is compiled once for `serve` and `demo`.
@@ -140,7 +151,10 @@ async fn demo(args: &DemoArgs) -> Result<Result<(), NodeError>, DemoError> {
     let (tell, listening) = oneshot::channel();
     let filled = async {
         match listening.await {
-            Ok(Listening::Serve { address, .. }) => demo.fill(&address.url()).await,
+            Ok(Listening::Serve { address, .. }) => {
+                warn_if_unoptimized();
+                demo.fill(&address.url()).await
+            }
             // The service reports why it did not start.
             _ => Ok(()),
         }
@@ -160,7 +174,17 @@ fn start_logs(common: &CommonArgs) -> impl FnOnce(Listening) + use<> {
         tracing::warn!("a password is on the command line, where every user can read it");
     }
     let tls = common.tls.clone();
-    move |node| greet(&node, &tls, format.is_json(std::io::stdout().is_terminal()))
+    move |node| {
+        // Only now, so that a start that fails still prints one line.
+        warn_if_unoptimized();
+        greet(&node, &tls, format.is_json(std::io::stdout().is_terminal()));
+    }
+}
+
+fn warn_if_unoptimized() {
+    if IS_UNOPTIMIZED {
+        tracing::warn!("{UNOPTIMIZED}");
+    }
 }
 
 /// What reads the settings again that change while the node runs.

@@ -40,6 +40,14 @@ impl ErrorFormat {
             Self::Object => print_json_error(&serde_json::json!({ "error": text })),
         }
     }
+
+    /// Prints a warning of a command that runs no node.
+    pub(crate) fn warning(self, text: &str) {
+        match self {
+            Self::Object => print_json_error(&serde_json::json!({ "warning": text })),
+            Self::Text | Self::LogLine => print_error(&format!("warning: {text}")),
+        }
+    }
 }
 
 #[cfg(test)]

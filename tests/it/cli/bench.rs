@@ -21,7 +21,17 @@ fn bench(url: &str, flags: &[&str]) -> Ran {
 #[track_caller]
 fn report(ran: &Ran) -> Value {
     assert_eq!(ran.status.code(), Some(0), "{}{}", ran.stdout, ran.stderr);
-    assert_eq!(ran.stderr, "");
+    // The program has the profile of the tests.
+    match cfg!(debug_assertions) {
+        true => {
+            let told: Value = serde_json::from_str(&ran.stderr).expect("one line of JSON");
+            assert!(
+                told["warning"].to_string().contains("unoptimized"),
+                "{told}"
+            );
+        }
+        false => assert_eq!(ran.stderr, ""),
+    }
     assert_eq!(ran.stdout.lines().count(), 1, "{}", ran.stdout);
     let report: Value = serde_json::from_str(&ran.stdout).expect("JSON");
     assert_eq!(report["version"], 1);
@@ -38,6 +48,7 @@ fn number(report: &Value, field: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn items_are_measured_and_counted() {
     let node = Node::start(&[]);
+    assert_eq!(node.log().contains("unoptimized"), cfg!(debug_assertions));
     let flags = ["--duration-s", "0.5", "--tenants", "20", "--settle"];
     let report = report(&bench(node.url(), &flags));
     assert_eq!(report["work"], "items");
