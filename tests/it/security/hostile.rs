@@ -201,7 +201,7 @@ async fn hostile_clients() {
     hostile.join_all().await;
 }
 
-/// With `--nocapture` it prints the table of docs/reports/hostile.md.
+/// With `--nocapture` it prints latency and memory for each kind of client.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
     let most = getrlimit(Resource::Nofile).maximum;
