@@ -337,3 +337,20 @@ tests:
     alert_rule_test:
       - eval_time: 30m
         alertname: HeadcountItemsNotCounted
+  - interval: 1m
+    input_series:
+      # Two weeks and half an hour after the start of the test.
+      - series: 'headcount_tls_certificate_expiry_timestamp_seconds{instance="a"}'
+        values: '1211400+0x60'
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: HeadcountCertificateExpiring
+      - eval_time: 31m
+        alertname: HeadcountCertificateExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "The certificate of a expires within two weeks, or has expired"
+              description: "Replace tls-cert-file and tls-key-file, which needs no restart. Probes stay ready while clients refuse an expired certificate."

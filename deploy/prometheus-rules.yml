@@ -121,3 +121,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses or leaves out items: {{ $labels.reason }}"
           description: "headcount status has the tenants and the remedy. Fix the sender, then post the items again."
+      - alert: HeadcountCertificateExpiring
+        expr: headcount_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within two weeks, or has expired"
+          description: "Replace tls-cert-file and tls-key-file, which needs no restart. Probes stay ready while clients refuse an expired certificate."

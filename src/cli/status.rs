@@ -1,13 +1,14 @@
 //! `headcount status`: the state of a service or a cluster on one screen.
 //!
-//! Invariant: it reports success only if posts are accepted, answers are exact, and every counter
-//! is complete.
+//! Invariant: it reports success only if posts are accepted, answers are exact, every counter is
+//! complete, and no certificate has expired.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
+use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 
@@ -15,8 +16,9 @@ use super::StatusArgs;
 use super::print::{print, print_json, print_screen};
 use super::table::table;
 use crate::config::MEMORY_BYTES_MAX;
+use crate::node::Expiry;
 use headcount_client::{
-    ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, PublicClient,
+    ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes, PublicClient,
 };
 
 /// Interval between two screens.
@@ -54,6 +56,9 @@ struct ClusterStatus {
     counters: Vec<CounterStatus>,
     /// What is wrong with counters, or was recently.
     notes: Vec<Note>,
+    /// The certificates that expire soon, or have expired.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    certificates: Vec<CertificateNote>,
     /// `None` if no counter answers, or the coordinator is of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
@@ -72,18 +77,30 @@ struct Note {
     text: String,
 }
 
+/// A certificate whose end is near or has passed.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct CertificateNote {
+    /// The name of a counter, or `this node` for the one that was asked.
+    node: String,
+    expires_ms: u64,
+    expired: bool,
+    text: String,
+}
+
 impl ClusterStatus {
     async fn ask(client: &PublicClient) -> Result<Self, ClientError> {
-        let (writes, reads, counters, growth, flagged) = tokio::join!(
+        let (writes, reads, nodes, growth, flagged) = tokio::join!(
             client.health(HealthCheck::ReadyForWrites),
             client.health(HealthCheck::ReadyForReads),
-            client.counters(),
+            client.nodes(),
             client.growth(),
             client.flagged()
         );
         let (why_not_writes, why_not_reads) = (reason(writes)?, reason(reads)?);
-        let counters = counters?;
+        let (nodes, now_ms) = (nodes?, Timestamp::now().as_millisecond().unsigned_abs());
+        let (certificates, counters) = (certificate_notes(&nodes, now_ms), nodes.counters);
         Ok(Self {
+            certificates,
             notes: counters
                 .iter()
                 .flat_map(notes)
@@ -108,7 +125,8 @@ impl ClusterStatus {
                 && counter.warning.is_none()
                 && lag(counter).is_none()
         };
-        self.writes && self.reads && self.counters.iter().all(is_well)
+        let has_expired = self.certificates.iter().any(|it| it.expired);
+        self.writes && self.reads && self.counters.iter().all(is_well) && !has_expired
     }
 
     fn text(&self) -> String {
@@ -138,6 +156,9 @@ impl ClusterStatus {
         }
         for note in &self.notes {
             let _ = writeln!(text, "\n{} {}: {}", note.counter, note.about, note.text);
+        }
+        for note in &self.certificates {
+            let _ = writeln!(text, "\ncertificate of {}: {}", note.node, note.text);
         }
         text += &flagged(&self.flagged);
         let growth = self.growth.as_ref().filter(|growth| growth.new > 0);
@@ -221,16 +242,37 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
     notes.collect()
 }
 
+/// The name of the node that has a replica.
+fn node_of(replica: &CounterStatus) -> &str {
+    let split = replica
+        .partition
+        .and_then(|it| replica.name.rsplit_once(&format!("-p{it}")));
+    split.map_or(&replica.name, |(node, _)| node)
+}
+
+/// A note for each node whose certificate needs to be renewed.
+fn certificate_notes(nodes: &Nodes, now_ms: u64) -> Vec<CertificateNote> {
+    let counters = nodes.counters.iter();
+    let counters = counters.filter_map(|it| Some((node_of(it), it.certificate_expires_ms?)));
+    let own = nodes.certificate_expires_ms.map(|ms| ("this node", ms));
+    let all = own.into_iter().chain(BTreeMap::from_iter(counters));
+    let notes = all.filter_map(|(node, expires_ms)| {
+        let expiry = Expiry::if_near(expires_ms, now_ms)?;
+        Some(CertificateNote {
+            node: node.to_owned(),
+            expires_ms,
+            expired: expiry.has_passed(),
+            text: expiry.to_string(),
+        })
+    });
+    notes.collect()
+}
+
 /// A note for each node whose `memory-mb` has become too small. Its replicas get equal parts.
 fn memory_notes(counters: &[CounterStatus]) -> Vec<Note> {
     let mut nodes = BTreeMap::<&str, (u64, u64)>::new();
     for counter in counters {
-        let split = counter
-            .partition
-            .and_then(|it| counter.name.rsplit_once(&format!("-p{it}")));
-        let (replicas, bytes) = nodes
-            .entry(split.map_or(&counter.name, |(node, _)| node))
-            .or_default();
+        let (replicas, bytes) = nodes.entry(node_of(counter)).or_default();
         (*replicas, *bytes) = (
             *replicas + 1,
             counter.memory_wanted_bytes.unwrap_or(0).max(*bytes),
@@ -410,9 +452,22 @@ mod tests {
             partitions_down: BTreeMap::new(),
             counters: vec![counter("c1", "complete"), counter("counter-2", "complete")],
             notes: Vec::new(),
+            certificates: Vec::new(),
             growth: None,
             flagged: Vec::new(),
         };
+        assert!(status.is_healthy());
+        let nodes = json!({"certificate_expires_ms": 5_000, "counters": [
+            {"name": "a-p0", "partition": 0, "state": "complete", "certificate_expires_ms": 2_000},
+            {"name": "a-p1", "partition": 1, "state": "complete", "certificate_expires_ms": 2_000},
+            {"name": "b", "state": "complete", "certificate_expires_ms": 1_u64 << 40},
+        ]});
+        let nodes = serde_json::from_value(nodes).expect("nodes");
+        status.certificates = certificate_notes(&nodes, 3_000);
+        let noted = status.certificates.iter().map(|it| (&*it.node, it.expired));
+        assert_eq!(Vec::from_iter(noted), [("this node", false), ("a", true)]);
+        assert!(!status.is_healthy());
+        status.certificates = certificate_notes(&nodes, 1_000);
         assert!(status.is_healthy());
         status.counters[1].state = "incomplete".into();
         status.counters[1].reason = Some("its queue was purged".into());

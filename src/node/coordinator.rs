@@ -37,6 +37,7 @@ pub async fn coordinator(
         supervisor,
         metrics,
         address,
+        certificate,
         mut server,
     } = Lifecycle::open(&config.common, config.api.access(), 0, reload).await?;
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
@@ -65,6 +66,7 @@ pub async fn coordinator(
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
         .with_keys(keys)
+        .with_certificate(certificate)
         .with_caveat(amqp.queue_type.caveat())
         .with_refusal(move || health.error())
         .with_backups(Backups::of_cluster(coordinator.clone(), secret.clone()))

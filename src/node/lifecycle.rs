@@ -18,7 +18,7 @@ use super::NodeError;
 use super::data_dir::partition_dirs::part_dirs;
 use super::system::{Endpoints, open_endpoints, start_metrics, stop_signal};
 use crate::config::{CommonArgs, Reload};
-use headcount_http::{self as http, AccessLimits, Routes};
+use headcount_http::{self as http, AccessLimits, Certificate, Routes};
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::disk::{DiskOptions, check_space_to_convert, is_converted_at_start};
@@ -33,6 +33,8 @@ pub(super) struct Lifecycle {
     pub(super) metrics: Box<dyn Fn() -> String + Send + Sync>,
     /// Listen address.
     pub(super) address: SocketAddress,
+    /// The certificate with which it serves there.
+    pub(super) certificate: Option<Certificate>,
     pub(super) server: Server,
 }
 
@@ -66,6 +68,7 @@ impl Lifecycle {
         Ok(Self {
             metrics,
             address: endpoints.address.clone(),
+            certificate: endpoints.all.certificate.clone(),
             server: Server {
                 supervisor: supervisor.clone(),
                 endpoints,

@@ -30,6 +30,7 @@ pub use headcount_log_amqp::SealOptions;
 pub use headcount_store::disk::BackupSummary;
 pub use headcount_store::verify::Recount;
 pub use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
+pub(crate) use reload::expiry::Expiry;
 pub use repartition::{RepartitionError, repartition};
 pub use serve::serve;
 

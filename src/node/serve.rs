@@ -36,19 +36,14 @@ pub async fn serve(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    // Released exit statuses: an unusable place of the API keys is a wrong setting, one of the
-    // store alone a failure.
-    let checked = refuse_file(&config.store.dir.data_dir, "--data-dir");
-    match config.api.keys.keys_file {
-        None => checked.map_err(as_setting)?,
-        Some(_) => checked?,
-    }
+    check_data_dir(&config)?;
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());
     let Lifecycle {
         supervisor,
         metrics,
         address,
+        certificate,
         server,
     } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
     let file = config.api.keys.file_of(&config.store.dir);
@@ -82,6 +77,7 @@ pub async fn serve(
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
         .with_backups(backups)
+        .with_certificate(certificate)
         .with_keys(keys);
     tracing::info!(%address, data_dir = %config.store.dir.data_dir.display(), "service ready");
     listening(Listening::Serve {
@@ -101,6 +97,16 @@ pub async fn serve(
     let ended = ended.map_err(|_| NodeError::CloseTimedOut)?;
     ended.into_iter().collect::<Result<(), _>>()?;
     end(&supervisor, failure)
+}
+
+/// Refuses a file as the data directory. The exit statuses are released: an unusable place of the
+/// API keys is a wrong setting, one of the store alone a failure.
+fn check_data_dir(config: &ServeArgs) -> Result<(), NodeError> {
+    let checked = refuse_file(&config.store.dir.data_dir, "--data-dir");
+    match config.api.keys.keys_file {
+        None => checked.map_err(as_setting),
+        Some(_) => Ok(checked?),
+    }
 }
 
 /// The origin of each store, with the name of its counter.

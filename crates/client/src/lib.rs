@@ -31,7 +31,8 @@ pub use meters::{
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, PostOutcome};
 pub use public::{
-    CounterStatus, CountsRequest, Growth, HealthCheck, PublicClient, TenantCount, TenantGrowth,
+    CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient, TenantCount,
+    TenantGrowth,
 };
 pub use reading::Reading;
 pub use retries::Retries;
@@ -52,7 +53,11 @@ pub fn cause(error: &reqwest::Error) -> String {
 /// some of these.
 #[must_use]
 pub fn with_tls_remedy(error: String) -> String {
-    const REMEDIES: [(&str, &str); 3] = [
+    const REMEDIES: [(&str, &str); 4] = [
+        (
+            "certificate expired",
+            "renew the server's certificate, or correct the clock of this machine",
+        ),
         (
             "CaUsedAsEndEntity",
             "the server's certificate is marked as an authority, as openssl req -x509 does by \

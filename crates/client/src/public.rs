@@ -104,6 +104,9 @@ pub struct CounterStatus {
     /// Readings since its start that repeated a revision with other values or dimensions, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflicting_readings: Option<u64>,
+    /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_ms: Option<u64>,
     /// Its release.
     pub version: Option<String>,
 }
@@ -167,9 +170,15 @@ struct Counts {
     missing_partitions: Vec<u16>,
 }
 
-#[derive(Deserialize)]
-struct Counters {
-    counters: Vec<CounterStatus>,
+/// A coordinator and its counters, as `GET /counters` reports them.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Nodes {
+    /// The counters that the coordinator knows.
+    pub counters: Vec<CounterStatus>,
+    /// When the coordinator's certificate expires, in milliseconds since the Unix epoch, if it has
+    /// one.
+    pub certificate_expires_ms: Option<u64>,
 }
 
 impl PublicClient {
@@ -270,9 +279,16 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn counters(&self) -> Result<Vec<CounterStatus>, ClientError> {
+        Ok(self.nodes().await?.counters)
+    }
+
+    /// Returns the same as [`Self::counters`], and what the coordinator reports of itself.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn nodes(&self) -> Result<Nodes, ClientError> {
         let request = self.http.get(endpoint(&self.base, "counters")?);
-        let counters: Counters = self.ask(request).await?;
-        Ok(counters.counters)
+        self.ask(request).await
     }
 
     /// Returns the tenants that grow fastest.

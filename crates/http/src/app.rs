@@ -11,6 +11,7 @@ use crate::backup::Backups;
 use crate::body::decompress::Decompressors;
 use crate::body::{Bodies, BodyLimits};
 use crate::connection::auth::Guard;
+use crate::connection::tls::Certificate;
 use crate::error::{Problem, to_json};
 use crate::flagged::Flagged;
 use crate::history::Live;
@@ -49,6 +50,7 @@ pub struct App {
     pub(crate) refusal: BrokerRefusal,
     /// The promise that the counters' queues do not keep.
     pub(crate) caveat: Option<&'static str>,
+    pub(crate) certificate: Option<Certificate>,
     pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     pub(crate) live: Live,
     pub(crate) flagged: Flagged,
@@ -74,6 +76,7 @@ impl App {
             keys: Keys::default(),
             refusal: Box::new(|| None),
             caveat: None,
+            certificate: None,
             loss: None,
             backups: None,
             render_metrics,
@@ -86,6 +89,15 @@ impl App {
     #[must_use]
     pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
         Self { caveat, ..self }
+    }
+
+    /// Sets the node's certificate; `/counters` reports its expiry.
+    #[must_use]
+    pub fn with_certificate(self, certificate: Option<Certificate>) -> Self {
+        Self {
+            certificate,
+            ..self
+        }
     }
 
     /// Sets the function that returns what the broker refuses; `/readyz` reports it.

@@ -54,6 +54,8 @@ metrics! {
         "Requests with a wrong cluster secret or API key, or without one";
     CONNECTIONS: Gauge "headcount_http_connections" [],
         "Open HTTP connections";
+    CERTIFICATE_EXPIRY: Gauge "headcount_tls_certificate_expiry_timestamp_seconds" [],
+        "Earliest expiry in the chain of `tls-cert-file`, in seconds since the Unix epoch";
     READY: Gauge "headcount_ready" ["for"],
         "Whether the node is ready for `writes` and for `reads`, as in `GET /readyz`";
     ITEMS_ACCEPTED: Counter "headcount_items_accepted_total" [],

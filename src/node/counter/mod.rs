@@ -52,6 +52,7 @@ pub async fn counter(
         supervisor,
         metrics,
         address,
+        certificate,
         server,
     } = Lifecycle::open(&config.common, AccessLimits::default(), stores, reload).await?;
     let mut amqp = amqp_options(&config.cluster, &supervisor);
@@ -72,6 +73,7 @@ pub async fn counter(
     let (served, supervised) = (replicas.served.clone(), supervisor.clone());
     let app = CounterApp::new(served, INTERNAL_BODIES, secret, metrics, supervised)
         .with_backups(backups)
+        .with_certificate(certificate)
         .with_refusal(move || health.error());
     tracing::info!(%address, %name, data_dir = %data_dir.display(), "counter ready");
     listening(Listening::Counter {

@@ -1,16 +1,20 @@
 //! The certificate for HTTPS: read at the start of a node, and again when its files change.
 //!
-//! Invariant: a certificate that can't be used is reported, and the present one stays.
+//! Invariant: a certificate that can't be used is reported, and the present one stays. The expiry
+//! that is reported is that of the certificate in use, not that of the files.
 
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::expiry::Expiry;
 use crate::config::{TlsArgs, check_private};
 use crate::node::NodeError;
 use headcount_http::Certificate;
+use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Supervisor, Task};
+use headcount_telemetry as telemetry;
 
 /// Interval at which the files are read. They are small, and their times and numbers may stay the
 /// same when a directory of them is replaced.
@@ -35,10 +39,9 @@ pub(crate) fn open_certificate(
     if let Err(error) = Certificate::check_period(&present[0]) {
         tracing::warn!(%error, "certificate is not valid at this time; clients will refuse it");
     }
-    supervisor.spawn(
-        Task::Certificate,
-        follow(files, present, certificate.clone()),
-    );
+    let told = report_expiry(&certificate, None);
+    let following = follow(files, present, certificate.clone(), told);
+    supervisor.spawn(Task::Certificate, following);
     Ok(Some(certificate))
 }
 
@@ -58,9 +61,27 @@ fn read([chain, key]: &[PathBuf; 2]) -> Result<Pair, NodeError> {
     Ok(pair)
 }
 
+/// Sets the metric, and logs a near end unless it was `told` already. Returns what is told now.
+fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expiry> {
+    let at_ms = certificate.expires_ms()?;
+    metrics::gauge!(telemetry::CERTIFICATE_EXPIRY).set((at_ms / 1_000) as f64);
+    let expiry = Expiry::if_near(at_ms, now_ms())?;
+    match expiry.has_passed() {
+        _ if told == Some(expiry) => {}
+        true => tracing::error!(%expiry, "certificate expired"),
+        false => tracing::warn!(%expiry, "certificate expires soon"),
+    }
+    Some(expiry)
+}
+
 /// Applies each change of the files after `applied`. What can't be used is tried again, and
 /// reported once.
-async fn follow(files: [PathBuf; 2], mut applied: Pair, certificate: Certificate) -> Infallible {
+async fn follow(
+    files: [PathBuf; 2],
+    mut applied: Pair,
+    certificate: Certificate,
+    mut told: Option<Expiry>,
+) -> Infallible {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let mut failed = None;
     loop {
@@ -75,6 +96,7 @@ async fn follow(files: [PathBuf; 2], mut applied: Pair, certificate: Certificate
             applied = now;
             Ok(true)
         });
+        told = report_expiry(&certificate, told);
         match replaced {
             Ok(true) => tracing::info!("certificate reloaded"),
             Ok(false) => {}

@@ -4,5 +4,6 @@
 
 pub(crate) mod certificate;
 pub(crate) mod counters_file;
+pub(crate) mod expiry;
 pub(crate) mod keys;
 pub(crate) mod scheme_watch;

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -42,9 +43,21 @@ impl Certificate {
 
     /// Replaces both by a certificate that is valid in these years.
     pub fn renew_for(&mut self, years: Range<i32>) {
+        self.renew_with(|made| {
+            made.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+            made.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        });
+    }
+
+    /// Replaces both by a certificate that expires at `end_s`, in seconds since the Unix epoch.
+    pub fn renew_until(&mut self, end_s: u64) {
+        let end = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end_s);
+        self.renew_with(|made| made.not_after = end);
+    }
+
+    fn renew_with(&mut self, period: impl FnOnce(&mut rcgen::CertificateParams)) {
         let mut made = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("valid");
-        made.not_before = rcgen::date_time_ymd(years.start, 1, 1);
-        made.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        period(&mut made);
         let key = rcgen::KeyPair::generate().expect("a key");
         self.pem = made.self_signed(&key).expect("signed").pem();
         write_private(self.key(), key.serialize_pem());

@@ -12,13 +12,14 @@ use tempfile::TempDir;
 
 use crate::broker::{Broker, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, items};
+use crate::node::{ApiResponse, Node, free_address, items};
 use crate::process::Process;
 use crate::tcp_proxy::Forwarding;
 use crate::{amqp, ports, wait};
 use headcount_log::wire::encode;
 use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
 use headcount_runtime::clock::now_ms;
+use headcount_testkit::certificate::Certificate;
 
 const RULES: &str = include_str!("../../../deploy/prometheus-rules.yml");
 
@@ -34,16 +35,19 @@ pub(crate) struct Prometheus {
 impl Prometheus {
     /// Starts it, and waits until it has seen every node that runs now.
     pub(crate) async fn watch(cluster: &mut Cluster) -> Self {
+        let nodes = cluster.members().map(|(_, member)| member.process.url());
+        let nodes = nodes.map(|url| url.trim_start_matches("http://").to_owned());
+        Self::watch_at(nodes.collect(), cluster.http.clone()).await
+    }
+
+    /// The same for the nodes at these addresses.
+    async fn watch_at(nodes: Vec<String>, http: Client) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let rules = RULES
             .lines()
             .filter(|line| !line.trim().starts_with("for: "));
         let rules: Vec<&str> = rules.collect();
         fs::write(dir.path().join("rules.yml"), rules.join("\n")).expect("written");
-        let nodes = cluster.members().map(|(_, member)| member.process.url());
-        let nodes: Vec<String> = nodes
-            .map(|url| url.trim_start_matches("http://").to_owned())
-            .collect();
         let config = format!(
             "global:\n  scrape_interval: 250ms\n  scrape_timeout: 250ms\n  \
              evaluation_interval: 250ms\n\
@@ -65,7 +69,7 @@ impl Prometheus {
         let prometheus = Self {
             _process: Process::start("prometheus", command, dir.path()),
             url: format!("http://{address}/api/v1"),
-            http: cluster.http.clone(),
+            http,
             _dir: dir,
         };
         let expected = nodes.len().to_string();
@@ -192,6 +196,19 @@ async fn alerts_fire_while_their_state_lasts() {
     prometheus.fires(&behind).await;
     cluster.counter("c1").process.kill();
     prometheus.fires(&["HeadcountNotExact"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_raises_an_alert_until_it_is_renewed() {
+    let (mut certificate, probes) = (Certificate::new(), free_address().to_string());
+    certificate.renew_until(now_ms() / 1_000 + 13 * 86_400);
+    let flags = certificate.flags();
+    let flags = flags.each_ref().map(String::as_str);
+    let _node = Node::start(&[&flags[..], &["--probe-listen", &probes]].concat());
+    let prometheus = Prometheus::watch_at(vec![probes], certificate.client()).await;
+    prometheus.fires(&["HeadcountCertificateExpiring"]).await;
+    certificate.renew();
+    prometheus.is_quiet().await;
 }
 
 /// Publishes two batches with one id and different items to the queue of a counter.

@@ -67,6 +67,8 @@ async fn nodes_reach_each_other_over_tls() {
     for (name, counter) in cluster.counters(0).await.expect("listed") {
         let url = counter["url"].as_str().unwrap_or_default();
         assert!(url.starts_with("https://"), "{name}: {url}");
+        // The first day of the year 3000.
+        assert_eq!(counter["certificate_expires_ms"], 32_503_680_000_000_u64);
     }
     // A snapshot passes, too.
     cluster.start_counter("c3", &[]);

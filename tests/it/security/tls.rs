@@ -8,9 +8,10 @@ use std::os::unix::fs::PermissionsExt;
 
 use reqwest::Client;
 
-use crate::node::{Node, items, run};
+use crate::node::{Node, client_builder, free_address, headcount, items, run};
+use headcount_runtime::clock::now_ms;
 use headcount_testkit::certificate::Certificate;
-use headcount_testkit::{docs, wait};
+use headcount_testkit::{docs, process, wait};
 
 fn start(certificate: &Certificate) -> Node {
     let flags = certificate.flags();
@@ -71,6 +72,61 @@ async fn a_certificate_of_another_time_replaces_none() {
     }
     let log = start(&certificate).log();
     assert!(log.contains("not valid at this time"), "{log}");
+    certificate.renew_for(2000..2001);
+    let (expired, mut command) = (start(&certificate), headcount());
+    command.env("SSL_CERT_FILE", certificate.path());
+    let told = process::run(command.args(["status", "--url", expired.url()]), "").stderr;
+    assert!(told.contains("renew the server's certificate"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_certificate_is_told_until_it_is_renewed() {
+    const METRIC: &str = "headcount_tls_certificate_expiry_timestamp_seconds";
+    let (mut certificate, probes) = (Certificate::new(), free_address().to_string());
+    let soon = now_ms() / 1_000 + 13 * 86_400 + 3_600;
+    certificate.renew_until(soon);
+    let (flags, chain) = (certificate.flags(), certificate.path());
+    let flags = flags.each_ref().map(String::as_str);
+    let node = Node::start(&[&flags[..], &["--probe-listen", &probes]].concat());
+    let plain = client_builder().build().expect("a client");
+    let ends_at = async |end_s: u64| {
+        wait::until("the end in the metrics", async || {
+            let answer = plain.get(format!("http://{probes}/metrics")).send().await;
+            let text = answer.expect("an answer").text().await.expect("a text");
+            let is_there = text.contains(&format!("\n{METRIC} {end_s}\n"));
+            is_there.then_some(()).ok_or(text)
+        })
+        .await;
+    };
+    let status = || {
+        let mut command = headcount();
+        command.env("SSL_CERT_FILE", &chain);
+        process::run(command.args(["status", "--url", node.url()]), "")
+    };
+    ends_at(soon).await;
+    let told = status();
+    let line = "certificate of this node: it expires in 13 days";
+    assert!(told.stdout.contains(line), "{}{}", told.stdout, told.stderr);
+    assert!(told.status.success());
+
+    certificate.renew_until(soon + 86_400);
+    ends_at(soon + 86_400).await;
+    let told = status();
+    assert!(told.status.success() && !told.stdout.contains("certificate"));
+    assert_eq!(node.log().matches("certificate expires soon").count(), 1);
+
+    // An intermediate that has expired stops clients as surely as the server's own.
+    let mut intermediate = Certificate::new();
+    intermediate.renew_until(1_000_000_000);
+    fs::write(&chain, certificate.pem.clone() + &intermediate.pem).expect("written");
+    ends_at(1_000_000_000).await;
+    wait::until("the end in the log", async || {
+        let log = node.log();
+        let is_told = log.contains("it expired at 2001-09-09T01:46:40Z");
+        is_told.then_some(()).ok_or(log)
+    })
+    .await;
+    assert!(!status().status.success());
 }
 
 #[test]

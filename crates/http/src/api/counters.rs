@@ -9,6 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
+use crate::connection::tls::Certificate;
 use crate::response::{Whole, json};
 use headcount_coordinator::{CounterInfo, Moving};
 use headcount_runtime::clock::now_ms;
@@ -18,6 +19,11 @@ use headcount_runtime::clock::now_ms;
 pub(crate) struct CountersAnswer {
     /// All counters that this coordinator knows.
     counters: Vec<CounterAnswer>,
+    /// When the certificate of this node expires, in milliseconds since the Unix epoch; absent
+    /// without TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    certificate_expires_ms: Option<u64>,
 }
 
 /// The state of a counter.
@@ -210,6 +216,11 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     conflicting_readings: Option<u64>,
+    /// When the certificate of its node expires, in milliseconds since the Unix epoch; absent
+    /// without TLS, and for a counter in this process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    certificate_expires_ms: Option<u64>,
 }
 
 /// A summary of the position of a counter. An epoch is one incarnation of a coordinator.
@@ -247,6 +258,7 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
     };
     json(&CountersAnswer {
         counters: counters.into_iter().map(answer).collect(),
+        certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })
 }
 
@@ -288,6 +300,7 @@ impl From<CounterInfo> for CounterAnswer {
                 answer.last_catch_up = status.last_catch_up;
                 answer.last_catch_up_ms_ago = status.last_catch_up_ms_ago;
                 answer.problem = status.problem.or(status.disconnected);
+                answer.certificate_expires_ms = status.certificate_expires_ms;
                 answer.tenants = Some(status.tenants);
                 answer.items = Some(status.items);
                 answer.duplicates = Some(status.duplicates);

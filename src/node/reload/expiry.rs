@@ -1,0 +1,77 @@
+//! When the end of a certificate is near enough to tell its operator, and in which words.
+//!
+//! Invariant: pure. The log, `headcount status` and the alert begin at the same time.
+
+use std::fmt::{self, Display, Formatter};
+
+use jiff::Timestamp;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// How long before its end a certificate is warned of. The alert in `deploy/prometheus-rules.yml`
+/// has the same period.
+const NOTICE_DAYS: u64 = 14;
+
+/// The end of a certificate, which is near or has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Expiry {
+    at_ms: u64,
+    /// The whole days until then; `None` once it has passed.
+    days_left: Option<u64>,
+}
+
+impl Expiry {
+    /// `None` while the end at `at_ms` is far. The value changes once a day, and at the end.
+    pub(crate) fn if_near(at_ms: u64, now_ms: u64) -> Option<Self> {
+        let days_left = at_ms.checked_sub(now_ms).map(|ms| ms / DAY_MS);
+        let is_near = days_left.is_none_or(|days| days < NOTICE_DAYS);
+        is_near.then_some(Self { at_ms, days_left })
+    }
+
+    pub(crate) fn has_passed(self) -> bool {
+        self.days_left.is_none()
+    }
+
+    fn at(self) -> Timestamp {
+        let ms = i64::try_from(self.at_ms).unwrap_or(i64::MAX);
+        Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
+    }
+}
+
+impl Display for Expiry {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let at = self.at();
+        match self.days_left {
+            None => write!(f, "it expired at {at}, so clients refuse it"),
+            Some(0) => write!(f, "it expires within a day, at {at}"),
+            Some(1) => write!(f, "it expires in 1 day, at {at}"),
+            Some(days) => write!(f, "it expires in {days} days, at {at}"),
+        }?;
+        f.write_str("; replace tls-cert-file and tls-key-file, which needs no restart")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_is_told_from_two_weeks_ahead() {
+        let end = 20 * DAY_MS;
+        let told = |now_ms| {
+            let text = Expiry::if_near(end, now_ms)?.to_string();
+            Some(text.split_once(';')?.0.replace("1970-01-21T00:00:00Z", "T"))
+        };
+        assert_eq!(told(6 * DAY_MS), None);
+        for (now_ms, expected) in [
+            (6 * DAY_MS + 1, "it expires in 13 days, at T"),
+            (19 * DAY_MS, "it expires in 1 day, at T"),
+            (end, "it expires within a day, at T"),
+            (end + 1, "it expired at T, so clients refuse it"),
+        ] {
+            assert_eq!(told(now_ms).as_deref(), Some(expected));
+        }
+        let rules = include_str!("../../../deploy/prometheus-rules.yml");
+        assert!(rules.contains(&format!("- time() < {NOTICE_DAYS} * 86400\n")));
+    }
+}
