@@ -1,13 +1,16 @@
 //! How long a delivery may wait to share its commit and acknowledgement with later ones. Meanwhile
 //! the queue still holds the batch, and a read that needs it causes the commit.
 //!
-//! Invariant: a commit holds about as many items with any number of partitions, unless the broker
-//! would then have to hold back deliveries.
+//! Invariant: many partitions do not make commits small, unless the broker would otherwise have to
+//! hold back deliveries.
 
 use std::time::Duration;
 
-/// The delay for each partition of the cluster.
+/// The delay for each partition of the cluster, and the whole delay when the prefetch runs out.
 const DELAY_EACH: Duration = Duration::from_millis(5);
+/// The delay with few partitions. Each commit costs an fsync, and its acknowledgement costs the
+/// broker another.
+const DELAY_MIN: Duration = Duration::from_millis(25);
 /// The longest delay. Reads that do not wait can be older by so much.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
@@ -22,7 +25,7 @@ impl CommitDelay {
     /// The delay in a cluster with so many `partitions`, for a consumer with this `prefetch`.
     pub(super) fn new(partitions: u16, prefetch: u16) -> Self {
         Self {
-            longest: DELAY_MAX.min(DELAY_EACH * u32::from(partitions)),
+            longest: (DELAY_EACH * u32::from(partitions)).clamp(DELAY_MIN, DELAY_MAX),
             // The other half can arrive during the commit.
             unacknowledged_max: usize::from(prefetch / 2),
         }
@@ -47,7 +50,7 @@ mod tests {
             let delay = CommitDelay::new(partitions, prefetch);
             delay.with_unacknowledged(batches).as_millis()
         };
-        assert_eq!([1, 4, 64].map(|it| delay_ms(it, 64, 1)), [5, 20, 100]);
+        assert_eq!([1, 8, 64].map(|it| delay_ms(it, 64, 1)), [25, 40, 100]);
         assert_eq!([32, 33].map(|it| delay_ms(16, 64, it)), [80, 5]);
         assert_eq!(delay_ms(16, 1, 1), 5);
     }
