@@ -46,6 +46,12 @@ pub enum ClientError {
          unix:/run/headcount.sock"
     )]
     Url(String),
+    /// The URL has a user and a password, but the request must be signed in the same header.
+    #[error(
+        "this command signs its requests with the cluster's secret, so it can't pass a proxy's \
+         basic authentication; use an address behind the proxy, without a user and password"
+    )]
+    PasswordWithSecret,
     /// The API key has characters that a header can't have.
     #[error("the API key has characters that no key has")]
     Key,

@@ -54,6 +54,12 @@ impl NodeUrl {
         }
     }
 
+    /// Whether it has a user or a password, which take the header `Authorization`.
+    #[must_use]
+    pub fn has_login(&self) -> bool {
+        self.base.authority().contains('@')
+    }
+
     /// Returns a builder for clients of this address.
     pub fn client(&self) -> ClientBuilder {
         let builder = Client::builder()

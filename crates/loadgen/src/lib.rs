@@ -51,6 +51,9 @@ pub enum BenchError {
          of a socket"
     )]
     Url(String),
+    /// The URL has a user or a password.
+    #[error("bench can't pass basic authentication; use an address behind the proxy")]
+    Password,
     /// An option that does not apply to this kind of request.
     #[error("--consistency applies only to --work counts and listings")]
     Consistency,
@@ -183,10 +186,14 @@ fn authorization(key: &str) -> String {
 /// The parts of a plain `http://` URL, or of `unix:/path`. They can be written into the head of a
 /// request unchanged.
 fn node_url(url: &str) -> Result<NodeUrl, BenchError> {
-    let node_url = NodeUrl::parse(url).ok().filter(|node_url| {
+    let node_url = NodeUrl::parse(url).ok();
+    if node_url.as_ref().is_some_and(NodeUrl::has_login) {
+        return Err(BenchError::Password);
+    }
+    let node_url = node_url.filter(|node_url| {
         let base = &node_url.base;
         let is_plain = base.query().is_none() && base.fragment().is_none();
-        is_plain && base.scheme() == "http" && !base.authority().contains('@')
+        is_plain && base.scheme() == "http"
     });
     node_url.ok_or_else(|| BenchError::Url(url.to_owned()))
 }

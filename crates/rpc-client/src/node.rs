@@ -175,6 +175,9 @@ impl Address {
         url: &str,
         secret: Option<&ClusterSecret>,
     ) -> Result<Self, ClientError> {
+        if secret.is_some() && NodeUrl::parse(url)?.has_login() {
+            return Err(ClientError::PasswordWithSecret);
+        }
         let client = NodeClient::new(&Supervisor::default(), None)?;
         Self::of(None, url, secret.cloned().into(), &client)
     }

@@ -78,6 +78,13 @@ async fn a_backup_is_sent_only_to_operators() {
         "{}",
         refused.stderr
     );
+    let behind_password = locked.url().replace("//", "//user:sesame@");
+    let backup = ["backup", "--to", &to, "--cluster-secret-file", &secret];
+    for command in [&backup[..], &["bench"]] {
+        let told = run(&[command, &["--url", &behind_password]].concat()).stderr;
+        assert!(told.contains("use an address behind the proxy"), "{told}");
+        assert!(!told.contains("sesame"), "{told}");
+    }
     let made = back_up(&locked, &["--cluster-secret-file", &secret]);
     assert!(made.status.success(), "{}", made.stderr);
     let file = fs::metadata(open.data_dir().join("BACKUP-SECRET"));
