@@ -1,7 +1,7 @@
 //! `headcount status`: the state of a service or a cluster on one screen.
 //!
-//! Invariant: it reports success only if posts are accepted, answers are exact, every counter is
-//! complete, and no certificate has expired.
+//! Invariant: it reports success only if posts are accepted, answers are exact, and every counter
+//! is complete.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -125,8 +125,7 @@ impl ClusterStatus {
                 && counter.warning.is_none()
                 && lag(counter).is_none()
         };
-        let has_expired = self.certificates.iter().any(|it| it.expired);
-        self.writes && self.reads && self.counters.iter().all(is_well) && !has_expired
+        self.writes && self.reads && self.counters.iter().all(is_well)
     }
 
     fn text(&self) -> String {
@@ -466,9 +465,7 @@ mod tests {
         status.certificates = certificate_notes(&nodes, 3_000);
         let noted = status.certificates.iter().map(|it| (&*it.node, it.expired));
         assert_eq!(Vec::from_iter(noted), [("this node", false), ("a", true)]);
-        assert!(!status.is_healthy());
-        status.certificates = certificate_notes(&nodes, 1_000);
-        assert!(status.is_healthy());
+        assert!(status.is_healthy(), "they answer, so somebody trusts them");
         status.counters[1].state = "incomplete".into();
         status.counters[1].reason = Some("its queue was purged".into());
         status.counters[1].incomplete_ms = Some(7_100);

@@ -42,7 +42,7 @@ impl Display for Expiry {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let at = self.at();
         match self.days_left {
-            None => write!(f, "it expired at {at}, so clients refuse it"),
+            None => write!(f, "it expired at {at}, so clients may refuse it"),
             Some(0) => write!(f, "it expires within a day, at {at}"),
             Some(1) => write!(f, "it expires in 1 day, at {at}"),
             Some(days) => write!(f, "it expires in {days} days, at {at}"),
@@ -67,7 +67,7 @@ mod tests {
             (6 * DAY_MS + 1, "it expires in 13 days, at T"),
             (19 * DAY_MS, "it expires in 1 day, at T"),
             (end, "it expires within a day, at T"),
-            (end + 1, "it expired at T, so clients refuse it"),
+            (end + 1, "it expired at T, so clients may refuse it"),
         ] {
             assert_eq!(told(now_ms).as_deref(), Some(expected));
         }

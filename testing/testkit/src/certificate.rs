@@ -18,6 +18,19 @@ pub struct Certificate {
     pub pem: String,
 }
 
+/// A certificate authority with its key.
+pub type Authority = rcgen::CertifiedIssuer<'static, rcgen::KeyPair>;
+
+/// Makes an authority that expires at `end_s`, in seconds since the Unix epoch.
+pub fn authority(name: &str, end_s: u64) -> Authority {
+    let mut made = rcgen::CertificateParams::default();
+    made.distinguished_name
+        .push(rcgen::DnType::CommonName, name);
+    made.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    made.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end_s);
+    Authority::self_signed(made, rcgen::KeyPair::generate().expect("a key")).expect("signed")
+}
+
 impl Default for Certificate {
     fn default() -> Self {
         Self::new()
@@ -53,6 +66,15 @@ impl Certificate {
     pub fn renew_until(&mut self, end_s: u64) {
         let end = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end_s);
         self.renew_with(|made| made.not_after = end);
+    }
+
+    /// Replaces both by a certificate of `issuer`. The file has it, `others` and the issuer's.
+    pub fn renew_by(&mut self, issuer: &Authority, others: &str) {
+        let made = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("valid");
+        let key = rcgen::KeyPair::generate().expect("a key");
+        self.pem = made.signed_by(&key, issuer).expect("signed").pem() + others + &issuer.pem();
+        write_private(self.key(), key.serialize_pem());
+        write_private(self.path(), &self.pem);
     }
 
     fn renew_with(&mut self, period: impl FnOnce(&mut rcgen::CertificateParams)) {

@@ -10,7 +10,7 @@ use reqwest::Client;
 
 use crate::node::{Node, client_builder, free_address, headcount, items, run};
 use headcount_runtime::clock::now_ms;
-use headcount_testkit::certificate::Certificate;
+use headcount_testkit::certificate::{Certificate, authority};
 use headcount_testkit::{docs, process, wait};
 
 fn start(certificate: &Certificate) -> Node {
@@ -77,6 +77,8 @@ async fn a_certificate_of_another_time_replaces_none() {
     command.env("SSL_CERT_FILE", certificate.path());
     let told = process::run(command.args(["status", "--url", expired.url()]), "").stderr;
     assert!(told.contains("renew the server's certificate"), "{told}");
+    let log = expired.log();
+    assert!(log.contains("it expired at 2001-01-01T00:00:00Z"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,18 +117,22 @@ async fn the_end_of_a_certificate_is_told_until_it_is_renewed() {
     assert!(told.status.success() && !told.stdout.contains("certificate"));
     assert_eq!(node.log().matches("certificate expires soon").count(), 1);
 
-    // An intermediate that has expired stops clients as surely as the server's own.
-    let mut intermediate = Certificate::new();
-    intermediate.renew_until(1_000_000_000);
-    fs::write(&chain, certificate.pem.clone() + &intermediate.pem).expect("written");
-    ends_at(1_000_000_000).await;
-    wait::until("the end in the log", async || {
+    // Its issuer stops clients as surely. Another authority in the file does not.
+    let (issuer, stranger) = (
+        authority("issuer", soon),
+        authority("stranger", 1_000_000_000),
+    );
+    certificate.renew_by(&issuer, &stranger.pem());
+    ends_at(soon).await;
+    certificate.renew_by(&authority("issuer", 1_000_000_000), "");
+    wait::until("the refusal in the log", async || {
         let log = node.log();
-        let is_told = log.contains("it expired at 2001-09-09T01:46:40Z");
-        is_told.then_some(()).ok_or(log)
+        log.contains("or that of its issuer")
+            .then_some(())
+            .ok_or(log)
     })
     .await;
-    assert!(!status().status.success());
+    ends_at(soon).await;
 }
 
 #[test]

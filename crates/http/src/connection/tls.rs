@@ -17,6 +17,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
+use webpki::EndEntityCert;
 
 /// The protocol that clients may negotiate (RFC 7301).
 const PROTOCOL: &[u8] = b"http/1.1";
@@ -41,7 +42,7 @@ pub enum CertificateError {
     #[error("certificate and key can't be used together: {0}")]
     Unusable(String),
     /// Its period of validity has ended.
-    #[error("the certificate has expired")]
+    #[error("the certificate has expired, or that of its issuer")]
     Expired,
     /// Its period of validity has not begun.
     #[error("the certificate is not valid yet")]
@@ -96,28 +97,27 @@ impl Certificate {
     }
 
     /// The earliest expiry in the present chain, be it of the server's certificate or of an
-    /// intermediate authority's, in milliseconds since the Unix epoch.
+    /// authority above it, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         self.0.read().expires_ms
     }
 
-    /// Checks that the present time is within the period of validity of a chain's first
-    /// certificate.
+    /// Checks that the present time is within the periods of validity of a chain's first
+    /// certificate and of its issuer. Clients may trust an authority further up by themselves.
     ///
     /// # Errors
     /// [`CertificateError::Expired`] or [`CertificateError::NotYetValid`].
     pub fn check_period(chain: &[u8]) -> Result<(), CertificateError> {
-        let Ok(first) = CertificateDer::from_pem_slice(chain) else {
-            return Ok(());
-        };
-        match verify_at(&first, UnixTime::now()) {
+        let chain = Vec::from_iter(CertificateDer::pem_slice_iter(chain).flatten());
+        let check = |certificate| match verify_at(certificate, UnixTime::now()) {
             Err(InvalidCertificate(ExpiredContext { .. })) => Err(CertificateError::Expired),
             Err(InvalidCertificate(NotValidYetContext { .. })) => {
                 Err(CertificateError::NotYetValid)
             }
             _ => Ok(()),
-        }
+        };
+        issuer_path(&chain).take(2).try_for_each(check)
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -129,6 +129,25 @@ impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Certificate(hidden)")
     }
+}
+
+/// The first certificate of a chain, its issuer, and so on. Bundles may have others too, which no
+/// client uses. Of two issuers with one name, the one that lasts longer counts.
+fn issuer_path<'a>(
+    chain: &'a [CertificateDer<'a>],
+) -> impl Iterator<Item = &'a CertificateDer<'a>> {
+    let issuer = |issued: &&'a CertificateDer<'a>| {
+        let parsed = EndEntityCert::try_from(*issued).ok()?;
+        let has_issued = |other: &&'a CertificateDer<'a>| {
+            EndEntityCert::try_from(*other).is_ok_and(|it| it.subject() == parsed.issuer())
+        };
+        chain
+            .iter()
+            .filter(has_issued)
+            .max_by_key(|it| expires_ms(it))
+    };
+    // A self-signed one is its own issuer, without end.
+    std::iter::successors(chain.first(), issuer).take(chain.len())
 }
 
 /// Without authorities this always fails, but the period is checked before everything else.
@@ -173,7 +192,7 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let signer = provider.key_provider.load_private_key(key.clone_key());
     signer.map_err(|_| CertificateError::UnsupportedKey)?;
-    let expires_ms = chain.iter().filter_map(expires_ms).min();
+    let expires_ms = issuer_path(&chain).filter_map(expires_ms).min();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?
