@@ -18,13 +18,10 @@ use tokio::net::TcpStream;
 use crate::latency_json;
 use crate::workload::{below, mix};
 
-/// Ends a request once the primary and one replica have synced it. A replica reports its offsets
-/// when it is asked, which is before it syncs what came with the question, and otherwise once a
-/// second. So `WAITAOF` alone takes up to a second; after `WAIT` it asks again, after that sync.
-const MAJORITY: &str = "WAIT 1 0\r\nWAITAOF 1 1 0\r\n";
-
-/// The lines of the reply to that: a number, and an array of two.
-const MAJORITY_LINES: usize = 4;
+/// Ends a request once the primary and one replica have synced it: with `appendfsync always`, a
+/// server syncs before it writes to any connection. `WAITAOF` would cost a second round trip,
+/// because a replica's report has the synced offset from before that sync.
+const MAJORITY: &[u8] = b"WAIT 1 0\r\n";
 
 /// Timeout for all replicas to catch up, in milliseconds.
 const CATCH_UP_LIMIT_MS: u32 = 60_000;
@@ -134,7 +131,7 @@ impl Load<'_> {
             request.clear();
             let lines = adds(&mut request, &prefix, &items, options.transaction);
             if has_replicas {
-                request.extend_from_slice(MAJORITY.as_bytes());
+                request.extend_from_slice(MAJORITY);
             }
             let started = Instant::now();
             if self.is_over(started) {
@@ -143,7 +140,9 @@ impl Load<'_> {
             let mut new = 0;
             connection.call(&request, lines, |it| new += it).await?;
             if has_replicas {
-                connection.synced(MAJORITY_LINES, 1).await?;
+                let mut copies = 0;
+                connection.call(&[], 1, |it| copies = it).await?;
+                ensure!(copies >= 1, "no replica has the request");
             }
             let ended = Instant::now();
             ensure!(new == options.items_per_request, "only {new} were new");
@@ -256,19 +255,12 @@ impl Connection {
         }
         // `WAITAOF` covers only what precedes the last write of its own connection.
         let request = format!("SET mark 1\r\nWAITAOF 1 {replicas} {CATCH_UP_LIMIT_MS}\r\n");
-        self.stream.write_all(request.as_bytes()).await?;
-        self.synced(4, replicas as u64).await
-    }
-
-    /// Reads lines that end with the reply to `WAITAOF`, and checks that it reports the syncs of
-    /// the primary and of at least `replicas`.
-    async fn synced(&mut self, lines: usize, replicas: u64) -> Result<()> {
-        let mut last = [0; 2];
-        self.call(&[], lines, |it| last = [last[1], it]).await?;
-        let [primary, found] = last;
+        let mut synced = Vec::new();
+        let take = |it| synced.push(it);
+        self.call(request.as_bytes(), 4, take).await?;
         ensure!(
-            primary == 1 && found >= replicas,
-            "only {primary} primary and {found} replicas have synced"
+            synced == [1, replicas as u64],
+            "only {synced:?} of the primary and its replicas have synced"
         );
         Ok(())
     }
