@@ -4,7 +4,6 @@
 //! ends with all that it started.
 
 use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -84,25 +83,6 @@ impl Workspace {
                               printf ', changed'";
         output(&mut self.shell(COMMIT)).unwrap_or_default()
     }
-}
-
-/// Creates a directory and its parents, unless it exists.
-///
-/// # Errors
-/// The operating system refuses.
-pub fn create(dir: &Path) -> Result<(), String> {
-    fs::create_dir_all(dir).map_err(|why| format!("can't make {}: {why}", dir.display()))
-}
-
-/// Removes a directory and its contents, if it exists.
-///
-/// # Errors
-/// The operating system refuses.
-pub fn remove(dir: &Path) -> Result<(), String> {
-    if !dir.exists() {
-        return Ok(());
-    }
-    fs::remove_dir_all(dir).map_err(|why| format!("can't remove {}: {why}", dir.display()))
 }
 
 /// Returns what is set once this process is told to stop.

@@ -3,6 +3,7 @@
 //! Invariant: the same work has the same items per request, connections and tenants for every
 //! contender.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +21,7 @@ use super::resources::{cpu_seconds, disk_bytes, peak_bytes, wait_until_idle};
 use super::results::{Results, summary};
 use super::servers::{Server, Target};
 use crate::cluster::{Cluster, Size};
-use crate::workspace::{Workspace, create, remove};
+use crate::workspace::Workspace;
 
 /// Items in a body that fills a store before it is backed up.
 const FILLING_ITEMS: u32 = 1_000;
@@ -379,4 +380,23 @@ impl Tools {
     fn result(&self, command: Command) -> Result<Value, String> {
         result(start(command, &self.scratch), LIMIT, &self.stop)
     }
+}
+
+/// Creates a directory and its parents, unless it exists.
+///
+/// # Errors
+/// The operating system refuses.
+pub fn create(dir: &Path) -> Result<(), String> {
+    fs::create_dir_all(dir).map_err(|why| format!("can't make {}: {why}", dir.display()))
+}
+
+/// Removes a directory and its contents, if it exists.
+///
+/// # Errors
+/// The operating system refuses.
+pub fn remove(dir: &Path) -> Result<(), String> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    fs::remove_dir_all(dir).map_err(|why| format!("can't remove {}: {why}", dir.display()))
 }

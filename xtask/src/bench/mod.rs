@@ -26,11 +26,9 @@ use std::time::Instant;
 
 use clap::Args;
 
-use crate::workspace::{
-    BUILD_LIMIT, Workspace, create, output, remove, run as run_command, stop_signal,
-};
+use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
 use crate::{pgo, tools};
-use measure::{Shared, Tools};
+use measure::{Shared, Tools, create, remove};
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::workspace::{Workspace, remove, run as run_command};
+use crate::workspace::{Workspace, run as run_command};
 use patch::{Killer, Mutant};
 use report::{FIRST_SEED, Fate, Finder, Judged};
 use scratch::Scratch;
@@ -155,19 +155,6 @@ impl Bench {
     }
 
     fn build(&self, name: &str, killer: &Killer) -> Result<(), String> {
-        self.compile(name, killer).or_else(|_| {
-            // With optimization, rustc can reuse objects that then fail to link with "undefined
-            // hidden symbol".
-            let cache = match killer {
-                Killer::Test(_) => "debug/incremental",
-                Killer::Simulator(..) => "simulator/release/incremental",
-            };
-            remove(&self.target.join(cache))?;
-            self.compile(name, killer)
-        })
-    }
-
-    fn compile(&self, name: &str, killer: &Killer) -> Result<(), String> {
         let mut cargo = self.cargo(killer);
         match killer {
             Killer::Test(_) => cargo.arg("--no-run"),
@@ -181,6 +168,8 @@ impl Bench {
         let mut cargo = Command::new("cargo");
         // The builds of two mutants differ in a few functions.
         cargo.env("CARGO_INCREMENTAL", "1");
+        // With ThinLTO, rustc reuses objects that then fail to link: "undefined hidden symbol".
+        cargo.envs(["DEV", "RELEASE"].map(|it| (format!("CARGO_PROFILE_{it}_LTO"), "off")));
         // Shrinking a failed case can take minutes, and only the failure counts.
         cargo.env("PROPTEST_MAX_SHRINK_ITERS", "0");
         match killer {
