@@ -95,6 +95,7 @@ fn unit(of: &str, value: f64) -> (f64, &'static str) {
         _ if is_rate(of) => (1.0, "/s"),
         _ if of.ends_with("_us") || of.contains("_us/") => (1e3, " ms"),
         _ if of.ends_with("_ns") => (1e3, " µs"),
+        _ if of.ends_with("_seconds") && value < 0.1 => (1e-3, " ms"),
         _ if of.ends_with("_seconds") => (1.0, " s"),
         _ if of.ends_with("_bytes") && value >= 1e9 => (1e9, " GB"),
         _ if of.ends_with("_bytes") => (1e6, " MB"),
@@ -166,6 +167,12 @@ mod tests {
                 { what = "absent", of = "x/* items_per_s" },
             ]"#;
         toml::from_str(table).expect("a plan")
+    }
+
+    #[test]
+    fn a_short_time_keeps_its_digits() {
+        let written = [0.0011, 0.042, 0.49].map(|it| figure("w/we new_seconds", it));
+        assert_eq!(written, ["1.1 ms", "42 ms", "0.49 s"]);
     }
 
     #[test]
