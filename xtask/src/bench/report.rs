@@ -180,6 +180,7 @@ fn table(results: &Results, keys: &[&str]) -> Option<String> {
         for (_, fields) in &columns {
             let write = |value: f64| match fields.first().and_then(|one| one.rsplit('_').next()) {
                 Some("id") => format!("{value:.1}"),
+                Some("seconds") if value < 0.1 => format!("{value:.4}"),
                 Some("seconds") => format!("{value:.2}"),
                 Some("bytes") => grouped(value / 1e6),
                 _ => grouped(value),
