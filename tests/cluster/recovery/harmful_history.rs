@@ -116,6 +116,8 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     for tenant in small {
         cluster.post_surely(0, &items(tenant, 0, 1)).await;
     }
+    // The coordinator's startup read needs both replicas, so it must pass before c1 goes.
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 100);
     let listed = cluster.replicas_hold(108).await;
     let own = listed.keys().find_map(|it| it.strip_prefix("c1"));
     let elsewhere = listed
