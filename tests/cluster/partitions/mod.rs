@@ -12,6 +12,7 @@ pub(crate) mod repartition;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
@@ -20,6 +21,10 @@ use crate::{ending, wait};
 use headcount_testkit::browser::Browser;
 
 const COUNTERS: [&str; 4] = ["c1", "c2", "c3", "c4"];
+
+/// Held by tests that keep such a cluster busy for minutes. Side by side on two cores, their nodes
+/// leave the shared broker so little CPU that its operations time out, for other tests too.
+static BUSY: Mutex<()> = Mutex::const_new(());
 
 /// Four counters with four partitions, each of them on two counters.
 pub(crate) fn setup() -> Setup {

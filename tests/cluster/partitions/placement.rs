@@ -73,6 +73,7 @@ pub async fn shows(cluster: &mut Cluster, part: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
+    let _turn = super::BUSY.lock().await;
     let setup = setup().followers(&["c3", "c4", "c5", "coordinator-1"]);
     let mut cluster = Cluster::start(setup.coordinators(2)).await;
     let mut load = Load::start(&cluster).await;
