@@ -158,8 +158,8 @@ fn directories(data_dir: &Path) -> Vec<PathBuf> {
 /// In any order of restarts: a replica runs until those that follow it have everything.
 #[tokio::test(flavor = "multi_thread")]
 async fn counters_join_and_leave_under_load() {
-    let _turn = super::BUSY.lock().await;
     const COORDINATORS: [&str; 2] = ["coordinator-0", "coordinator-1"];
+    let _turn = super::BUSY.lock().await;
     let mut cluster = Cluster::start(setup().coordinators(2)).await;
     let mut load = Load::start(&cluster).await;
     let mut held = replicas(&mut cluster).await;

@@ -105,6 +105,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     // Each has one item, so some are only in the partition that the restored counter lacks.
     let small = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let setup = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
+    // It starts after the other service: the backup of a younger one is refused unjudged.
     let mut cluster = Cluster::prepare(setup.partitions(2, 2));
     let other = Node::start(&["--partitions", "2"]);
     erase(other.url(), &[&small[..], &["unused"]].concat());
