@@ -11,8 +11,8 @@ const MIB: u64 = 1024 * 1024;
 const PROGRAM_BYTES: u64 = 14 * MIB;
 
 /// The formula as operators read it, without what many tenants take more.
-const FORMULA: &str =
-    "**34 MiB + `memory-mb` + 0.15 bytes an item**, however many tenants there are.";
+const FORMULA: &str = "**34 MiB + `memory-mb` + 0.15 bytes an item**, however many tenants there \
+                       are, and what the table adds.";
 
 /// Number of tenants from which on their names take up to a quarter of `memory-mb` more.
 const MANY_TENANTS: u64 = 100_000;
@@ -45,10 +45,18 @@ async fn check(memory_mb: u64, items: u64, tenants: u64) {
     );
 }
 
+/// Apart from the measurement, which is too long for `cargo xtask test`.
+#[test]
+fn the_manual_states_the_formula_that_is_measured() {
+    let sizing = include_str!("../../docs/sizing.md").replace('\n', " ");
+    assert!(
+        sizing.replace("  ", " ").contains(FORMULA),
+        "docs/sizing.md must say: {FORMULA}"
+    );
+}
+
 #[tokio::test]
 async fn memory_is_within_the_documented_formula() {
-    let sizing = include_str!("../../docs/sizing.md").replace('\n', " ");
-    assert!(sizing.replace("  ", " ").contains(FORMULA));
     check(8, 600_000, 10).await;
     check(64, 1_200_000, 1_000).await;
     check(16, 400_000, 200_000).await;
