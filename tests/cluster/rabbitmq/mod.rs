@@ -3,6 +3,7 @@
 //! Invariant: a test that damages a broker has its own.
 
 pub(crate) mod founded_alone;
+pub(crate) mod leaderless;
 pub(crate) mod limits;
 pub(crate) mod remaking;
 pub(crate) mod three_nodes;
