@@ -25,7 +25,7 @@ VARIANTS='faults::with_partitions::killing_each faults::with_partitions::a_half_
     late_history::counters_without_a_common_partition late_history::partitions_that_began_empty
     partitions::a_cluster_with_more_counters partitions::any_counter_may_be_away placement::a_change_is_postponed
     placement::a_counter_that_never_comes remaking::a_queue_that_works restore::a_counter_restored_from_an_old_copy
-    leaderless:: taking_back::a_move testkit::brokers::'
+    leaderless::a_new_counter taking_back::a_move testkit::brokers::'
 
 stage_build() { tests --no-run --quiet; }
 stage_tidy() { tests --test tidy; }

@@ -1,7 +1,8 @@
 //! Quorum queues whose declaration timed out inside an overloaded broker. RabbitMQ keeps such a
 //! queue, and never elects its leader (rabbitmq/rabbitmq-server#13828).
 //!
-//! Invariant: each remedy in docs/repairs.md works, and loses nothing.
+//! Invariant: the remedies are those of docs/repairs.md. The interrupted queue is the first that
+//! is declared, a generation queue.
 
 use crate::broker::Broker;
 use crate::cluster::{Cluster, Setup};
@@ -61,10 +62,19 @@ async fn the_bootstrap_ends_once_the_queue_is_deleted() {
     })
     .await;
 
-    let (vhost, queue) = (cluster.vhost.name(), "headcount.generation.c1");
-    let delete = ["delete_queue", "--vhost", vhost, queue];
-    cluster.broker.node(0).run("rabbitmqctl", &delete);
+    cluster.coordinator(0).process.kill();
+    let (broker, vhost) = (cluster.broker.clone(), cluster.vhost.name().to_owned());
+    let control = |args: &[&str]| {
+        let args = [args, &["--vhost", &vhost]].concat();
+        broker.node(0).run("rabbitmqctl", &args)
+    };
+    let exchanges = control(&["list_exchanges"]);
+    assert!(exchanges.contains("headcount.items."), "{exchanges}");
+    assert!(!exchanges.contains("headcount.founded"), "{exchanges}");
+    control(&["delete_queue", "headcount.generation.c1"]);
+    cluster.coordinator(0).process.restart();
     cluster.wait_until_complete().await;
+    assert!(control(&["list_exchanges"]).contains("headcount.founded"));
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.shows(0, "asd", 10, "").await;
 }

@@ -92,8 +92,9 @@ pub(crate) fn remake_advice<'a>(
     format!(
         "The queue may have too few members left. Start all nodes of RabbitMQ, and check \
          `rabbitmqctl list_queues name members online`. Only if the disks of most of its members \
-         are lost, or if the counter is new and its queue fails although all nodes run (RabbitMQ \
-         was overloaded and elected no leader), run: {}",
+         are lost, or if the counter was just added, another replica is complete, and the queue \
+         still fails with all nodes connected and not overloaded (RabbitMQ may have elected no \
+         leader), run: {}",
         commands.join(", ")
     )
 }
