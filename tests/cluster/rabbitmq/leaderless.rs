@@ -6,7 +6,7 @@
 
 use crate::broker::Broker;
 use crate::cluster::{Cluster, Setup};
-use crate::node::{self, items};
+use crate::node::items;
 use crate::wait;
 
 /// Kills the processes that wait for the members of a new queue, as their timeout does after a
@@ -42,8 +42,7 @@ async fn a_new_counter_joins_once_its_queue_is_made_again() {
     cluster.post_surely(0, &items("asd", 5, 10)).await;
 
     let url = cluster.amqp_url();
-    let ran = node::run(&["remake-queue", "--name", "c4", "--amqp-url", &url, "--yes"]);
-    assert!(ran.status.success(), "{}", ran.stderr);
+    cluster.operate(&["remake-queue", "--name", "c4", "--amqp-url", &url, "--yes"]);
     cluster.wait_for_state("c4", "complete").await;
     cluster.counter_holds("c4", 15).await;
 }
