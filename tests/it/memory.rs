@@ -1,63 +1,142 @@
 //! The formula for memory in docs/sizing.md.
 //!
-//! Invariant: a service never needs more than the formula says.
+//! Invariant: at its peak, a service needs no more than the formula says, with each kind of data.
 
-use reqwest::StatusCode;
+use reqwest::Method;
 
-use crate::node::Node;
+use crate::node::{ApiResponse, Node};
 
 const MIB: u64 = 1024 * 1024;
 /// What the program itself takes as users build it. A test build is more than twice as large.
 const PROGRAM_BYTES: u64 = 14 * MIB;
 
-/// The formula as operators read it, without what many tenants take more.
-const FORMULA: &str = "**34 MiB + `memory-mb` + 0.15 bytes an item**, however many tenants there \
-                       are, and what the table adds.";
+/// The terms of the formula, beside `memory-mb`.
+const BASE_MIB: u64 = 34;
+const BYTES_PER_KEY: f64 = 0.15;
+const BYTES_PER_KEY_OF_MANY_TENANTS: f64 = 0.5;
+/// What a commit needs for each reading with two values and two short dimensions.
+const COMMIT_KB_PER_READING: f64 = 0.8;
 
 /// Number of tenants from which on their names take up to a quarter of `memory-mb` more.
 const MANY_TENANTS: u64 = 100_000;
 
-/// The most memory by the formula, in bytes.
-fn bytes_max(memory_mb: u64, items: u64, tenants: u64) -> u64 {
-    match tenants < MANY_TENANTS {
-        true => (34 + memory_mb) * MIB + items * 15 / 100,
-        false => (34 + memory_mb + memory_mb / 4) * MIB + items / 2,
+const PER_POST: u64 = 10_000;
+
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    Items,
+    Events,
+    Readings,
+}
+
+/// What a service is given.
+#[derive(Debug)]
+struct Load {
+    kind: Kind,
+    memory_mb: u64,
+    ids: u64,
+    tenants: u64,
+}
+
+impl Load {
+    /// The most memory by the formula, in bytes.
+    fn bytes_max(&self) -> u64 {
+        let budget = self.memory_mb * MIB;
+        let (names, per_key) = match self.tenants < MANY_TENANTS {
+            true => (0, BYTES_PER_KEY),
+            false => (budget / 4, BYTES_PER_KEY_OF_MANY_TENANTS),
+        };
+        let commit = (COMMIT_KB_PER_READING * 1_000.0) as u64 * PER_POST;
+        let (keys, added) = match self.kind {
+            Kind::Items => (self.ids, 0),
+            Kind::Events => (2 * self.ids, 0),
+            Kind::Readings => (self.ids, budget / 2 + commit),
+        };
+        BASE_MIB * MIB + budget + names + (keys as f64 * per_key) as u64 + added
+    }
+
+    fn path(&self) -> &'static str {
+        match self.kind {
+            Kind::Items => "/items",
+            Kind::Events => "/events",
+            Kind::Readings => "/readings",
+        }
+    }
+
+    fn line(&self, id: u64) -> String {
+        let (tenant, time) = (id % self.tenants, 1_746_057_600 + id);
+        let rest = match self.kind {
+            Kind::Items => String::new(),
+            Kind::Events => format!(r#","time":{time}"#),
+            Kind::Readings => format!(
+                r#","time":{time},"values":{{"in":{},"out":7}},"dimensions":{{"m":"{}","r":"eu"}}"#,
+                id % 1_000,
+                id % 3
+            ),
+        };
+        format!("{{\"id\":\"{id}\",\"tenant\":\"t{tenant:07}\"{rest}}}\n")
+    }
+
+    /// Checks the peak while the service takes the load, and while it recovers from `kill -9`.
+    async fn check(self) {
+        let flags = ["--memory-mb", &self.memory_mb.to_string()];
+        let mut node = Node::start(&flags);
+        for first in (0..self.ids).step_by(PER_POST as usize) {
+            let lines = String::from_iter((first..first + PER_POST).map(|id| self.line(id)));
+            let request = node.request(Method::POST, self.path()).body(lines);
+            let request = request.header("Content-Type", "application/x-ndjson");
+            let answer = ApiResponse::of(request).await;
+            assert_eq!(answer.status, 200, "{}", answer.text);
+        }
+        self.assert_peak(&node, "posts");
+        node.kill_and_restart(&flags);
+        node.count("t0000000").await;
+        self.assert_peak(&node, "recovery");
+    }
+
+    fn assert_peak(&self, node: &Node, during: &str) {
+        let (peak, most) = (
+            PROGRAM_BYTES + node.peak_anonymous_bytes(),
+            self.bytes_max(),
+        );
+        let told = format!("{self:?}, {during}: {} of {} MiB", peak / MIB, most / MIB);
+        eprintln!("{told}");
+        assert!(peak <= most, "{told}");
     }
 }
 
-/// Posts `items` items of `tenants` tenants, and compares.
-async fn check(memory_mb: u64, items: u64, tenants: u64) {
-    const PER_POST: u64 = 10_000;
-    let node = Node::start(&["--memory-mb", &memory_mb.to_string()]);
-    for first in (0..items).step_by(PER_POST as usize) {
-        let line = |id| format!("{{\"id\":\"{id}\",\"tenant\":\"t{:07}\"}}\n", id % tenants);
-        let lines: String = (first..first + PER_POST).map(line).collect();
-        let answer = node.post_as(Some("application/x-ndjson"), lines).await;
-        assert_eq!(answer.status, StatusCode::OK, "{}", answer.text);
-    }
-    let resident = PROGRAM_BYTES + node.anonymous_bytes();
-    let most = bytes_max(memory_mb, items, tenants);
-    assert!(
-        resident <= most,
-        "memory-mb {memory_mb}, {items} items, {tenants} tenants: {} MiB, by the formula {} MiB",
-        resident / MIB,
-        most / MIB
-    );
-}
-
-/// Apart from the measurement, which is too long for `cargo xtask test`.
 #[test]
-fn the_manual_states_the_formula_that_is_measured() {
-    let sizing = include_str!("../../docs/sizing.md").replace('\n', " ");
-    assert!(
-        sizing.replace("  ", " ").contains(FORMULA),
-        "docs/sizing.md must say: {FORMULA}"
-    );
+fn the_manual_has_the_numbers_that_are_measured() {
+    let (_, memory) = include_str!("../../docs/sizing.md")
+        .split_once("\n## Memory\n")
+        .expect("the section");
+    let words = memory.split(|it: char| !it.is_ascii_digit() && it != '.');
+    let numbers = Vec::from_iter(words.filter_map(|it| it.parse::<f64>().ok()));
+    assert_eq!(numbers[..2], [BASE_MIB as f64, BYTES_PER_KEY]);
+    for number in [BYTES_PER_KEY_OF_MANY_TENANTS, COMMIT_KB_PER_READING] {
+        assert!(numbers.contains(&number), "docs/sizing.md lacks {number}");
+    }
+}
+
+async fn check(kind: Kind, memory_mb: u64, ids: u64, tenants: u64) {
+    let load = Load {
+        kind,
+        memory_mb,
+        ids,
+        tenants,
+    };
+    load.check().await;
 }
 
 #[tokio::test]
-async fn memory_is_within_the_documented_formula() {
-    check(8, 600_000, 10).await;
-    check(64, 1_200_000, 1_000).await;
-    check(16, 400_000, 200_000).await;
+async fn memory_is_within_the_formula_for_items() {
+    check(Kind::Items, 8, 600_000, 10).await;
+    check(Kind::Items, 64, 1_200_000, 1_000).await;
+    check(Kind::Items, 16, 400_000, 200_000).await;
+}
+
+#[tokio::test]
+async fn memory_is_within_the_formula_for_events_and_readings() {
+    check(Kind::Events, 8, 300_000, 10).await;
+    check(Kind::Readings, 16, 150_000, 10).await;
 }

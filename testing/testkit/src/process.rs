@@ -244,6 +244,12 @@ impl Process {
         self.status_bytes("RssAnon:")
     }
 
+    /// The peak of [`Self::anonymous_bytes`] since the start. The kernel keeps only the peak of all
+    /// resident memory, of which the pages of the program are a part that does not shrink.
+    pub fn peak_anonymous_bytes(&self) -> u64 {
+        self.status_bytes("VmHWM:") - self.status_bytes("RssFile:")
+    }
+
     fn status_bytes(&self, line: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id()));
         let status = status.expect("it runs");

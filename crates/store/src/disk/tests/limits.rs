@@ -12,31 +12,31 @@ use crate::disk::{
 use crate::state::distinct::EXACT_MAX;
 use headcount_model::ITEM_HASH_BYTES;
 
+/// The numbers of the table of limits in a text.
+fn numbers_of_table(text: &str) -> Vec<u64> {
+    let rows = text.lines().skip_while(|it| !it.contains("| limit of"));
+    let rows = rows.take_while(|it| it.contains('|'));
+    let words = rows.flat_map(|row| row.split(|it: char| !it.is_ascii_digit()));
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
 #[test]
 fn the_documented_limits_are_those_of_the_code() {
-    let (segment_mib, commit_mib) = (SEGMENT_BYTES_MAX_DEFAULT >> 20, PAYLOAD_BYTES_MAX >> 20);
-    let hash_bits = 8 * ITEM_HASH_BYTES;
-    let table = format!(
-        "\
-| what | limit of one store |
-|---|---|
-| ids | none but the disk: {hash_bits} bits of hash each, up to {RUN_KEY_BYTES_MAX} bytes with \
-filter and index |
-| tenants | none but the disk: a name in each run; their number is exact up to {EXACT_MAX} |
-| epochs | none but the disk: {COLD_EPOCH_BYTES} bytes each; above {LIVE_EPOCHS_MAX_DEFAULT}, a \
-flush moves them out of memory |
-| a segment of the journal | {segment_mib} MiB and one commit, which has at most {commit_mib} \
-MiB |
-| runs | {RUNS_MAX}, then commits wait; one run may have all items |
-| open files | {FILES_MAX} |
-| disk during a compaction | its inputs once more: up to {MERGED_MAX} runs, at worst the whole \
-store |
-| disk while a snapshot enters | the items that the store lacks, twice |"
-    );
-    let module = include_str!("../mod.rs").replace("//! ", "");
-    for text in [include_str!("../../../../../docs/guarantees.md"), &module] {
-        assert!(text.contains(&table), "it should have:\n{table}");
-    }
+    let limits = [
+        8 * ITEM_HASH_BYTES as u64,
+        RUN_KEY_BYTES_MAX,
+        EXACT_MAX as u64,
+        COLD_EPOCH_BYTES,
+        LIVE_EPOCHS_MAX_DEFAULT as u64,
+        SEGMENT_BYTES_MAX_DEFAULT >> 20,
+        PAYLOAD_BYTES_MAX as u64 >> 20,
+        RUNS_MAX as u64,
+        FILES_MAX as u64,
+        MERGED_MAX as u64,
+    ];
+    let manual = include_str!("../../../../../docs/guarantees.md");
+    assert_eq!(numbers_of_table(manual), limits, "docs/guarantees.md");
+    assert_eq!(numbers_of_table(include_str!("../mod.rs")), limits);
 }
 
 #[test]
