@@ -1,11 +1,17 @@
 # The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages.rs has their order, levels
-# and tools, and sets $TARGET, $TOOLS, $INSTALL, a free $PORT, and $THREADS.
+# and tools, and sets $TARGET, $TOOLS, $INSTALL, a free $PORT, $THREADS, and $SKIPPED, the list of what could not run.
 
 # All tests select the whole workspace: the features of dependencies follow from the selected packages, and each new
 # set compiles most of them again.
 tests() { cargo test --locked --workspace "$@"; }
 skipping() { printf -- '--skip %s ' "$@"; }
 clusters() { tests --test cluster -- --test-threads="$THREADS" "$@"; }
+
+# Records a check that cannot run on this machine. In CI it fails.
+skip() {
+    echo "$1" | tee -a "$SKIPPED"
+    case ${CI-} in '' | 0 | false) ;; *) return 1 ;; esac
+}
 
 # The workspaces beside the main one.
 OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
@@ -21,11 +27,13 @@ BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard move
 RISKS='risks:: partitions::risk_4 faults::killing_each_process healing::a_lost_disk'
 
 # Each repeats a kind of fault that another test brings about, with another layout or in another order.
-VARIANTS='faults::with_partitions::killing_each faults::with_partitions::a_half_open late_history::a_late_counter
-    late_history::counters_without_a_common_partition late_history::partitions_that_began_empty
-    partitions::a_cluster_with_more_counters partitions::any_counter_may_be_away placement::a_change_is_postponed
+VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitions::killing_each
+    faults::with_partitions::a_half_open late_history::a_late_counter late_history::counters_without_a_common_partition
+    late_history::partitions_that_began_empty partitions::a_cluster_with_more_counters
+    partitions::any_counter_may_be_away partitions::counters_that_die_in_turn placement::a_change_is_postponed
     placement::a_counter_that_never_comes remaking::a_queue_that_works restore::a_counter_restored_from_an_old_copy
-    leaderless::a_new_counter taking_back::a_move testkit::brokers::'
+    leaderless::a_new_counter taking_back::a_move testkit::brokers::a_
+    ::with_shares_ shares::one_counter shares::the_broker'
 
 stage_build() { tests --no-run --quiet; }
 stage_tidy() { tests --test tidy; }
@@ -38,12 +46,17 @@ stage_stress() { tests --lib --test it -- $LONGEST; }
 stage_browser() { tests --test it --test cluster -- $BROWSER; }
 stage_cluster() { clusters $(skipping $RISKS $BROWSER $VARIANTS); }
 stage_cluster_variants() { clusters $VARIANTS; }
-stage_doc_tests() { tests --doc; }
 stage_plain_import() { cargo test --locked --package headcount-import; }
 stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET"; }
 stage_instructions() { cargo xtask instructions; }
 stage_deny() { cargo deny --workspace check bans licenses sources; }
 stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
+
+# The examples of the Rust client run against the program.
+stage_doc_tests() {
+    stage_build
+    tests --doc
+}
 
 # Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
 stage_cluster_long() { tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2)); }
@@ -89,7 +102,7 @@ stage_deploy() {
             docker-compose --env-file "$settings" --file docker-compose.yml config --quiet
         done
     else
-        echo "docker-compose.yml was NOT rendered: docker-compose 2 is not installed"
+        skip "docker-compose.yml: docker-compose 2 is not installed"
     fi
 }
 

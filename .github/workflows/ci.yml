@@ -1,4 +1,5 @@
-# Tests every change. For a tag, it also builds the packages and the image as artifacts of the run. It publishes nothing.
+# Tests every change, and runs the remaining stages of `cargo xtask test --all` every week. For a tag, it also builds the
+# packages and the image as artifacts of the run. It publishes nothing.
 name: CI
 
 on:
@@ -6,6 +7,9 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -29,6 +33,36 @@ jobs:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+
+  # Beside `test`, these are all stages. A test of xtask checks that.
+  weekly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        stages:
+          - generators,plain-import,instructions
+          - rabbitmq-4,torture
+          - cluster-variants
+          - cluster-long
+          - fuzz
+          - packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The test of the packages installs the Python client from this clone.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo xtask test --install --only ${{ matrix.stages }}
 
   packages:
     if: github.ref_type == 'tag'

@@ -139,12 +139,9 @@ impl Victim {
     }
 }
 
-/// Only builds with debug assertions, which tests usually have, panic on request.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(debug_assertions), ignore = "only debug builds panic on request")]
 async fn each_task_that_panics_ends_its_process_and_is_named() {
-    if !cfg!(debug_assertions) {
-        return;
-    }
     let mut cluster = Cluster::start(Setup::new().counters(&["c1"])).await;
     let http = Client::builder().timeout(ANSWER_LIMIT).build();
     let http = http.expect("a client");

@@ -5,10 +5,11 @@
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
+use std::{fs, process};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use headcount_testkit::ports;
+use headcount_testkit::{ports, skipped};
 
 use self::Level::{All, Check, Test};
 use crate::tools;
@@ -94,16 +95,16 @@ const STAGES: [Stage; 31] = [
         "http-clients playwright rabbitmq promtool",
     ),
     ("schemathesis", Check, "schemathesis"),
-    ("generators", Check, "generators java web"),
     ("cluster", Check, "rabbitmq haproxy promtool"),
-    ("rabbitmq-4", Check, "rabbitmq rabbitmq-4"),
     ("stress", Check, ""),
     ("clippy", Check, "c++"),
     ("doc", Check, ""),
     ("doc-tests", Check, ""),
-    ("plain-import", Check, ""),
     ("races", Check, ""),
     ("simulator", Check, ""),
+    ("generators", All, "generators java web"),
+    ("plain-import", All, ""),
+    ("rabbitmq-4", All, "rabbitmq rabbitmq-4"),
     ("cluster-variants", All, "rabbitmq"),
     ("cluster-long", All, "rabbitmq promtool"),
     ("torture", All, "rabbitmq"),
@@ -132,7 +133,7 @@ pub fn check(workspace: &Workspace, how: &How) -> Result<(), String> {
     run(workspace, how, |(_, level, _)| *level == Check)
 }
 
-/// Runs the chosen stages until one fails, and prints how long each took.
+/// Runs the chosen stages until one fails, and prints how long each took, and what was skipped.
 fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Result<(), String> {
     let stages = Vec::from_iter(STAGES.into_iter().filter(chooses));
     let mut needed = vec!["cc"];
@@ -141,12 +142,14 @@ fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Re
     tools::prepare(workspace, &needed, how.install)?;
     // Tests around a broker often wait for elections, timeouts and restarts.
     let threads = 1 + std::thread::available_parallelism().map_or(1, usize::from);
+    let skips = workspace.target.join(format!("skipped-{}", process::id()));
     let mut table = String::new();
     let outcome = stages.iter().try_for_each(|(name, ..)| {
         println!("\n=== {name} ===");
         let mut shell = workspace.shell(&format!(". xtask/stages.sh; set -x; {}", function(name)));
         shell
             .env("PORT", ports::free_port().to_string())
+            .env(skipped::LIST_VARIABLE, &skips)
             .env("THREADS", threads.to_string())
             .env("INSTALL", if how.install { "1" } else { "" });
         if how.broker == "4" {
@@ -164,8 +167,19 @@ fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Re
         let _ = writeln!(table, "{name:<16} {seconds:>9.1} s  {told}");
         outcome.map_err(|_| format!("stage {name} failed; the details are above"))
     });
-    println!("\n{table}");
+    let skipped = fs::read_to_string(&skips).unwrap_or_default();
+    let _ = fs::remove_file(skips);
+    println!("\n{table}{}", skipped_summary(&skipped));
     outcome
+}
+
+/// The end of the summary, from the lines that skipped tests and checks have written.
+fn skipped_summary(lines: &str) -> String {
+    let list = String::from_iter(lines.lines().map(|line| format!("  {line}\n")));
+    match lines.lines().count() {
+        0 => String::new(),
+        count => format!("\n{count} SKIPPED, which fails in CI:\n{list}"),
+    }
 }
 
 /// The shell function of a stage.
@@ -206,6 +220,19 @@ mod tests {
         defined.sort_unstable();
         listed.sort_unstable();
         assert_eq!(defined, listed);
+    }
+
+    #[test]
+    fn the_weekly_jobs_have_every_stage_that_ci_leaves_out() {
+        let workflow = include_str!("../../.github/workflows/ci.yml");
+        let (_, matrix) = workflow.split_once("  stages:\n").expect("a matrix");
+        let jobs = matrix.lines().map_while(|it| it.trim().strip_prefix("- "));
+        let mut weekly = Vec::from_iter(jobs.flat_map(|job| job.split(',')));
+        let rest = STAGES.iter().filter(|(_, level, _)| *level == All);
+        let mut rest = Vec::from_iter(rest.map(|(name, ..)| *name));
+        weekly.sort_unstable();
+        rest.sort_unstable();
+        assert_eq!(weekly, rest);
     }
 
     #[test]

@@ -3,10 +3,9 @@
 //! Invariant: nothing is installed unless the caller requests it, and a task starts only when its
 //! tools are installed. Tools from cargo and Python have exactly the pinned version.
 
-use std::env;
 use std::time::Duration;
 
-use headcount_testkit::process;
+use headcount_testkit::{process, skipped};
 
 use crate::workspace::{self, Workspace};
 
@@ -326,8 +325,7 @@ pub fn prepare(workspace: &Workspace, names: &[&str], install: bool) -> Result<(
     }
     let script = script(&tools);
     let names = Vec::from_iter(tools.iter().map(|tool| tool.name)).join(", ");
-    let is_ci = !matches!(env::var("CI").as_deref(), Err(_) | Ok("" | "0" | "false"));
-    if !install && !is_ci {
+    if !install && !skipped::is_ci() {
         return Err(format!(
             "missing: {names}\n\nWith `--install`, this is run:\n\n{script}"
         ));

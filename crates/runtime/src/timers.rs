@@ -21,15 +21,19 @@ pub struct Timers {
     /// How often a counter renews its generation. An older copy of the broker or of the data
     /// directory is detected if it is older than this.
     pub renewal_interval: Duration,
+    /// How long a coordinator must be silent before it is presumed gone. It is longer than the two
+    /// heartbeats, 20 s, that a node needs to notice a broken connection, and at least twice the
+    /// time for which a post is tried.
+    pub gone_after: Duration,
 }
 
 impl Timers {
     /// What users run with.
-    pub const USUAL: Self = Self::settling_in(60);
-    /// For tests that wait for partitions to move.
-    pub const SHORT: Self = Self::settling_in(20);
+    pub const USUAL: Self = Self::new(60, 60);
+    /// For tests that wait for partitions to move, or for a coordinator to be gone.
+    pub const SHORT: Self = Self::new(20, 22);
 
-    const fn settling_in(settled_s: u64) -> Self {
+    const fn new(settled_s: u64, gone_s: u64) -> Self {
         const SILENT_S: u64 = 5;
         Self {
             silent_max: Duration::from_secs(SILENT_S),
@@ -38,6 +42,7 @@ impl Timers {
             away_max: Duration::from_secs(settled_s - SILENT_S),
             // The successors renew in time: without that, the former replica can't be removed.
             renewal_interval: Duration::from_secs(settled_s / 2),
+            gone_after: Duration::from_secs(gone_s),
         }
     }
 }

@@ -6,7 +6,7 @@
 //! failing machine causes.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use crate::broker_node::{BrokerNode, COOKIE, major};
@@ -22,6 +22,8 @@ pub const PASSWORD: &str = "not-for-any-log";
 /// How long the nodes may take to form one cluster again, and how often that is checked.
 const REUNION_LIMIT: Duration = Duration::from_secs(30);
 const REUNION_POLL: Duration = Duration::from_millis(250);
+
+static SHARED: OnceLock<Arc<Broker>> = OnceLock::new();
 
 /// The settings of a broker's nodes.
 #[derive(Debug, Clone, Copy)]
@@ -72,8 +74,7 @@ pub struct Broker {
 impl Broker {
     /// The broker of all tests that do not damage it: one for each process.
     pub fn shared() -> Arc<Self> {
-        static SHARED: LazyLock<Arc<Broker>> = LazyLock::new(Broker::private);
-        Arc::clone(&SHARED)
+        Arc::clone(SHARED.get_or_init(Broker::private))
     }
 
     /// A broker for one test.
@@ -153,10 +154,14 @@ impl Broker {
         self.node(0).wait_until_up();
     }
 
-    /// A new virtual host.
+    /// A new virtual host. On the shared broker, it is deleted when its last clone is dropped.
     pub fn new_vhost(&self) -> Vhost {
         static NUMBER: AtomicU32 = AtomicU32::new(1);
-        let vhost = Vhost::named(&format!("v{}", NUMBER.fetch_add(1, Ordering::SeqCst)));
+        let name = format!("v{}", NUMBER.fetch_add(1, Ordering::SeqCst));
+        let vhost = match SHARED.get().is_some_and(|it| std::ptr::eq(&**it, self)) {
+            true => Vhost::temporary(&name),
+            false => Vhost::named(&name),
+        };
         vhost.create(self.node(0));
         vhost
     }

@@ -30,6 +30,7 @@ pub mod private;
 pub mod process;
 pub mod readme;
 pub mod reaper;
+pub mod skipped;
 pub mod small_disk;
 #[cfg(feature = "client")]
 pub mod tcp_proxy;

@@ -19,8 +19,20 @@ pub use crate::wait::TEST_TIMEOUT;
 
 /// The program, without settings from the environment.
 pub fn headcount() -> Command {
-    // Cargo sets this variable for tests of the program.
-    process::command(std::env::var_os("CARGO_BIN_EXE_headcount").expect("a test of headcount"))
+    // Cargo sets this variable for tests of the program, but not for the examples of a library.
+    match std::env::var_os("CARGO_BIN_EXE_headcount") {
+        Some(program) => process::command(program),
+        None => process::command(last_built()),
+    }
+}
+
+#[track_caller]
+fn last_built() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let program = root.join(target).join("debug/headcount");
+    assert!(program.exists(), "no {program:?}: run cargo build first");
+    program
 }
 
 /// Runs a command of the program and waits for its end.

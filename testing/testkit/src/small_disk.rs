@@ -1,14 +1,14 @@
 //! A small file system that tests can fill.
 //!
-//! Invariant: it is unmounted when the test process ends. If it cannot be mounted, the caller
-//! learns that.
+//! Invariant: it is unmounted when the test process ends. If it cannot be mounted, the test is
+//! reported as [skipped].
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::reaper;
+use crate::{reaper, skipped};
 
 /// A file system in memory. It is unmounted when it is dropped.
 pub struct SmallDisk {
@@ -25,13 +25,14 @@ impl SmallDisk {
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(&dir)
             .output();
-        match mount {
-            Ok(done) if done.status.success() => Some(Self { dir }),
-            other => {
-                eprintln!("SKIPPED: no small disk can be mounted, which takes root: {other:?}");
-                None
-            }
-        }
+        let why = match mount {
+            Ok(done) if done.status.success() => return Some(Self { dir }),
+            Ok(done) => String::from_utf8_lossy(&done.stderr).into_owned(),
+            Err(error) => error.to_string(),
+        };
+        let why = why.lines().next().unwrap_or_default();
+        skipped::report(&format!("a small disk takes root to mount ({why})"));
+        None
     }
 
     /// A directory on it.

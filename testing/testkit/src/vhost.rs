@@ -3,20 +3,50 @@
 //! Invariant: values come from the broker's own functions, not from its statistics, which lag
 //! behind.
 
-use crate::broker::{PASSWORD, USER};
+use std::sync::Arc;
+
+use crate::broker::{Broker, PASSWORD, USER};
 use crate::broker_node::{BrokerNode, major};
 
 /// A virtual host, with the actions of an operator.
 #[derive(Debug, Clone)]
 pub struct Vhost {
     name: String,
+    _deletion: Option<Arc<Deletion>>,
+}
+
+/// Deletes the virtual host of this name from the shared broker when it is dropped. Idle quorum
+/// queues cost CPU time, which the later tests of the process would lack.
+#[derive(Debug)]
+struct Deletion(String);
+
+impl Drop for Deletion {
+    fn drop(&mut self) {
+        // The broker may be why the test fails, and a second panic would abort all tests.
+        if !std::thread::panicking() {
+            Vhost::named(&self.0).delete(Broker::shared().node(0));
+        }
+    }
 }
 
 impl Vhost {
     pub fn named(name: &str) -> Self {
         Self {
             name: name.to_owned(),
+            _deletion: None,
         }
+    }
+
+    /// A virtual host of the shared broker, which is deleted with its last clone.
+    pub(crate) fn temporary(name: &str) -> Self {
+        Self {
+            _deletion: Some(Arc::new(Deletion(name.to_owned()))),
+            ..Self::named(name)
+        }
+    }
+
+    pub fn exists(&self, node: &BrokerNode) -> bool {
+        node.eval(&format!("rabbit_vhost:exists(<<\"{}\">>)", self.name)) == "true"
     }
 
     pub fn name(&self) -> &str {

@@ -6,8 +6,10 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// The interval between two checks.
+/// The interval between two checks, at first and at most.
 const POLL: Duration = Duration::from_millis(50);
+#[cfg(feature = "client")]
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// The longest wait for anything that the system does automatically: a start, a reconnect, a round
 /// of catch-up.
@@ -38,17 +40,18 @@ where
 {
     let caller = std::panic::Location::caller();
     async move {
-        let deadline = Instant::now() + limit;
+        let begun = Instant::now();
         loop {
             let seen = match look().await {
                 Ok(value) => return value,
                 Err(seen) => seen,
             };
             assert!(
-                Instant::now() < deadline,
+                begun.elapsed() < limit,
                 "{caller}: waited for {what}; last seen: {seen:?}"
             );
-            tokio::time::sleep(POLL).await;
+            // A check is often a request to every node, and takes CPU time from what it waits for.
+            tokio::time::sleep((begun.elapsed() / 10).clamp(POLL, POLL_MAX)).await;
         }
     }
 }

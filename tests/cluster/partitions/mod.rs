@@ -28,9 +28,10 @@ static BUSY: Mutex<()> = Mutex::const_new(());
 
 /// Four counters with four partitions, each of them on two counters.
 pub(crate) fn setup() -> Setup {
-    let mut setup = Setup::new().counters(&COUNTERS).partitions(4, 2);
-    setup.short_timers = true;
-    setup
+    Setup::new()
+        .counters(&COUNTERS)
+        .partitions(4, 2)
+        .short_timers()
 }
 
 /// The items of each replica, by its name.

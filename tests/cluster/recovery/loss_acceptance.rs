@@ -129,7 +129,7 @@ async fn the_last_batch_of_another_coordinator_is_signed_for_at_that_one() {
 /// The same, but that coordinator is gone: the batch is treated as lost only after a long silence.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_batch_of_a_coordinator_that_is_gone_is_lost_after_a_while() {
-    let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
+    let mut cluster = Cluster::start(Setup::new().coordinators(2).short_timers()).await;
     cluster.post_surely(1, &items("asd", 0, 10)).await;
     let strong = "consistency=strong";
     assert_eq!(cluster.exact_count(0, "asd", strong).await, 10);

@@ -48,6 +48,12 @@ fn virtual_hosts_are_apart_and_their_queues_can_be_handled() {
     one.delete_queue(node, "q");
     assert!(!one.has_queue(node, "q"));
     assert!(one.exchanges(node).is_empty());
+
+    let (name, clone) = (Vhost::named(one.name()), one.clone());
+    drop(one);
+    assert!(name.exists(node));
+    drop(clone);
+    assert!(!name.exists(node) && two.exists(node));
 }
 
 #[test]

@@ -12,11 +12,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use headcount_model::Epoch;
+use headcount_runtime::timers::{TIMERS, Timers};
 
 /// How long a coordinator must be silent, while this node receives announcements, before it is
-/// presumed gone. Nodes announce themselves every second. A node whose connection breaks without
-/// being closed needs two heartbeats, 20 s, to notice.
-pub const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// presumed gone. Nodes announce themselves every second. Tests may run with a shorter
+/// [`Timers::gone_after`].
+pub const SILENCE_MAX: Duration = Timers::USUAL.gone_after;
 
 /// The longest gap between this node's own announcements that does not count as a break in
 /// reception.
@@ -77,7 +78,7 @@ pub(crate) enum MayCome {
 
 impl fmt::Display for MayCome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secs = SILENCE_MAX.as_secs();
+        let secs = TIMERS.gone_after.as_secs();
         match self {
             Self::InFlightHere => {
                 f.write_str("this coordinator is still appending it; make a new plan")
@@ -148,7 +149,7 @@ impl Neighbours {
     fn coordinators(&self) -> impl Iterator<Item = &Neighbour> {
         let now = Instant::now();
         self.nodes.iter().filter(move |node| {
-            matches!(node.role, NeighbourRole::Appends(_)) && node.seen_at + SILENCE_MAX > now
+            matches!(node.role, NeighbourRole::Appends(_)) && node.seen_at + TIMERS.gone_after > now
         })
     }
 
@@ -159,7 +160,7 @@ impl Neighbours {
             let now = Instant::now();
             (now, now)
         });
-        let is_there = |node: &&Neighbour| node.seen_at + SILENCE_MAX > now;
+        let is_there = |node: &&Neighbour| node.seen_at + TIMERS.gone_after > now;
         let appends = |of: Option<Epoch>| {
             let mut there = self.nodes.iter().filter(is_there);
             there.find(|node| node.role == NeighbourRole::Appends(of))
@@ -173,7 +174,7 @@ impl Neighbours {
                 release: release.clone(),
             });
         }
-        let yet = (since + SILENCE_MAX).saturating_duration_since(now);
+        let yet = (since + TIMERS.gone_after).saturating_duration_since(now);
         (!yet.is_zero()).then_some(MayCome::ListeningTooShort { yet })
     }
 

@@ -47,10 +47,11 @@ fn coordinator_name(number: usize) -> String {
 /// A cluster of real processes.
 pub struct Cluster {
     pub broker: Arc<Broker>,
-    pub vhost: Vhost,
     pub http: Client,
     coordinators: Vec<Member>,
     counters: BTreeMap<String, Member>,
+    /// Dropped after the processes that use it.
+    pub vhost: Vhost,
     setup: Setup,
     dir: TempDir,
     secret: PathBuf,

@@ -34,8 +34,7 @@ pub struct Setup {
     pub division: Vec<String>,
     /// The program of another release, with which all nodes start.
     pub program: Option<PathBuf>,
-    /// Whether a move settles in a third of the usual time.
-    pub short_timers: bool,
+    pub(super) short_timers: bool,
 }
 
 impl Default for Setup {
@@ -74,6 +73,7 @@ impl Setup {
     pub fn beside(other: &Cluster) -> Self {
         Self {
             vhost: Some(other.vhost.clone()),
+            short_timers: other.setup.short_timers,
             ..Self::on(Arc::clone(&other.broker))
         }
     }
@@ -86,6 +86,12 @@ impl Setup {
     /// For tests in which no post may fail, also if the machine stands still for some seconds.
     pub fn patient(mut self) -> Self {
         self.accept_timeout_ms = 30_000;
+        self
+    }
+
+    /// Lets a move settle, and a silent coordinator be gone, in a third of the usual time.
+    pub fn short_timers(mut self) -> Self {
+        self.short_timers = true;
         self
     }
 
