@@ -96,6 +96,28 @@ impl Client {
 
     /// The invoice run: lists the amounts of the tenants that begin with `prefix` and have the
     /// meter, or of those whose total is `at_least` a decimal. All pages have the same period.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// use headcount_client::{MeterRequest, Reading};
+    ///
+    /// for (tenant, id, tokens) in [("acme", "1", 800), ("acme", "2", 20), ("zeta", "1", 5)] {
+    ///     client.add_reading(Reading::new(tenant, id).value("tokens", tokens)).await?;
+    /// }
+    /// let mut request = MeterRequest::default();
+    /// request.meter = "tokens".into();
+    /// request.period.from = "2025-05-01".into();
+    ///
+    /// let (mut pages, mut invoices) = (client.meter_by_tenant("", None, &request), Vec::new());
+    /// while let Some(page) = pages.next_page().await? {
+    ///     invoices.extend(page.into_iter().map(|it| (it.tenant, it.total.unwrap_or_default())));
+    /// }
+    /// assert_eq!(invoices, [("acme".into(), "820".into()), ("zeta".into(), "5".into())]);
+    /// # Ok(()) }
+    /// ```
     pub fn meter_by_tenant(
         &self,
         prefix: &str,

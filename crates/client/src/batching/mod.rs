@@ -29,6 +29,20 @@ use types::Entry;
 ///
 /// Call [`flush`](Self::flush) before the runtime ends. Items that were neither delivered nor
 /// returned in an error by then can only be reported on standard error.
+///
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let service = headcount_testkit::node::Node::start(&[]);
+/// # let url = service.url();
+/// let client = headcount_client::Client::new(url)?;
+/// for id in ["ann", "bob", "ann"] {
+///     client.add("acme", id).await?;
+/// }
+/// // A read delivers what was added before it.
+/// assert_eq!(client.count("acme").await?, 2);
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Client {
     queue: Arc<Queue>,
@@ -92,6 +106,22 @@ impl Client {
 
     /// Queues a reading. Without a time, revision 0 gets the present one.
     ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// use headcount_client::Reading;
+    ///
+    /// let request = Reading::new("acme", "req-1").at(std::time::SystemTime::now());
+    /// client.add_reading(request.clone().value("cost", "0.25")).await?;
+    /// // A greater revision corrects the amount.
+    /// client.add_reading(request.value("cost", "0.2").revision(1)).await?;
+    /// let counted = client.lookup_reading("acme", "req-1").await?;
+    /// assert_eq!(counted.meters["cost"].value, "0.2");
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`add`](Self::add), and at once for an invalid value, dimension or revision.
     pub async fn add_reading(&self, mut reading: Reading) -> Result<(), DeliveryError> {
@@ -104,6 +134,19 @@ impl Client {
     }
 
     /// Waits until everything added so far is durable. Cancelling it loses nothing.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// client.add("acme", "ann").await?;
+    /// client.add("", "bob").await?;
+    /// let error = client.flush().await.expect_err("a tenant needs a name");
+    /// assert_eq!(error.failures()[0].item.id, "bob");
+    /// assert_eq!(client.count("acme").await?, 1);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The items that failed since the last such error, whichever clone added them.

@@ -31,6 +31,17 @@ struct Reopened {
 impl Client {
     /// Takes an id out of the count and every period, durably, even if it is added later.
     ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// client.void("acme", "test-user").await?;
+    /// client.add("acme", "test-user").await?;
+    /// assert_eq!(client.count("acme").await?, 0);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`void_many`](Self::void_many).
     pub async fn void(&self, tenant: &str, id: impl Into<String>) -> Result<(), DeliveryError> {
