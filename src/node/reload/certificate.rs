@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::expiry::Expiry;
+use super::expiry::{Expiry, timestamp};
 use crate::config::{TlsArgs, check_private};
 use crate::node::NodeError;
 use headcount_http::Certificate;
@@ -74,6 +74,19 @@ fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expi
     Some(expiry)
 }
 
+/// The same for an authority above the issuer that has expired.
+fn report_above(certificate: &Certificate, told: Option<u64>) -> Option<u64> {
+    let at_ms = certificate.expired_above_ms()?;
+    if told != Some(at_ms) {
+        tracing::warn!(
+            since = %timestamp(at_ms),
+            "an authority above the certificate's issuer is out of date; remove it from \
+             tls-cert-file if it is a cross-signature, otherwise renew it"
+        );
+    }
+    Some(at_ms)
+}
+
 /// Applies each change of the files after `applied`. What can't be used is tried again, and
 /// reported once.
 async fn follow(
@@ -83,7 +96,7 @@ async fn follow(
     mut told: Option<Expiry>,
 ) -> Infallible {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
-    let mut failed = None;
+    let (mut failed, mut told_above) = (None, None);
     loop {
         ticks.tick().await;
         let now = read(&files).map_err(|error| error.to_string());
@@ -97,6 +110,7 @@ async fn follow(
             Ok(true)
         });
         told = report_expiry(&certificate, told);
+        told_above = report_above(&certificate, told_above);
         match replaced {
             Ok(true) => tracing::info!("certificate reloaded"),
             Ok(false) => {}

@@ -31,16 +31,16 @@ impl Expiry {
     pub(crate) fn has_passed(self) -> bool {
         self.days_left.is_none()
     }
+}
 
-    fn at(self) -> Timestamp {
-        let ms = i64::try_from(self.at_ms).unwrap_or(i64::MAX);
-        Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
-    }
+pub(super) fn timestamp(at_ms: u64) -> Timestamp {
+    let ms = i64::try_from(at_ms).unwrap_or(i64::MAX);
+    Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }
 
 impl Display for Expiry {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let at = self.at();
+        let at = timestamp(self.at_ms);
         match self.days_left {
             None => write!(f, "it expired at {at}, so clients may refuse it"),
             Some(0) => write!(f, "it expires within a day, at {at}"),

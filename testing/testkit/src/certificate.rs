@@ -23,12 +23,23 @@ pub type Authority = rcgen::CertifiedIssuer<'static, rcgen::KeyPair>;
 
 /// Makes an authority that expires at `end_s`, in seconds since the Unix epoch.
 pub fn authority(name: &str, end_s: u64) -> Authority {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    Authority::self_signed(of_authority(name, end_s), key).expect("signed")
+}
+
+/// The same, signed by another authority.
+pub fn authority_below(issuer: &Authority, name: &str, end_s: u64) -> Authority {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    Authority::signed_by(of_authority(name, end_s), key, issuer).expect("signed")
+}
+
+fn of_authority(name: &str, end_s: u64) -> rcgen::CertificateParams {
     let mut made = rcgen::CertificateParams::default();
     made.distinguished_name
         .push(rcgen::DnType::CommonName, name);
     made.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     made.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end_s);
-    Authority::self_signed(made, rcgen::KeyPair::generate().expect("a key")).expect("signed")
+    made
 }
 
 impl Default for Certificate {

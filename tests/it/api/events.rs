@@ -302,3 +302,21 @@ async fn a_key_posts_and_reads_the_events_of_its_tenants_only() {
         .collect();
     assert_eq!(totals, json!([["a", 1]]));
 }
+
+#[tokio::test]
+async fn the_data_of_a_binary_cloud_event_may_be_anything_unless_a_path_reads_it() {
+    let node = Node::start(&[]);
+    let headers = binary("1", &[("content-type", "image/png"), ("ce-bytes", "4")]);
+    for (path, status) in [
+        ("/events", 200),
+        ("/readings?values=bytes&dimensions=type", 200),
+        ("/readings?values=data.bytes", 400),
+        ("/readings?values=bytes&dimensions=data.kind", 400),
+        ("/readings?values=bytes&revision_field=data.revision", 400),
+    ] {
+        let answer = send(&node, path, &headers, &b"\x89PNG"[..]).await;
+        assert_eq!(answer.status, status, "{path}: {}", answer.text);
+    }
+    let reading = node.get("/items/a/meters/bytes?from=2025-05-01").await;
+    assert_eq!(reading.json["total"], "4");
+}

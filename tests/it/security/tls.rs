@@ -8,9 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use reqwest::Client;
 
-use crate::node::{Node, client_builder, free_address, headcount, items, run};
+use crate::node::{ApiResponse, Node, client_builder, free_address, headcount, items, run};
 use headcount_runtime::clock::now_ms;
-use headcount_testkit::certificate::{Certificate, authority};
+use headcount_testkit::certificate::{Certificate, authority, authority_below};
 use headcount_testkit::{docs, process, wait};
 
 fn start(certificate: &Certificate) -> Node {
@@ -133,6 +133,30 @@ async fn the_end_of_a_certificate_is_told_until_it_is_renewed() {
     })
     .await;
     ends_at(soon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_cross_signature_is_not_an_expired_certificate() {
+    let (now_s, former_root) = (now_ms() / 1_000, authority("former root", 1_000_000_000));
+    let (soon_s, late_s) = (now_s + 86_400, now_s + 90 * 86_400);
+    for (cross_signed_until_s, expected_s) in [(soon_s, soon_s), (now_s - 86_400, late_s)] {
+        let root = authority_below(&former_root, "root", cross_signed_until_s);
+        let mut certificate = Certificate::new();
+        certificate.renew_by(&authority_below(&root, "issuer", late_s), &root.pem());
+        let node = start(&certificate);
+        let client = client_builder().tls_danger_accept_invalid_certs(true);
+        let asked = client.build().expect("a client");
+        let nodes = ApiResponse::of(asked.get(format!("{}/counters", node.url()))).await;
+        assert_eq!(nodes.json["certificate_expires_ms"], expected_s * 1_000);
+        assert!(!node.log().contains("certificate expired"));
+        if cross_signed_until_s < now_s {
+            wait::until("a warning", async || {
+                let log = node.log();
+                log.contains("cross-signature").then_some(()).ok_or(log)
+            })
+            .await;
+        }
+    }
 }
 
 #[test]

@@ -70,6 +70,13 @@ impl ReadingBody {
         ))
     }
 
+    /// Whether a path leads into the `data` of a CloudEvent.
+    fn reads_data(&self) -> bool {
+        let named = self.mapping.values.iter().chain(&self.mapping.dimensions);
+        let mut paths = named.map(|it| &it.1).chain(&self.mapping.revision_field);
+        paths.any(|path| path.split('.').next() == Some("data"))
+    }
+
     pub(super) fn parse(
         &self,
         body: &[u8],
@@ -81,10 +88,12 @@ impl ReadingBody {
             mapping: &self.mapping,
             now_ms: now_ms(),
         };
+        // Data that is not read may be of any type.
+        let data = if self.reads_data() { body } else { &[] };
         let event = self
             .attributes
             .as_ref()
-            .map(|it| structured(it, body))
+            .map(|it| structured(it, data))
             .transpose()?;
         let body = event.as_ref().map_or(body, String::as_bytes);
         parse_readings(reading, self.dated, body, items_max, rules)

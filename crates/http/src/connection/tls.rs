@@ -19,8 +19,13 @@ use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 use webpki::EndEntityCert;
 
+use headcount_runtime::clock::now_ms;
+
 /// The protocol that clients may negotiate (RFC 7301).
 const PROTOCOL: &[u8] = b"http/1.1";
+
+/// The certificates of a chain that every client needs: the server's and its issuer's.
+const NEEDED: usize = 2;
 
 /// The certificate of a listener; cheap to clone, and clones change together.
 #[derive(Clone)]
@@ -29,7 +34,10 @@ pub struct Certificate(Arc<RwLock<Present>>);
 /// The certificate that new connections get.
 struct Present {
     config: Arc<ServerConfig>,
+    /// The earlier expiry of the server's certificate and its issuer's.
     expires_ms: Option<u64>,
+    /// The expiry of each certificate further up.
+    above_ms: Vec<u64>,
 }
 
 /// Why a certificate can't be used. The texts show nothing of the key.
@@ -96,11 +104,21 @@ impl Certificate {
         Ok(())
     }
 
-    /// The earliest expiry in the present chain, be it of the server's certificate or of an
-    /// authority above it, in milliseconds since the Unix epoch.
+    /// The earliest expiry in the present chain, in milliseconds since the Unix epoch. Above the
+    /// issuer, one that has passed does not count: see [`Self::expired_above_ms`].
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
-        self.0.read().expires_ms
+        let (present, now_ms) = (self.0.read(), now_ms());
+        let above = present.above_ms.iter().copied().filter(|it| *it >= now_ms);
+        above.chain(present.expires_ms).min()
+    }
+
+    /// When a certificate above the issuer's has expired. That is usually a cross-signature of a
+    /// root, which clients do not need if they trust the root itself.
+    #[must_use]
+    pub fn expired_above_ms(&self) -> Option<u64> {
+        let earliest = self.0.read().above_ms.iter().copied().min();
+        earliest.filter(|it| *it < now_ms())
     }
 
     /// Checks that the present time is within the periods of validity of a chain's first
@@ -117,7 +135,7 @@ impl Certificate {
             }
             _ => Ok(()),
         };
-        issuer_path(&chain).take(2).try_for_each(check)
+        issuer_path(&chain).take(NEEDED).try_for_each(check)
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -192,7 +210,11 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let signer = provider.key_provider.load_private_key(key.clone_key());
     signer.map_err(|_| CertificateError::UnsupportedKey)?;
-    let expires_ms = issuer_path(&chain).filter_map(expires_ms).min();
+    let above_ms = Vec::from_iter(issuer_path(&chain).skip(NEEDED).filter_map(expires_ms));
+    let expires_ms = issuer_path(&chain)
+        .take(NEEDED)
+        .filter_map(expires_ms)
+        .min();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?
@@ -201,5 +223,9 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
         .map_err(unusable)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     let config = Arc::new(config);
-    Ok(Present { config, expires_ms })
+    Ok(Present {
+        config,
+        expires_ms,
+        above_ms,
+    })
 }

@@ -273,6 +273,11 @@ pub(crate) struct DiskFile {
 }
 
 impl DiskFile {
+    /// The same file after a rename, so that its errors name a file that exists.
+    pub(crate) fn renamed(self, path: PathBuf) -> Self {
+        Self { path, ..self }
+    }
+
     pub(crate) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
         let done = self.raw.read_at(bytes, offset);
         done.map_err(StoreError::io("read", &self.path))

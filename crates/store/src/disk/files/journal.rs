@@ -140,6 +140,7 @@ impl Journal {
         file.write_at(&head.seal(), 0)?;
         file.sync()?;
         files.settle_name(temporary, &name)?;
+        let file = file.renamed(files.path(&name));
         Ok(Self {
             id: file.id()?,
             file,

@@ -64,3 +64,19 @@ fn a_segment_in_the_space_of_one_whose_sync_failed_survives_a_crash() {
         SegmentReader::open(&files, 2).expect("intact");
     }
 }
+
+#[test]
+fn an_error_names_a_segment_by_the_name_that_it_has_now() {
+    let files = SimFiles::new();
+    let new = Journal::create(&files, 1, 1, 1024, None).expect("made");
+    let first = Journal::create(&files, 2, 1, 1024, None).expect("made");
+    files.rename(&name(2), &spare_name()).expect("renamed");
+    let reused = Journal::create(&files, 3, 1, 1024, Some(first.disk_bytes()));
+    for (segment, mut journal) in [(1, new), (3, reused.expect("made"))] {
+        files.inject(Some((Fault::Error, 1)));
+        let failed = journal.append(1, &WriteBatch::default(), (&[Key([7; 16])], &[]));
+        let told = failed.expect_err("a fault").to_string();
+        assert!(told.contains(&name(segment)), "{told}");
+        assert!(!told.contains(".tmp"), "{told}");
+    }
+}
