@@ -182,6 +182,10 @@ def test_a_spool_belongs_to_its_urls_and_version(launch, language, proxy, second
     assert other("count", "a") == 1
 
 
+def test_a_url_is_no_spool(launch, language, proxy):
+    assert "not a URL" in str(launch(language).open(proxy, spool="s3://bucket/spool"))
+
+
 def test_refusals_of_all_items_keep_them(start, proxy):
     client = start()
     client("add", "a", "1")

@@ -23,6 +23,7 @@ mod load;
 mod manuals;
 mod operator;
 mod operator_args;
+mod paths;
 mod placement;
 mod print;
 mod queries;
@@ -96,10 +97,12 @@ pub(crate) fn with_command(mut args: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String> {
-    let parser = help::laid_out(sources.layer(CommandLine::command()));
-    let parsed = parser
-        .try_get_matches_from(sources.args())
-        .and_then(|matches| CommandLine::from_arg_matches(&matches));
+    let mut parser = help::laid_out(sources.layer(CommandLine::command()));
+    let matches = parser.try_get_matches_from_mut(sources.args());
+    if let Ok(matches) = &matches {
+        paths::refuse_urls(&parser, matches, sources)?;
+    }
+    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     match (parsed, sources.fault()) {
         (Err(error), _) if !error.use_stderr() => error.exit(),
         // Without its settings, others may seem to be missing.

@@ -83,6 +83,9 @@ export class Spool {
 
   constructor(folder: string, urls: readonly string[], bytesMax: number) {
     if (!folder) throw new TypeError("spool must name a folder");
+    if (/^[a-z][a-z0-9+.-]+:\//i.test(folder)) {
+      throw new SpoolError("spool must name a folder on this machine, not a URL");
+    }
     if (!(bytesMax >= 1)) throw new RangeError("spoolMaxBytes must be positive");
     if (typeof process === "undefined" || process.platform === "win32") {
       throw new SpoolError("a spool needs Node.js on a POSIX system; use keepTrying instead");

@@ -82,6 +82,8 @@ class Spool:
     def __init__(self, folder: str | os.PathLike[str], urls: list[str], bytes_max: int) -> None:
         if not os.fspath(folder):
             raise ValueError("spool must name a folder")
+        if re.match(r"[A-Za-z][A-Za-z0-9+.-]+:/", os.fspath(folder)):
+            raise SpoolError("spool must name a folder on this machine, not a URL")
         if os.name != "posix":
             raise SpoolError("a spool needs a POSIX system, which can rename open files; use keep_trying instead")
         self.folder = os.path.abspath(folder)

@@ -1,0 +1,92 @@
+//! Refuses a URL where the command line means a path.
+//!
+//! Invariant: it knows paths by the names of their values in the help, so it holds for every
+//! command. Otherwise `s3://bucket/x` would silently be the local folder `s3:`.
+
+use clap::{Arg, ArgMatches, Command};
+
+use crate::config::Sources;
+
+/// What the help calls the value of an argument that is a path.
+const VALUE_NAMES: [&str; 3] = ["DIRECTORY", "FILE", "PATH"];
+
+const IS_URL: &str = "it must be a path on this machine, not a URL; use a mount, or copy the \
+    files with a tool such as restic. For a local folder of that name, put ./ before it";
+
+/// Checks the arguments of a command, and those of its subcommand.
+pub(super) fn refuse_urls(
+    command: &Command,
+    matches: &ArgMatches,
+    sources: &Sources,
+) -> Result<(), String> {
+    for arg in command.get_arguments().filter(|arg| is_path(arg)) {
+        let mut values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
+        if let Some(scheme) = values.find_map(|it| scheme_of(it.to_str()?)) {
+            return Err(match arg.get_long() {
+                Some(key) => sources.line(key, IS_URL),
+                // The rest may have a password.
+                None => format!("an argument begins with {scheme}:/, but {IS_URL}"),
+            });
+        }
+    }
+    let chosen = matches.subcommand();
+    match chosen.and_then(|(name, its)| Some((command.find_subcommand(name)?, its))) {
+        Some((command, matches)) => refuse_urls(command, matches, sources),
+        None => Ok(()),
+    }
+}
+
+fn is_path(arg: &Arg) -> bool {
+    let mut names = arg.get_value_names().into_iter().flatten();
+    names.any(|name| VALUE_NAMES.contains(&name.as_str()))
+}
+
+/// The scheme (RFC 3986 §3.1) of a text that is a URL. One slash is enough, because libraries for
+/// paths drop the second.
+fn scheme_of(text: &str) -> Option<&str> {
+    let (scheme, _) = text.split_once(":/")?;
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let begins_well = scheme.starts_with(|letter: char| letter.is_ascii_alphabetic());
+    (begins_well && scheme.chars().all(is_allowed)).then_some(scheme)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::CommandLine;
+
+    #[test]
+    fn a_url_has_a_scheme_and_a_slash() {
+        for url in ["s3://b/x", "GS://b", "file:///x", "git+ssh://h", "s3:/b/x"] {
+            assert!(scheme_of(url).is_some(), "{url}");
+        }
+        for path in [
+            "./s3://b/x",
+            "/s3:/b",
+            "a/b://c",
+            "at-12:00",
+            "12:/x",
+            "-",
+            "",
+        ] {
+            assert_eq!(scheme_of(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn each_argument_of_the_type_of_a_path_is_named_as_one() {
+        let mut commands = vec![CommandLine::command()];
+        let path = clap::value_parser!(PathBuf).type_id();
+        while let Some(command) = commands.pop() {
+            for arg in command.get_arguments() {
+                let has_the_type = arg.get_value_parser().type_id() == path;
+                assert!(!has_the_type || is_path(arg), "{}", arg.get_id());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+}
