@@ -16,6 +16,7 @@
 )]
 
 mod amqp;
+mod backlog;
 mod conflicts;
 mod copies;
 mod events;

@@ -192,9 +192,12 @@ fn learn_service(
 /// Returns a function that says why the counter is not connected to the broker, if it is not.
 fn disconnected(consuming: watch::Receiver<ConsumerStatus>, health: BrokerHealth) -> Disconnected {
     Arc::new(move || {
+        let status = *consuming.borrow();
+        if let Some(error) = health.queue_error().filter(|_| !status.consuming) {
+            return Some(format!("it cannot consume: {error}"));
+        }
         let error = || health.error().unwrap_or_else(|| "connecting".to_owned());
-        let is_connected = consuming.borrow().connected;
-        (!is_connected).then(|| format!("it is not connected to the broker: {}", error()))
+        (!status.connected).then(|| format!("it is not connected to the broker: {}", error()))
     })
 }
 

@@ -20,7 +20,12 @@ pub fn commands(heading: &str) -> Vec<String> {
 /// one.
 #[track_caller]
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
-    let pages = ["docs/proxies.md", "docs/secrets.md", "docs/backup.md"];
+    let pages = [
+        "docs/proxies.md",
+        "docs/secrets.md",
+        "docs/backup.md",
+        "docs/repairs.md",
+    ];
     let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);
     assert!(lines.next().is_some(), "the pages have no {heading}");

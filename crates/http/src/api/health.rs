@@ -28,6 +28,8 @@ pub(crate) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 /// The most partitions that a reason names.
 const PARTITIONS_NAMED_MAX: usize = 16;
 
+const BROKER_FAILED: &str = "An operation on the broker failed";
+
 /// The status of a healthy node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(example = json!({"status": "ok"}))]
@@ -148,8 +150,9 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
     runs(app)?;
     let log = app.coordinator.log_state();
     if !log.connected {
-        let nothing = "The broker cannot be reached, or an operation on it failed";
-        return Err(Problem::not_ready(with_refusal(nothing, (app.refusal)())));
+        let failed = (app.refusal)().map(|why| format!("{BROKER_FAILED}: {why}."));
+        let unreachable = || "The broker cannot be reached.".to_owned();
+        return Err(Problem::not_ready(failed.unwrap_or_else(unreachable)));
     }
     if !log.writable {
         return Err(Problem::not_ready(
@@ -240,7 +243,7 @@ fn problem_of(counter: &CounterInfo) -> Option<String> {
 /// Returns the sentence `what`, followed by one about what the broker refuses.
 pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
     match refusal {
-        Some(refusal) => format!("{what}. The broker refused an operation: {refusal}."),
+        Some(refusal) => format!("{what}. {BROKER_FAILED}: {refusal}."),
         None => format!("{what}."),
     }
 }

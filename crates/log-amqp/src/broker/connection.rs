@@ -10,11 +10,15 @@ use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::protocol::AMQPHardError;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::ShortString;
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Event, PublisherConfirm};
+use lapin::{
+    BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, Event,
+    PublisherConfirm,
+};
 use tokio::time::Instant;
 
 use super::error::BrokerError;
 use super::failure_log::{FailureLog, Report};
+use super::read_window::ReadWindow;
 use crate::options::{AmqpOptions, AmqpUrl};
 use headcount_telemetry as telemetry;
 
@@ -51,6 +55,16 @@ pub(crate) async fn timed<T>(
     }
 }
 
+/// The same for an operation that a queue answers.
+pub(crate) async fn timed_on<T>(
+    queue: &str,
+    operation: impl Future<Output = lapin::Result<T>>,
+) -> Result<T, BrokerError> {
+    timed(operation)
+        .await
+        .map_err(|error| error.of_queue(queue))
+}
+
 /// Opens a channel in confirm mode.
 pub(crate) async fn confirming_channel(connection: &Connection) -> Result<Channel, BrokerError> {
     let channel = timed(connection.create_channel()).await?;
@@ -77,16 +91,24 @@ pub(crate) async fn publish(
     published.await
 }
 
-/// Publishes a persistent message to the queues that are bound to a fanout exchange.
-pub(crate) async fn publish_to_all(
-    channel: &Channel,
-    exchange: &str,
+/// Publishes a persistent message to the queues that are bound to these fanout exchanges, and
+/// waits for the confirms.
+pub(crate) async fn publish_to_exchanges(
+    connection: &Connection,
+    exchanges: &[String],
     bytes: &[u8],
-) -> lapin::Result<PublisherConfirm> {
-    let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-    let (key, options) = (ShortString::default(), BasicPublishOptions::default());
-    let published = channel.basic_publish(exchange.into(), key, options, bytes, properties);
-    published.await
+) -> Result<(), BrokerError> {
+    let channel = confirming_channel(connection).await?;
+    for exchange in exchanges.iter().map(|it| ShortString::from(it.as_str())) {
+        let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
+        let (key, options) = (ShortString::default(), BasicPublishOptions::default());
+        let published = channel.basic_publish(exchange, key, options, bytes, properties);
+        let confirmation = timed(async { published.await?.await }).await?;
+        if !matches!(confirmation, Confirmation::Ack(_)) {
+            return Err(BrokerError::undone("the broker rejected the message"));
+        }
+    }
+    Ok(())
 }
 
 /// The pause before attempt `failures + 1`: it doubles from 100 ms to 5 s. A random factor from a
@@ -179,7 +201,11 @@ impl Dialer {
 
     /// Records an error of the broker until [`clear_error`](Self::clear_error) clears it.
     pub(crate) fn set_error(&self, error: &BrokerError) {
-        self.options.health.note(&self.purpose, error.to_string());
+        let (health, text) = (&self.options.health, error.to_string());
+        match error {
+            BrokerError::QueueTimeout { .. } => health.note_of_queue(&self.purpose, text),
+            _ => health.note(&self.purpose, text),
+        }
     }
 
     /// Clears the recorded error.
@@ -233,23 +259,24 @@ impl Dialer {
             return Err((String::new(), none.into()));
         };
         self.attempts = self.attempts.wrapping_add(1);
-        let connection = connect(&self.options, url, &self.purpose)
+        let link = connect(&self.options, url, address, &self.purpose)
             .await
             .map_err(|error| (url.to_string(), error))?;
         if std::mem::replace(&mut self.connected_before, true) {
             telemetry::count(telemetry::BROKER_RECONNECTS, 1);
         }
         tracing::info!(%url, purpose = self.purpose, "connected to the broker");
-        Ok(Link::new(connection, address))
+        Ok(link)
     }
 }
 
-/// Connects to one host.
+/// Connects to one host. `address` is the index of its `url`.
 pub(crate) async fn connect(
     options: &AmqpOptions,
     url: &AmqpUrl,
+    address: usize,
     purpose: &str,
-) -> Result<Connection, BrokerError> {
+) -> Result<Link, BrokerError> {
     #[cfg_attr(
         not(feature = "tls"),
         expect(unused_variables, reason = "only TLS needs them")
@@ -261,9 +288,10 @@ pub(crate) async fn connect(
     uri.query.frame_max = options.frame_bytes_max;
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
-    let limit = options.connect_timeout;
+    let (limit, window) = (options.connect_timeout, Arc::<ReadWindow>::default());
     #[cfg(feature = "tls")]
-    let connection = super::transport::open(uri, properties, authorities.as_deref(), limit).await?;
+    let connection =
+        super::transport::open(uri, properties, authorities.as_deref(), limit, &window).await?;
     #[cfg(not(feature = "tls"))]
     let connection = tokio::time::timeout(limit, Connection::connect_uri(uri, properties))
         .await
@@ -276,7 +304,12 @@ pub(crate) async fn connect(
                 "channel_max is {few}; it must be at least {CHANNELS_MIN}"
             )))
         }
-        _ => Ok(connection),
+        _ => Ok(Link {
+            events: Box::pin(connection.events_listener()),
+            connection: Arc::new(connection),
+            address,
+            window,
+        }),
     }
 }
 
@@ -296,19 +329,18 @@ pub(crate) struct Link {
     pub connection: Arc<Connection>,
     /// The index of the broker's address that it leads to.
     pub address: usize,
+    /// How much of its socket may be read.
+    pub window: Arc<ReadWindow>,
     events: std::pin::Pin<Box<dyn Stream<Item = Event> + Send>>,
 }
 
-impl Link {
-    pub(crate) fn new(connection: Connection, address: usize) -> Self {
-        let events = Box::pin(connection.events_listener());
-        Self {
-            connection: Arc::new(connection),
-            address,
-            events,
-        }
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.window.abandon();
     }
+}
 
+impl Link {
     /// Waits for the next event of the connection.
     pub(crate) async fn event(&mut self) -> LinkEvent {
         loop {

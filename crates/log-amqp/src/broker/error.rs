@@ -25,6 +25,12 @@ pub(crate) enum BrokerError {
     Lapin(lapin::Error),
     #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
+    #[error(
+        "no response within {} s from the queue {queue}. If the broker runs, the queue may have no \
+         leader; docs/repairs.md says how to start an election",
+        limit.as_secs()
+    )]
+    QueueTimeout { queue: String, limit: Duration },
     /// The operation was not done; the text gives the reason.
     #[error("{0}")]
     Undone(String),
@@ -42,6 +48,21 @@ impl BrokerError {
         Self::Undone(why.into())
     }
 
+    /// Names the queue in a timeout, which has no text of the broker that would.
+    pub(crate) fn of_queue(self, queue: &str) -> Self {
+        match self {
+            Self::Timeout(limit) => Self::QueueTimeout {
+                queue: queue.to_owned(),
+                limit,
+            },
+            other => other,
+        }
+    }
+
+    pub(crate) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Timeout(_) | Self::QueueTimeout { .. })
+    }
+
     /// The broker's refusal, if it refused.
     pub(crate) fn refusal(&self) -> Option<&AMQPError> {
         match self {
@@ -49,7 +70,7 @@ impl BrokerError {
                 ErrorKind::ProtocolError(error) => Some(error),
                 _ => None,
             },
-            Self::Timeout(_) | Self::Undone(_) => None,
+            Self::Timeout(_) | Self::QueueTimeout { .. } | Self::Undone(_) => None,
         }
     }
 

@@ -78,8 +78,7 @@ impl FailureLog {
 /// Whether an operation may have failed because a queue has lost its members: the broker replies
 /// "internal error", or "not found" although it knows the queue, or not at all.
 fn may_lack_members(error: &BrokerError) -> bool {
-    let is_silent = matches!(error, BrokerError::Timeout(_));
-    error.is(AMQPHardError::INTERNALERROR) || error.is_out_of_reach() || is_silent
+    error.is(AMQPHardError::INTERNALERROR) || error.is_out_of_reach() || error.is_timeout()
 }
 
 /// What to do about the queues of counters that the broker cannot reach.
@@ -90,11 +89,10 @@ pub(crate) fn remake_advice<'a>(
     let command = |counter| format!("headcount remake-queue --prefix {prefix} --name {counter}");
     let commands: Vec<String> = counters.into_iter().map(command).collect();
     format!(
-        "The queue may have too few members left. Start all nodes of RabbitMQ, and check \
-         `rabbitmqctl list_queues name members online`. Only if the disks of most of its members \
-         are lost, or if the counter was just added, another replica is complete, and the queue \
-         still fails with all nodes connected and not overloaded (RabbitMQ may have elected no \
-         leader), run: {}",
+        "The queue may have no leader, or too few members left. Start all nodes of RabbitMQ, and \
+         check `rabbitmqctl list_queues name members online`. If most of its members run, start an \
+         election as docs/repairs.md says, which loses nothing. Only if the disks of most of its \
+         members are lost, run: {}",
         commands.join(", ")
     )
 }

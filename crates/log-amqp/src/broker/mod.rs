@@ -8,12 +8,14 @@ pub(crate) mod connection;
 pub(crate) mod error;
 pub(crate) mod failure_log;
 pub(crate) mod names;
+mod read_window;
 mod topology;
 #[cfg(feature = "tls")]
 mod transport;
 
-pub(crate) use connection::{Dialer, Link, LinkEvent, timed};
+pub(crate) use connection::{Dialer, Link, LinkEvent, timed, timed_on};
 pub(crate) use error::{BrokerError, Missing};
 pub(crate) use failure_log::{FailureLog, Report};
 pub(crate) use names::{Marker, Names};
+pub(crate) use read_window::ReadWindow;
 pub(crate) use topology::Broker;

@@ -13,9 +13,10 @@ use lapin::protocol::AMQPSoftError;
 use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, Connection, Consumer, ExchangeKind, Queue};
 
-use super::connection::{Link, timed};
+use super::connection::{Link, timed, timed_on};
 use super::error::BrokerError;
 use super::names::{Marker, Names, queue_arguments};
+use super::read_window::ReadWindow;
 use crate::options::AmqpOptions;
 use headcount_model::CounterName;
 
@@ -31,6 +32,8 @@ pub(crate) struct Broker {
     pub options: Arc<AmqpOptions>,
     /// The index of the broker's address that the connection leads to.
     pub address: usize,
+    /// How much of the connection's socket may be read.
+    pub window: Arc<ReadWindow>,
     connection: Arc<Connection>,
     channel: Option<Channel>,
 }
@@ -41,6 +44,7 @@ impl Broker {
             names: Names::new(&options),
             options,
             address: link.address,
+            window: Arc::clone(&link.window),
             connection: Arc::clone(&link.connection),
             channel: None,
         }
@@ -52,6 +56,7 @@ impl Broker {
             names: self.names.clone(),
             options: Arc::clone(&self.options),
             address: self.address,
+            window: Arc::clone(&self.window),
             connection: Arc::clone(&self.connection),
             channel: None,
         }
@@ -186,7 +191,7 @@ impl Broker {
         arguments: FieldTable,
     ) -> Result<Queue, BrokerError> {
         let channel = self.channel().await?;
-        timed(channel.queue_declare(name.into(), options, arguments)).await
+        timed_on(name, channel.queue_declare(name.into(), options, arguments)).await
     }
 
     /// Starts to consume a queue on a channel of its own, with at most `prefetch` deliveries in
@@ -201,7 +206,7 @@ impl Broker {
         timed(channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
         let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
         let consumer = channel.basic_consume(queue.into(), tag.into(), options, arguments);
-        let consumer = timed(consumer).await?;
+        let consumer = timed_on(queue, consumer).await?;
         Ok((channel, consumer))
     }
 

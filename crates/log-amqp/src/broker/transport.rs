@@ -8,7 +8,9 @@
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use async_compat::{Compat, CompatExt};
@@ -26,12 +28,13 @@ use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls_platform_verifier::Verifier;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
 use super::addresses::{of_socket, reach, within};
 use super::error::BrokerError;
+use super::read_window::ReadWindow;
 
 /// Opens a connection. Over `amqps://` it trusts the system's certificate authorities and
 /// `authorities`, certificates in PEM. Each address of the host has `limit`. The future is boxed,
@@ -41,7 +44,9 @@ pub(super) fn open(
     properties: ConnectionProperties,
     authorities: Option<&str>,
     limit: Duration,
+    window: &Arc<ReadWindow>,
 ) -> BoxFuture<'static, Result<Connection, BrokerError>> {
+    let window = Arc::clone(window);
     let tls = match uri.scheme {
         AMQPScheme::AMQP => Ok(None),
         AMQPScheme::AMQPS => tls_config(authorities.unwrap_or_default()).map(Some),
@@ -50,8 +55,11 @@ pub(super) fn open(
         let tls = tls.map_err(of_socket)?;
         let name = (host(&uri).to_owned(), uri.authority.port);
         let found = within(limit, lookup_host(name).map_err(of_socket)).await?;
-        let handshake =
-            move |stream| open_over(stream, uri.clone(), properties.clone(), tls.clone());
+        let handshake = move |stream| {
+            let window = Arc::clone(&window);
+            let socket = Windowed { stream, window };
+            open_over(socket, uri.clone(), properties.clone(), tls.clone())
+        };
         reach(found.collect(), limit, handshake).await
     })
 }
@@ -61,7 +69,7 @@ fn host(uri: &AMQPUri) -> &str {
 }
 
 async fn open_over(
-    stream: TcpStream,
+    socket: Windowed,
     uri: AMQPUri,
     properties: ConnectionProperties,
     tls: Option<Arc<ClientConfig>>,
@@ -71,11 +79,11 @@ async fn open_over(
         Sockets(Tokio::current()),
     ));
     // lapin would ask for a second socket only to recover a connection, which is turned off.
-    let stream = Mutex::new(Some(stream));
+    socket.stream.set_nodelay(true).map_err(of_socket)?;
+    let stream = Mutex::new(Some(socket));
     let connect = async move |uri: AMQPUri, _| {
         let stream = stream.lock().take();
         let stream = stream.ok_or(io::Error::from(io::ErrorKind::NotConnected))?;
-        stream.set_nodelay(true)?;
         let socket: Box<dyn Socket> = match &tls {
             None => Box::new(stream),
             Some(config) => {
@@ -110,6 +118,56 @@ fn tls_config(authorities: &str) -> io::Result<Arc<ClientConfig>> {
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     Ok(Arc::new(config))
+}
+
+/// A TCP stream that is read only as far as its window allows.
+struct Windowed {
+    stream: TcpStream,
+    window: Arc<ReadWindow>,
+}
+
+impl AsyncRead for Windowed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.window.poll_open(context))?;
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.window.spend(buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Windowed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
 }
 
 /// What carries AMQP frames.

@@ -82,7 +82,7 @@ impl AmqpDeliveries {
             Ended::Done
         });
         let (flow, flowing) = watch::channel(Flow::default());
-        let outbox = Outbox::new(sender);
+        let outbox = Outbox::new(sender, options.prefetch);
         let session = ConsumerSession::new(options, name, store_status, nodes, outbox, status);
         let running = session::run(session, flowing, acknowledging);
         supervisor.spawn(Task::Session, async {
@@ -277,7 +277,7 @@ mod tests {
             acks: mpsc::unbounded_channel().0,
             status: watch::channel(ConsumerStatus::default()).1,
         };
-        (Outbox::new(sender), deliveries)
+        (Outbox::new(sender, 64), deliveries)
     }
 
     /// Sends the report of a loss. Returns what is notified when a store has committed it.

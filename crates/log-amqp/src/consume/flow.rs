@@ -1,12 +1,13 @@
 //! The channel between a session and the counter's task: what the session passes, and how all of it
 //! is given back.
 //!
-//! Invariant: a delivery from before a give-back is never mistaken for its redelivery.
+//! Invariant: a delivery from before a give-back is never mistaken for its redelivery. The batches
+//! that wait are bounded in bytes, over all sessions.
 
 use std::sync::Arc;
 
 use lapin::Acker;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use headcount_log::{Delivered, DeliveryError};
 use headcount_model::Batch;
@@ -18,6 +19,8 @@ pub(super) enum SessionItem {
         batch: Arc<Batch>,
         bytes: usize,
         acker: Acker,
+        /// Its share of the bytes that may wait.
+        _reserved: Option<OwnedSemaphorePermit>,
     },
     /// An event of the log. `remembered` is notified when the counter's store has committed it.
     Event {
@@ -42,6 +45,9 @@ pub(super) struct Flow {
 pub(super) struct Outbox {
     pub(super) round: u64,
     sender: mpsc::Sender<(u64, SessionItem)>,
+    /// A permit for each KiB of batches that may wait, and their number.
+    free_kib: Arc<Semaphore>,
+    kib_max: u32,
 }
 
 /// The receiver is closed.
@@ -50,9 +56,26 @@ pub(super) struct Outbox {
 pub(super) struct Closed;
 
 impl Outbox {
-    /// Starts with the first round.
-    pub(super) fn new(sender: mpsc::Sender<(u64, SessionItem)>) -> Self {
-        Self { round: 0, sender }
+    /// Starts with the first round. One MiB of batches may wait for each delivery of the
+    /// `prefetch`, which is their usual size at most.
+    pub(super) fn new(sender: mpsc::Sender<(u64, SessionItem)>, prefetch: u16) -> Self {
+        let kib_max = u32::from(prefetch.max(1)) * 1024;
+        Self {
+            round: 0,
+            sender,
+            free_kib: Arc::new(Semaphore::new(kib_max as usize)),
+            kib_max,
+        }
+    }
+
+    /// Waits until a batch of `bytes` fits. One that exceeds the limit waits alone.
+    pub(super) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let kib = bytes.div_ceil(1024).min(self.kib_max as usize) as u32;
+        // The semaphore is never closed.
+        Arc::clone(&self.free_kib)
+            .acquire_many_owned(kib)
+            .await
+            .ok()
     }
 
     pub(super) async fn send(&self, item: SessionItem) -> Result<(), Closed> {

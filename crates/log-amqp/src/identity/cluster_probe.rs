@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::generation_queue;
 use crate::broker::connection::connect;
-use crate::broker::{Broker, BrokerError, Link, Marker};
+use crate::broker::{Broker, BrokerError, Marker};
 use crate::options::{AmqpOptions, AmqpUrl};
 use headcount_model::CounterName;
 
@@ -276,10 +276,7 @@ async fn is_surely_empty(
     let Some(url) = options.urls.get(address) else {
         return Ok(false);
     };
-    let link = Link::new(
-        connect(options, url, "looking into a queue").await?,
-        address,
-    );
+    let link = connect(options, url, address, "looking into a queue").await?;
     let mut reader = Broker::new(Arc::clone(options), &link);
     let looking = generation_queue::signal_inspection(&mut reader, counter).await;
     let taken = match &looking {
@@ -292,9 +289,7 @@ async fn is_surely_empty(
     match taken {
         Ok(is_there) => Ok(!is_there),
         // Only the broker's word, or its silence, is about the queue.
-        Err(error) if error.refusal().is_some() || matches!(error, BrokerError::Timeout(_)) => {
-            Ok(false)
-        }
+        Err(error) if error.refusal().is_some() || error.is_timeout() => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -319,8 +314,7 @@ async fn probe_others(options: &Arc<AmqpOptions>, own: usize) -> Vec<(&AmqpUrl, 
 
 async fn probe_address(options: &Arc<AmqpOptions>, address: usize, url: &AmqpUrl) -> AddressCheck {
     let probed = async {
-        let connection = connect(options, url, "looking for the cluster").await?;
-        let link = Link::new(connection, address);
+        let link = connect(options, url, address, "looking for the cluster").await?;
         let seen = probe(&mut Broker::new(Arc::clone(options), &link)).await;
         link.close().await;
         seen

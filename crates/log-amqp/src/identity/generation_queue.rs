@@ -22,7 +22,9 @@ use tokio::time::Instant;
 
 use super::generation::{Author, GenerationMessage, QueueContent};
 use crate::broker::names::lasting_arguments;
-use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent, Missing, connection, timed};
+use crate::broker::{
+    Broker, BrokerError, Dialer, Link, LinkEvent, Missing, connection, timed, timed_on,
+};
 use crate::options::AmqpOptions;
 use headcount_model::{CounterName, Generation, KeptGeneration};
 
@@ -108,8 +110,8 @@ pub(super) async fn signal_inspection(
 pub(super) async fn take_one(broker: &Broker, counter: &CounterName) -> Result<bool, BrokerError> {
     let queue = broker.names.generation(counter);
     let channel = broker.fresh_channel().await?;
-    let taken = timed(channel.basic_get(queue.into(), BasicGetOptions::default())).await?;
-    Ok(taken.is_some())
+    let taken = channel.basic_get(queue.as_str().into(), BasicGetOptions::default());
+    Ok(timed_on(&queue, taken).await?.is_some())
 }
 
 /// A new random generation.
@@ -166,7 +168,8 @@ pub(crate) async fn publish(
     let confirmation = tokio::select! {
         confirmed = tokio::time::timeout(options.confirm_timeout, confirmed) => {
             let wait = options.confirm_timeout;
-            confirmed.unwrap_or(Err(BrokerError::Timeout(wait)))?
+            let confirmed = confirmed.unwrap_or(Err(BrokerError::Timeout(wait)));
+            confirmed.map_err(|error| error.of_queue(queue))?
         }
         refused = ended_or_blocked(link) => return Err(BrokerError::undone(refused)),
     };
@@ -236,7 +239,7 @@ async fn take(
     let mut taken = Vec::new();
     while taken.len() < MESSAGES_MAX {
         let options = BasicGetOptions { no_ack: false };
-        match timed(channel.basic_get(queue.as_str().into(), options)).await {
+        match timed_on(&queue, channel.basic_get(queue.as_str().into(), options)).await {
             Ok(Some(message)) => taken.push(message),
             Ok(None) => break,
             Err(error) if error.missing() == Some(Missing::Queue) => return Ok(None),

@@ -10,11 +10,28 @@ use parking_lot::Mutex;
 
 /// The present errors, by purpose; cheap to clone, and shared by the connections of a node.
 #[derive(Debug, Clone, Default)]
-pub struct BrokerHealth(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct BrokerHealth(Arc<Mutex<BTreeMap<String, Noted>>>);
+
+#[derive(Debug)]
+struct Noted {
+    error: String,
+    /// Whether it names a queue that does not answer. Other errors then often follow from it.
+    is_of_queue: bool,
+}
 
 impl BrokerHealth {
     pub(crate) fn note(&self, purpose: &str, error: String) {
-        self.0.lock().insert(purpose.to_owned(), error);
+        self.insert(purpose, error, false);
+    }
+
+    /// Notes an error that names a queue which does not answer.
+    pub(crate) fn note_of_queue(&self, purpose: &str, error: String) {
+        self.insert(purpose, error, true);
+    }
+
+    fn insert(&self, purpose: &str, error: String, is_of_queue: bool) {
+        let noted = Noted { error, is_of_queue };
+        self.0.lock().insert(purpose.to_owned(), noted);
     }
 
     pub(crate) fn clear(&self, purpose: &str) {
@@ -28,9 +45,19 @@ impl BrokerHealth {
     /// One of the present errors, with its purpose.
     #[must_use]
     pub fn error(&self) -> Option<String> {
+        self.queue_error().or_else(|| self.first(|_| true))
+    }
+
+    /// The same of those that name a queue which does not answer.
+    #[must_use]
+    pub fn queue_error(&self) -> Option<String> {
+        self.first(|noted| noted.is_of_queue)
+    }
+
+    fn first(&self, is_wanted: impl Fn(&Noted) -> bool) -> Option<String> {
         let errors = self.0.lock();
-        let (purpose, error) = errors.first_key_value()?;
-        Some(format!("{error} ({purpose})"))
+        let (purpose, noted) = errors.iter().find(|(_, noted)| is_wanted(noted))?;
+        Some(format!("{} ({purpose})", noted.error))
     }
 }
 
@@ -46,6 +73,10 @@ mod tests {
         same.note("control", "no".into());
         same.note("announcing", "never".into());
         assert_eq!(health.error().as_deref(), Some("never (announcing)"));
+        same.note_of_queue("counter", "silent".into());
+        assert_eq!(health.error().as_deref(), Some("silent (counter)"));
+        same.clear("counter");
+        assert_eq!(health.queue_error(), None);
         same.clear("announcing");
         assert_eq!(health.error().as_deref(), Some("no (control)"));
         same.clear("control");

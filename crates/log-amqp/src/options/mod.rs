@@ -74,7 +74,8 @@ pub struct AmqpOptions {
     pub confirm_timeout: Duration,
     /// The interval of heartbeats on a connection, in whole seconds.
     pub heartbeat: Duration,
-    /// The most unacknowledged deliveries of a partition that a counter holds.
+    /// The most unacknowledged deliveries of a partition that a counter holds, and the MiB that
+    /// they may take while they wait.
     pub prefetch: u16,
     /// How often a coordinator reads the lengths of the queues.
     pub depth_interval: Duration,

@@ -2,10 +2,12 @@
 //!
 //! Invariant: a check changes nothing.
 
+use std::sync::Arc;
+
 use tokio::time::{Instant, timeout};
 
 use super::ConsumerSession;
-use crate::broker::{Broker, BrokerError, Marker};
+use crate::broker::{Broker, BrokerError, Dialer, Marker};
 use crate::consume::startup::Facts;
 use crate::discovery::presence::{LISTEN_INTERVALS, has_coordinator, wait_for};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
@@ -124,11 +126,29 @@ impl ConsumerSession {
         !self.told && announcement::is_unnamed(&self.nodes.borrow(), &self.name, Instant::now())
     }
 
-    /// Whether a marker reports a loss, or the counter's removal.
+    /// Whether a marker reports a loss, or the counter's removal. No delivery is taken meanwhile,
+    /// so behind a large backlog the reply must come over another connection.
     pub(super) async fn is_marked_lost_or_removed(
         &self,
-        broker: &mut Broker,
+        broker: &Broker,
     ) -> Result<bool, BrokerError> {
+        // A channel of its own, because the request may be left behind.
+        let mut own = broker.again();
+        tokio::select! {
+            biased;
+            is_marked = self.has_marker(&mut own) => return is_marked,
+            () = broker.window.exhausted() => {}
+        }
+        let mut dialer = Dialer::new(Arc::clone(&self.options), "checking markers");
+        let dialed = dialer.dial_once_at(broker.address).await;
+        let link = dialed.map_err(|(_, error)| error)?;
+        let mut other = Broker::new(Arc::clone(&self.options), &link);
+        let is_marked = self.has_marker(&mut other).await;
+        link.close().await;
+        is_marked
+    }
+
+    async fn has_marker(&self, broker: &mut Broker) -> Result<bool, BrokerError> {
         let lost = Marker::Lost(self.name.clone());
         Ok(broker.has(&lost).await? || broker.has(&Marker::Removed(self.name.clone())).await?)
     }

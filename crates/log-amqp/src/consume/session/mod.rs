@@ -9,29 +9,28 @@
 
 mod checks;
 mod restored_history;
+mod stream;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::{BoxStream, SelectAll, select_all};
-use lapin::message::Delivery;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use self::stream::{DeliveryStream, StreamItem, discarding};
 use super::flow::{Closed, Flow, Outbox, SessionItem, flowing, given_back};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
 use super::startup::{Decision, decide};
-use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing};
+use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names};
 use crate::identity::bootstrap::{self, Creation};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::layout;
 use crate::options::AmqpOptions;
 use crate::peers::Nodes;
 use headcount_log::{Delivered, DeliveryError, StoreStatus, wire};
-use headcount_model::{CounterName, KeptGeneration, Partition};
+use headcount_model::{CounterName, KeptGeneration};
 
 /// The longest wait for the last acknowledgements at shutdown.
 const LAST_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,17 +82,6 @@ impl From<Closed> for End {
         Self::Dropped
     }
 }
-
-/// An entry of a [`DeliveryStream`].
-enum StreamItem {
-    Delivery(Partition, Box<Delivery>),
-    Error(lapin::Error),
-    /// The stream ended without an error.
-    Cancelled,
-}
-
-/// The deliveries of all queues of a counter. The end of a consumer follows all of its deliveries.
-type DeliveryStream = SelectAll<BoxStream<'static, StreamItem>>;
 
 /// State of the session task.
 pub(super) struct ConsumerSession {
@@ -153,16 +141,17 @@ pub(super) async fn run(
         });
         if !goes_on {
             drop(session);
-            gone.closed().await;
-            // Acknowledgements of returned deliveries still arrive; they end with the owner.
-            let _ = tokio::time::timeout(LAST_ACKS_TIMEOUT, acknowledging).await;
-            link.close().await;
-            return;
+            let ending = async {
+                gone.closed().await;
+                // Acknowledgements of returned deliveries still arrive; they end with the owner.
+                let _ = tokio::time::timeout(LAST_ACKS_TIMEOUT, acknowledging).await;
+                link.close().await;
+            };
+            return discarding(&mut consuming, ending).await;
         }
         // The next broker may be another one.
         session.status.send_modify(|status| status.started = None);
-        drop(consuming);
-        dialer.hang_up(link).await;
+        discarding(&mut consuming, dialer.hang_up(link)).await;
     }
 }
 
@@ -249,13 +238,15 @@ impl ConsumerSession {
                 let since = Instant::now();
                 let stream = consuming.insert(stream);
                 let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+                let names = broker.names.clone();
                 self.first = false;
                 self.cancelled = false;
                 self.failure_log.reset();
                 dialer.clear_error();
                 self.status.send_modify(|status| status.consuming = true);
                 let end = tokio::select! {
-                    end = self.forward(broker, stream) => end,
+                    end = self.forward(stream, &names) => end,
+                    end = self.keep_checking(broker) => end,
                     () = renewals.run() => End::Lost,
                     () = isolated => End::Lost,
                 };
@@ -340,26 +331,29 @@ impl ConsumerSession {
         }
     }
 
-    /// Passes deliveries on until the session ends.
-    async fn forward(&self, broker: &mut Broker, stream: &mut DeliveryStream) -> End {
+    /// Ends the session once it may not consume any more. It runs beside [`Self::forward`], because
+    /// the broker's replies may be behind deliveries.
+    async fn keep_checking(&self, broker: &mut Broker) -> End {
         let first = Instant::now() + CONSUMER_INTERVAL;
         let mut checks = tokio::time::interval_at(first, CONSUMER_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut checked = 1;
         loop {
-            let taken = tokio::select! {
-                taken = stream.next() => taken,
-                () = self.outbox.closed() => return End::Dropped,
-                _ = checks.tick() => match self.may_keep_consuming(broker, checked).await {
-                    Ok(true) => {
-                        checked += 1;
-                        continue;
-                    }
-                    Ok(false) => return End::Lost,
-                    Err(error) => return End::Broken(error),
-                },
-            };
-            let (partition, delivery) = match taken {
+            checks.tick().await;
+            match self.may_keep_consuming(broker, checked).await {
+                Ok(true) => checked += 1,
+                Ok(false) => return End::Lost,
+                // The store is slow, not the broker. If that lasts, the heartbeats end the session.
+                Err(error) if error.is_timeout() && broker.window.is_exhausted() => {}
+                Err(error) => return End::Broken(error),
+            }
+        }
+    }
+
+    /// Passes deliveries on until the session ends.
+    async fn forward(&self, stream: &mut DeliveryStream, names: &Names) -> End {
+        loop {
+            let (partition, delivery) = match stream.next().await {
                 Some(StreamItem::Delivery(partition, delivery)) => (partition, delivery),
                 Some(StreamItem::Cancelled) | None => return End::Cancelled,
                 Some(StreamItem::Error(error)) => {
@@ -367,11 +361,12 @@ impl ConsumerSession {
                     return End::Lost;
                 }
             };
+            let reserved = self.outbox.reserve(delivery.data.len()).await;
             let batch = match wire::decode_of(partition, &delivery.data) {
                 Ok(batch) => Arc::new(batch),
                 Err(error) => {
                     return End::Failed(DeliveryError::Undecodable {
-                        queue: broker.names.queue(partition, &self.name),
+                        queue: names.queue(partition, &self.name),
                         detail: error.to_string(),
                     });
                 }
@@ -380,6 +375,7 @@ impl ConsumerSession {
                 batch,
                 bytes: delivery.data.len(),
                 acker: delivery.acker,
+                _reserved: reserved,
             };
             if self.outbox.send(item).await.is_err() {
                 return End::Dropped;
@@ -421,8 +417,13 @@ impl ConsumerSession {
         } else if !bootstrap::create(broker, &self.name, Creation::Items).await? {
             return Ok(None);
         }
-        let stream = consume_queues(broker, &self.name).await?;
-        Ok((!self.is_marked_lost_or_removed(broker).await?).then_some(stream))
+        let stream = DeliveryStream::open(broker, &self.name).await?;
+        let is_marked = self.is_marked_lost_or_removed(broker).await;
+        if is_marked != Ok(false) {
+            // Nobody takes the deliveries, and the connection may still be needed.
+            broker.window.lift();
+        }
+        Ok((!is_marked?).then_some(stream))
     }
 
     /// Pauses if a queue or exchange disappeared after it was found; fails on any other error.
@@ -448,26 +449,6 @@ impl ConsumerSession {
         tokio::time::sleep(CANCELLED_PAUSE).await;
         Ok(())
     }
-}
-
-/// Starts to consume all queues of counter `name`.
-async fn consume_queues(
-    broker: &Broker,
-    name: &CounterName,
-) -> Result<DeliveryStream, BrokerError> {
-    let mut streams = Vec::new();
-    for partition in broker.options.partitioning.all() {
-        let queue = broker.names.queue(partition, name);
-        let prefetch = broker.options.prefetch;
-        let (_, consumer) = broker.consume(&queue, name.as_str(), prefetch).await?;
-        let deliveries = consumer.map(move |delivery| match delivery {
-            Ok(delivery) => StreamItem::Delivery(partition, Box::new(delivery)),
-            Err(error) => StreamItem::Error(error),
-        });
-        let end = futures_util::stream::once(async { StreamItem::Cancelled });
-        streams.push(deliveries.chain(end).boxed());
-    }
-    Ok(select_all(streams))
 }
 
 /// Waits for a coordinator, after declaring that the broker was `replaced` if it was.
