@@ -316,8 +316,9 @@ Spread the partitions of a counter that will not come back over the others:
     ///
     /// The backup has every item that was acknowledged before the command began. With the URL of a
     /// coordinator, each partition comes from a complete replica. The command recounts it before it
-    /// replaces the previous backup in the directory. Only files that the previous backup does not
-    /// have are sent, so give each service a directory of its own.
+    /// replaces the previous backup in the directory, and refuses if that has changes which the
+    /// service lacks. Only files that the previous backup does not have are sent, so give each
+    /// service a directory of its own.
     ///
     /// The cluster's secret is needed. If there is none, run the command on the machine of the
     /// service, as its user or as root.
@@ -333,8 +334,11 @@ Keep each backup as one file:
     /// The data directory must be empty or missing. It gets all partitions, or with --name those of
     /// one counter. The backup of a cluster knows its counters and replicas; set them for another
     /// cluster. Items that were acknowledged after the backup are missing; post them again if you
-    /// can. Do not restore one counter of a cluster that has other complete counters: start it with
-    /// an empty data directory instead.
+    /// can.
+    ///
+    /// A counter that has a complete peer needs no backup: start it with an empty data directory.
+    /// If you restore it nevertheless, it gets the newer posts from its peers. A backup that has
+    /// forked from the cluster, such as a staging copy's, is refused when the counter starts.
     Restore(RestoreArgs),
     /// Print a script that completes commands and flags in a shell.
     #[command(after_help = "\

@@ -59,14 +59,14 @@ pub(super) fn start_all(
     if let Some(detail) = check_dir(&config.store.dir.data_dir)? {
         tracing::warn!(detail, "stores are restored from different backups");
     }
-    let stores = open_all(config, &dirs)?;
+    let mut stores = open_all(config, &dirs)?;
     if partitioning.only().is_none() {
         // Before a store without an origin takes its place for its own.
         for (partition, store) in partitioning.all().zip(&stores) {
             check_items(store, partition, partitioning)?;
         }
     }
-    let origins = settle_local(&dirs, &stores)?;
+    let origins = settle_local(&dirs, &mut stores)?;
     let epoch = new_epoch()?;
     let parts = partitioning.all().zip(stores);
     let parts =

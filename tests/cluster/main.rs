@@ -22,6 +22,8 @@ mod copies;
 mod events;
 mod faults;
 mod full_disk;
+#[path = "../common/kinds.rs"]
+mod kinds;
 mod lagging;
 mod operations;
 mod panics;

@@ -19,6 +19,8 @@ mod cli;
 mod clients;
 mod dashboard;
 mod deploy;
+#[path = "../common/kinds.rs"]
+mod kinds;
 mod lifecycle;
 mod log_lines;
 mod memory;

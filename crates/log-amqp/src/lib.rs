@@ -30,6 +30,7 @@ mod options;
 mod peers;
 mod publish;
 
+pub use admin::barrier::publish_barrier;
 pub use admin::operator::{
     OperatorError, Poison, SkipOutcome, depths, remove_counter, remove_counter_unless, skip_poison,
 };

@@ -1,13 +1,13 @@
 //! Takes a backup: of one store, or of each partition from one of its complete replicas.
 //!
-//! Invariant: a backup is replaced only by one of the same partition of the same service, with at
-//! least as many items. After a success, the partitions fit together.
+//! Invariant: a backup is replaced only by one of the same partition of the same service, whose
+//! history contains its own. After a success, the partitions fit together.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -78,6 +78,20 @@ struct Source<'a> {
     url: &'a str,
     counter: Option<CounterName>,
     origin: Option<Origin>,
+}
+
+/// The new backup of a partition.
+struct Received {
+    cut: Cut,
+    /// The directory that it has yet to replace, if it is of another store than the one before.
+    replaces: Option<PathBuf>,
+}
+
+/// Why a partition keeps its last backup.
+struct Failure {
+    why: String,
+    /// Whether that backup has batches that the service lacks.
+    is_fork: bool,
 }
 
 /// Gets the number of bytes of each part that is received.
@@ -237,11 +251,15 @@ impl<'a> Run<'a> {
         if let Some(division) = &self.division {
             stored_scheme::write(set, division)?;
         }
-        let mut cuts = Vec::new();
+        let mut outcomes = Vec::new();
         for partition in of.all() {
-            cuts.push(self.partition(set, (partition, of), progress).await);
+            outcomes.push(self.partition(set, (partition, of), progress).await);
+            if outcomes.last().is_some_and(is_fork) {
+                break;
+            }
         }
-        let cuts = self.mend(all_made(cuts)?, (set, of), progress).await?;
+        let cuts = settle(set, outcomes)?;
+        let cuts = self.mend(cuts, (set, of), progress).await?;
         Ok(cuts.into_iter().map(|cut| cut.summary).collect())
     }
 
@@ -266,7 +284,7 @@ impl<'a> Run<'a> {
             raise_files_limit();
             self.at_once.store(next.partitions.len(), Ordering::Relaxed);
             let again = |at: &usize| self.partition(set, (Partition(*at as u16), of), progress);
-            let again = all_made(join_all(next.partitions.iter().map(again)).await)?;
+            let again = settle(set, join_all(next.partitions.iter().map(again)).await)?;
             for (at, mut cut) in next.partitions.into_iter().zip(again) {
                 cut.summary.received_bytes += cuts[at].summary.received_bytes;
                 cuts[at] = cut;
@@ -310,8 +328,11 @@ impl<'a> Run<'a> {
         set: &Path,
         part: Place,
         progress: Progress<'_>,
-    ) -> Result<Cut, String> {
-        let failed = |why: &dyn Display| format!("{}: {why}", place(part.0, part.1));
+    ) -> Result<Received, Failure> {
+        let failed = |why: &dyn Display| Failure {
+            why: format!("{}: {why}", place(part.0, part.1)),
+            is_fork: false,
+        };
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
             return Err(failed(
@@ -324,54 +345,71 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != it.counter)
         });
-        let keys_min = before.map_or(0, |label| label.keys);
+        let mut is_fork = false;
         for replica in replicas {
-            match self.replica(replica, (set, part), keys_min, progress).await {
-                Ok(cut) => return Ok(cut),
-                Err(error) => errors.push(format!("{}: {error}", replica.counter)),
+            match self.replica(replica, set, part, progress).await {
+                Ok(received) => return Ok(received),
+                Err(error) => {
+                    is_fork |= matches!(error, CopyError::Backup(BackupError::Forked { .. }));
+                    errors.push(format!("{}: {error}", replica.counter));
+                }
             }
         }
-        Err(failed(&errors.join("; ")))
+        Err(Failure {
+            is_fork,
+            ..failed(&errors.join("; "))
+        })
     }
 
     async fn replica(
         &self,
         replica: &PlannedStore,
-        (set, part): (&Path, Place),
-        keys_min: u64,
+        set: &Path,
+        part: Place,
         progress: Progress<'_>,
-    ) -> Result<Cut, CopyError> {
+    ) -> Result<Received, CopyError> {
         let failed = |error| unusable(set.display(), error);
         let dir = set::dir_to_write(set, part).map_err(failed)?;
         let source = self.source(replica)?;
-        match self.store(&source, &dir, progress).await {
-            Err(CopyError::Backup(BackupError::OtherStore { .. })) => {}
-            continued => return continued,
-        }
-        // The files of two stores have the same names, and nothing else in common.
-        let next = set::next_dir(&dir);
-        let cut = self.store(&source, &next, progress).await?;
-        let keys = BackupDir::label(&next)?.map_or(0, |label| label.keys);
-        if keys < keys_min && !BackupDir::has_shrunk_from(&next, &dir)? {
-            let why = format!(
-                "it has {} items or events more than the service; keep this backup, and use an \
-                 empty directory",
-                keys_min - keys
-            );
-            set::dir_to_write(set, part).map_err(failed)?;
-            return Err(unusable(dir.display(), why));
-        }
-        set::replace(set, &dir).map_err(failed)?;
-        Ok(cut)
+        let (cut, replaces) = match self.store(&source, &dir, progress).await {
+            Err(CopyError::Backup(BackupError::OtherStore { .. })) => {
+                // The files of two stores have the same names, and nothing else in common.
+                let next = set::next_dir(&dir);
+                let cut = self.store(&source, &next, progress).await?;
+                if let Err(error) = BackupDir::check_succeeds(&next, &dir) {
+                    set::discard_next(&dir).map_err(failed)?;
+                    return Err(error.into());
+                }
+                (cut, Some(dir))
+            }
+            continued => (continued?, None),
+        };
+        Ok(Received { cut, replaces })
     }
 }
 
-/// The backups of partitions, if none has failed.
-fn all_made(outcomes: Vec<Result<Cut, String>>) -> Result<Vec<Cut>, CopyError> {
-    let failed = Vec::from_iter(outcomes.iter().filter_map(|it| it.as_ref().err().cloned()));
-    match failed.is_empty() {
-        true => Ok(outcomes.into_iter().flatten().collect()),
-        false => Err(CopyError::Partly(failed)),
+/// Puts the received backups in their places, and returns them if no partition has failed. After a
+/// fork in any partition none is replaced: the set would mix two histories.
+fn settle(set: &Path, outcomes: Vec<Result<Received, Failure>>) -> Result<Vec<Cut>, CopyError> {
+    let has_forked = outcomes.iter().any(is_fork);
+    let (mut cuts, mut failures) = (Vec::new(), Vec::new());
+    for outcome in outcomes {
+        match outcome {
+            Ok(Received { cut, replaces }) => {
+                let settled = match replaces {
+                    Some(dir) if has_forked => set::discard_next(&dir),
+                    Some(dir) => set::replace(set, &dir),
+                    None => Ok(()),
+                };
+                settled.map_err(|error| unusable(set.display(), error))?;
+                cuts.push(cut);
+            }
+            Err(failure) => failures.push(failure.why),
+        }
+    }
+    match failures.is_empty() {
+        true => Ok(cuts),
+        false => Err(CopyError::Partly(failures)),
     }
 }
 

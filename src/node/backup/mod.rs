@@ -105,7 +105,7 @@ pub enum CopyError {
     /// Standard input or standard output failed.
     #[error("{0}: {1}")]
     Stream(&'static str, io::Error),
-    /// Other partitions are backed up, but these are not.
+    /// These partitions are not backed up; others may be.
     #[error("these partitions keep their last backup:\n{}", .0.join("\n"))]
     Partly(Vec<String>),
     /// A data directory is not that of a whole, stopped service.

@@ -43,7 +43,7 @@ pub(crate) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
         fs::rename(found, &dir)?;
         File::open(set)?.sync_all()?;
     }
-    remove(&next_dir(&dir))?;
+    discard_next(&dir)?;
     remove(&dir.with_extension("replaced"))?;
     Ok(dir)
 }
@@ -55,6 +55,11 @@ pub(crate) fn replace(set: &Path, dir: &Path) -> io::Result<()> {
     fs::rename(next_dir(dir), dir)?;
     File::open(set)?.sync_all()?;
     remove(&replaced)
+}
+
+/// Deletes the [`next_dir`] of `dir`.
+pub(crate) fn discard_next(dir: &Path) -> io::Result<()> {
+    remove(&next_dir(dir))
 }
 
 fn remove(dir: &Path) -> io::Result<()> {

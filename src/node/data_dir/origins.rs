@@ -13,7 +13,7 @@ use super::consistency::{is_identified, place_of};
 use super::partition_dirs::{named_dirs, whole_of};
 use crate::node::NodeError;
 use crate::node::system::new_epoch;
-use headcount_model::{Origin, Restored, Service, ServiceId};
+use headcount_model::{Mark, Origin, Restored, Service, ServiceId, history_mark};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, Identity, LOCAL_COUNTER};
 use headcount_store::disk::{DiskReader, DiskStore};
@@ -65,7 +65,7 @@ pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
 /// Makes the open stores of `serve` one service. They are not those of a backup any more.
 pub(crate) fn settle_local(
     dirs: &[PathBuf],
-    stores: &[DiskStore],
+    stores: &mut [DiskStore],
 ) -> Result<Vec<Origin>, NodeError> {
     let found: Vec<_> = dirs
         .iter()
@@ -76,12 +76,27 @@ pub(crate) fn settle_local(
         let origin = origin_at(dir, service.clone(), None);
         match before {
             Some(before) if before == origin => {}
-            Some(before) if before.restored.is_some() => store.reader().keep_origin(&origin)?,
+            Some(before) if before.restored.is_some() => {
+                mark_restore(store)?;
+                store.reader().keep_origin(&origin)?;
+            }
             _ => keep(&store.reader(), &origin),
         }
         origins.push(origin);
     }
     Ok(origins)
+}
+
+/// Records that the history of a store branches off its backup here. That tells a staging copy from
+/// a later backup of the original ([`headcount_model::Lineage`]).
+fn mark_restore(store: &mut DiskStore) -> Result<(), NodeError> {
+    let mark = history_mark(new_epoch()?, Mark::Held);
+    store.record(mark.id(), mark.checksum());
+    match store.commit() {
+        // The service must start on a full disk too.
+        Err(error) if error.is_full() => Ok(()),
+        committed => Ok(committed.map(drop)?),
+    }
 }
 
 /// The origin of a counter's open store, which gets the node's id if it has none.

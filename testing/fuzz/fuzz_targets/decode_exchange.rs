@@ -5,8 +5,8 @@
 
 use headcount_model::Growth;
 use headcount_rpc::messages::{
-    BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest, Message,
-    NodeCountsGroup, Request, SecretFile,
+    BackupDone, BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest,
+    Message, NodeCountsGroup, Request, SecretFile,
 };
 use headcount_rpc::{
     Answer, Contains, ContainsQuery, ListQuery, Listing, Scanned, Status, UsageQuery,
@@ -29,6 +29,7 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<Growth>(bytes);
     check::<SecretFile>(bytes);
     check::<BackupRequest>(bytes);
+    check::<BackupDone>(bytes);
     check::<LossPlan>(bytes);
     check::<LossRequest>(bytes);
     check::<LossReceipt>(bytes);

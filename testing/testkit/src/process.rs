@@ -266,6 +266,11 @@ impl Process {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    /// Empties the log of a process that does not run.
+    pub fn forget_log(&self) {
+        File::create(&self.log).expect("emptied");
+    }
+
     /// The output of the current start.
     pub fn output(&self) -> String {
         let life = self.face.life.load(Ordering::SeqCst);

@@ -6,4 +6,5 @@ pub(crate) mod alerts;
 pub(crate) mod operator;
 pub(crate) mod procedures;
 pub(crate) mod rolling;
+pub(crate) mod shares;
 pub(crate) mod status;

@@ -62,7 +62,7 @@ fn go_on_once_asked(counter: &Member, backups: u64) {
 }
 
 /// Backs up a cluster by its coordinator. Returns the summary in text.
-fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
+pub(super) fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
     let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
     let replaced = [
         ("http://coordinator:3000", &*url),
@@ -72,7 +72,7 @@ fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
     docs::run(&docs::commands("## Back up")[0], &replaced).stdout
 }
 
-fn restore(cluster: &Cluster, from: &str, name: &str) {
+pub(super) fn restore(cluster: &Cluster, from: &str, name: &str) {
     restore_by(
         "## Restore a cluster",
         cluster,
@@ -338,8 +338,16 @@ async fn only_a_complete_counter_makes_a_backup() {
 /// A secret that is sent but not accepted would show as a rejected request between nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_secret_and_the_password_change_while_clients_post() {
-    let setup = Setup::on(Broker::private()).coordinators(2).address_files();
-    let mut cluster = Cluster::start(setup).await;
+    change_secret_and_password(Setup::on(Broker::private())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_shares_the_secret_and_the_password_change() {
+    change_secret_and_password(Setup::on(Broker::private()).partitions(3, 2)).await;
+}
+
+async fn change_secret_and_password(setup: Setup) {
+    let mut cluster = Cluster::start(setup.coordinators(2).address_files()).await;
     let mut load = Load::start(&cluster).await;
     load.flows().await;
     let secret = cluster.secret();

@@ -135,8 +135,17 @@ impl Clients {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_behind_a_balancer_fails_no_request() {
+    restart_each_node(Setup::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_shares_a_rolling_restart_fails_no_request() {
+    restart_each_node(Setup::new().partitions(3, 2)).await;
+}
+
+async fn restart_each_node(setup: Setup) {
     let flags = ["--shutdown-delay-ms", "3000"];
-    let mut cluster = Cluster::start(Setup::new().patient().coordinators(2).flags(&flags)).await;
+    let mut cluster = Cluster::start(setup.patient().coordinators(2).flags(&flags)).await;
     let dir = tempfile::tempdir().expect("a directory");
     // Each address is needed again after the restart.
     let urls: Vec<String> = (0..2)

@@ -320,8 +320,9 @@ async fn a_backup_that_fails_or_is_interrupted_can_be_restored_and_continued() {
     let older = Node::start_in(&dir.join("older"), &["--partitions", "4"]);
     tells(dir, &back_up(&older), 1, "keep this backup");
     tells(dir, "restore --from b --data-dir kept", 0, "500 items");
-    older.post(&items("asd", 400, 200)).await;
-    tells(dir, &back_up(&older), 0, "600 items");
+    let kept = Node::start_in(&dir.join("kept"), &["--partitions", "4"]);
+    kept.post(&items("asd", 400, 200)).await;
+    tells(dir, &back_up(&kept), 0, "600 items");
     tells(dir, "restore --from b --data-dir last", 0, "600 items");
 }
 

@@ -83,7 +83,7 @@ async fn a_smaller_store_replaces_the_backup_of_another_only_with_all_its_batche
         tells(dir, &format!("restore --from set --data-dir {to}"), 0, "");
     }
     for (from, code, told) in [
-        ("old", 1, "more than the service"),
+        ("old", 1, "changes that the service lacks"),
         ("new", 0, ": 100 items"),
     ] {
         let node = serve(&dir.join(from));

@@ -7,26 +7,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::layout::Parts;
 use crate::remotes::Connect;
-use headcount_counter::{Harm, MergeHarm};
+use headcount_counter::MergeHarm;
 use headcount_log_amqp::{
-    AmqpOptions, Announcement, HistoryCheck, HistoryVerdict, survey_counters,
+    AmqpOptions, Announcement, HistoryCheck, HistoryVerdict, publish_barrier, survey_counters,
 };
-use headcount_model::{CounterName, ErasedTenants, TenantName};
-use headcount_rpc::{ColdEpochs, CountsQuery, Peer, QueryError, ReadRequirement, erased_tenants};
+use headcount_model::{CounterName, ErasedTenants};
+use headcount_rpc::{ColdEpochs, Peer, QueryError, ReadRequirement, erased_tenants};
 
 /// The most partitions whose announcements are received at once, each over a connection.
 const SURVEYS_MAX: usize = 16;
-/// The most tenants whose counts one query asks for.
-const COUNTS_MAX: usize = 1_000;
 /// How long a counter that is behind gets to apply the batches of a restored store.
 const COVER_WAIT: Duration = Duration::from_secs(2);
+/// How long the counters get to apply their queues, in each attempt.
+const BARRIER_WAIT: Duration = Duration::from_secs(20);
 
 /// A restored store that is not admitted yet.
 #[derive(Clone)]
@@ -54,6 +55,35 @@ type Heard = BTreeMap<usize, Vec<Arc<Announcement>>>;
 
 /// A counter whose items a merge must not harm.
 type Witness = Arc<dyn Peer>;
+
+/// The counters of a partition that a restored store is compared with.
+#[derive(Default)]
+struct Witnesses {
+    counters: Vec<Witness>,
+    /// Whether they are complete. Then one of them is enough.
+    are_complete: bool,
+    /// Whether they are of the restored store's service.
+    are_of_its_service: bool,
+}
+
+impl Witnesses {
+    /// The harm by a store of their partition, apart from that of its marks. Complete witnesses
+    /// must be up to date.
+    async fn harmed_by(&self, restored: &dyn Peer) -> Result<MergeHarm, String> {
+        for live in &self.counters {
+            let found = match self.are_complete {
+                true => MergeHarm::of_up_to_date(restored, &**live, self.are_of_its_service).await,
+                false => MergeHarm::of(restored, &**live).await,
+            };
+            let found = found.map_err(failed(&**live))?;
+            // Other replicas would show the same items once more.
+            if !found.is_none() {
+                return Ok(found);
+            }
+        }
+        Ok(MergeHarm::default())
+    }
+}
 
 impl Arrivals {
     /// `amqp` is that of the whole cluster, and `parts` follows the settings.
@@ -100,59 +130,77 @@ impl Arrivals {
         self.survey(&mut heard, stores.iter().map(|it| it.part).collect())
             .await?;
         for store in stores {
-            let Some(witnesses) = self.witnesses(store, &heard, store.part).await? else {
+            let Some(mut witnesses) = self.witnesses(store, &heard, store.part)? else {
                 continue;
             };
-            for live in &witnesses {
-                let found = MergeHarm::of(&*store.counter, &**live).await;
-                let found = found.map_err(failed(&**live))?;
-                if !found.is_none() {
-                    // Other replicas would show the same items once more.
-                    harm.add_all(found);
-                    break;
-                }
+            if witnesses.are_complete {
+                witnesses.counters = vec![self.up_to_date(store, &witnesses.counters).await?];
             }
+            harm.add_all(witnesses.harmed_by(&*store.counter).await?);
             // The marks that the cluster has already are no news in any partition.
-            judged.extend(marks(&witnesses).await?.iter().cloned());
+            judged.extend(marks(&witnesses.counters).await?.iter().cloned());
             let own = erased_tenants(&*store.counter).await;
-            let own = own.map_err(failed(&*store.counter))?;
-            let new = Vec::from_iter(own.iter().filter(|it| !judged.hides(it)).cloned());
+            let new = without(&own.map_err(failed(&*store.counter))?, &judged);
             if !new.is_empty() {
                 harm.add_all(self.erased_by(store, &new, &mut heard).await?);
-                judged.extend(new);
+                judged.extend(new.iter().cloned());
             }
         }
         Ok(harm)
+    }
+
+    /// A complete counter that has the store's batches, or else all that were in its queue. One
+    /// that is behind would take the cluster's own backup for a fork.
+    async fn up_to_date(&self, store: &Arriving, complete: &[Witness]) -> Result<Witness, String> {
+        let whole = ReadRequirement {
+            whole_position: true,
+            cold: ColdEpochs::Digest,
+            ..ReadRequirement::default()
+        };
+        let own = store.counter.coverage(&whole).await;
+        let batches = ReadRequirement {
+            batches: own.map_err(failed(&*store.counter))?.covered,
+            ..within(COVER_WAIT)
+        };
+        if let Some(live) = first_to_cover(complete, &batches).await {
+            return Ok(live);
+        }
+        let amqp = self.parts.borrow()[store.part].amqp_of_all(&self.amqp);
+        let barrier = ReadRequirement {
+            barriers: vec![publish_barrier(amqp).await.map_err(|why| why.to_string())?],
+            ..within(BARRIER_WAIT)
+        };
+        let live = first_to_cover(complete, &barrier).await;
+        live.ok_or_else(|| "no complete counter has caught up with its queue".to_owned())
     }
 
     /// What the marks of these tenants would erase, in all partitions.
     async fn erased_by(
         &self,
         store: &Arriving,
-        tenants: &[TenantName],
+        tenants: &ErasedTenants,
         heard: &mut Heard,
     ) -> Result<MergeHarm, String> {
         let all = 0..self.parts.borrow().len();
         self.survey(heard, all.clone().collect()).await?;
-        let (mut items, mut erased) = (vec![0; tenants.len()], ErasedTenants::default());
+        let (mut partitions, mut tenants) = (Vec::new(), tenants.clone());
         for part in all {
-            let witnesses = self
-                .witnesses(store, heard, part)
-                .await?
-                .unwrap_or_default();
-            erased.extend(marks(&witnesses).await?.iter().cloned());
-            for (names, items) in tenants.chunks(COUNTS_MAX).zip(items.chunks_mut(COUNTS_MAX)) {
-                let counts = greatest_counts(&witnesses, names).await?;
-                items
-                    .iter_mut()
-                    .zip(counts)
-                    .for_each(|(sum, it)| *sum += it);
+            let mut witnesses = self.witnesses(store, heard, part)?.unwrap_or_default();
+            if witnesses.are_complete {
+                witnesses.counters.truncate(1);
             }
+            tenants = without(&tenants, &marks(&witnesses.counters).await?);
+            partitions.push(witnesses.counters);
         }
         let mut harm = MergeHarm::default();
-        for (tenant, items) in tenants.iter().zip(items) {
-            if items > 0 && !erased.hides(tenant) {
-                harm.add(Harm::Erases, tenant.clone(), items);
+        for witnesses in partitions {
+            for live in witnesses {
+                let found = MergeHarm::of_erasure(&*live, &tenants).await;
+                let found = found.map_err(failed(&*live))?;
+                if !found.is_none() {
+                    harm.add_all(found);
+                    break;
+                }
             }
         }
         Ok(harm)
@@ -183,13 +231,13 @@ impl Arrivals {
     }
 
     /// The counters that `store` is compared with in a partition; `None` if its backup is there
-    /// already. Of the complete ones, one is enough.
-    async fn witnesses(
+    /// already.
+    fn witnesses(
         &self,
         store: &Arriving,
         heard: &Heard,
         part: usize,
-    ) -> Result<Option<Vec<Witness>>, String> {
+    ) -> Result<Option<Witnesses>, String> {
         let counters = heard.get(&part).map_or(&[][..], Vec::as_slice);
         let Some(concerned) = concerned(counters, store.taken_at_ms) else {
             return Ok(None);
@@ -198,16 +246,16 @@ impl Arrivals {
             let name = CounterName::new(&node.name).ok_or("a counter has an invalid name")?;
             (self.connect)(name, node)
         };
-        let mut witnesses: Vec<_> = concerned.iter().map(connect).collect::<Result<_, _>>()?;
-        if concerned.first().is_some_and(|it| it.complete) {
-            // One that is behind would take the cluster's own voids for new ones.
-            let at = match part == store.part {
-                true => covering(&*store.counter, &witnesses).await?,
-                false => None,
-            };
-            witnesses = vec![witnesses.swap_remove(at.unwrap_or(0))];
-        }
-        Ok(Some(witnesses))
+        let own = counters.iter().find(|it| it.name == store.counter.name());
+        let is_of_its_service = |node: &&Announcement| {
+            let claims = own.and_then(|own| own.services.first().zip(node.services.first()));
+            claims.is_some_and(|(own, its)| own.service.is_same(&its.service))
+        };
+        Ok(Some(Witnesses {
+            are_of_its_service: concerned.iter().any(is_of_its_service),
+            counters: concerned.iter().map(connect).collect::<Result<_, _>>()?,
+            are_complete: concerned.first().is_some_and(|it| it.complete),
+        }))
     }
 }
 
@@ -234,19 +282,27 @@ fn failed(counter: &dyn Peer) -> impl Fn(QueryError) -> String {
     move |error| format!("{}: {error}", counter.name())
 }
 
-/// The place of the first witness that has the recent batches of `restored`.
-async fn covering(restored: &dyn Peer, witnesses: &[Witness]) -> Result<Option<usize>, String> {
-    let mut requirement = ReadRequirement {
-        whole_position: true,
+/// A requirement that waits so long, and asks for no position.
+fn within(wait: Duration) -> ReadRequirement {
+    ReadRequirement {
+        wait,
         cold: ColdEpochs::Omitted,
         ..ReadRequirement::default()
-    };
-    let own = restored.coverage(&requirement).await;
-    requirement.batches = own.map_err(failed(restored))?.covered;
-    (requirement.whole_position, requirement.wait) = (false, COVER_WAIT);
-    let asked = Vec::from_iter(witnesses.iter().map(|it| it.coverage(&requirement)));
-    let mut answers = join_all(asked).await.into_iter();
-    Ok(answers.position(|it| it.is_ok_and(|it| it.has_batches())))
+    }
+}
+
+/// The first of the witnesses to cover a requirement.
+async fn first_to_cover(witnesses: &[Witness], requirement: &ReadRequirement) -> Option<Witness> {
+    let mut answers = FuturesUnordered::new();
+    for witness in witnesses {
+        answers.push(witness.coverage(requirement).map(move |it| (witness, it)));
+    }
+    while let Some((witness, answer)) = answers.next().await {
+        if answer.is_ok_and(|it| it.is_full()) {
+            return Some(Arc::clone(witness));
+        }
+    }
+    None
 }
 
 /// The tenants that any of the witnesses has erased.
@@ -259,23 +315,10 @@ async fn marks(witnesses: &[Witness]) -> Result<ErasedTenants, String> {
     Ok(marks)
 }
 
-/// The greatest count of each tenant among the witnesses.
-async fn greatest_counts(witnesses: &[Witness], names: &[TenantName]) -> Result<Vec<u64>, String> {
-    let (query, mut greatest) = (CountsQuery(names.into()), vec![0; names.len()]);
-    let nothing = ReadRequirement {
-        cold: ColdEpochs::Omitted,
-        ..ReadRequirement::default()
-    };
-    for counter in witnesses {
-        let answer = counter.read(&query, &nothing).await;
-        for (most, counts) in greatest
-            .iter_mut()
-            .zip(answer.map_err(failed(&**counter))?.value)
-        {
-            *most = counts.iter().sum::<u64>().max(*most);
-        }
-    }
-    Ok(greatest)
+fn without(tenants: &ErasedTenants, others: &ErasedTenants) -> ErasedTenants {
+    let mut rest = ErasedTenants::default();
+    rest.extend(tenants.iter().filter(|it| !others.hides(it)).cloned());
+    rest
 }
 
 #[cfg(test)]

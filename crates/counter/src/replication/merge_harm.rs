@@ -1,26 +1,24 @@
 //! What a merge with restored history would take from a counter, or bring back to it.
 //!
-//! Invariant: it only reads, and memory is bounded. A merge is a union, but voids and marks hide
-//! keys, and a reopening is the one change that a union undoes.
+//! Invariant: it only reads, and memory is bounded. A fork is found by positions, whatever the
+//! stores hold. Every comparison of content matches on all kinds of keys, without a wildcard.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 
-use futures_util::StreamExt;
-
-use super::anti_entropy::AntiEntropyOptions;
-use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
+use super::snapshot_keys::Keys;
 use headcount_model::{
-    Epoch, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash, Mark, Partition, Position,
-    RESTORED_EPOCH, TenantName, Version, Versions, history_mark,
+    ErasedTenants, GroupKind, GroupName, Lineage, Partition, Position, RESTORED_EPOCH, TenantName,
 };
-use headcount_rpc::{Peer, QueryError, SnapshotStream, erased_tenants};
+use headcount_rpc::{Peer, QueryError, erased_tenants};
 
 /// The most tenants that are named for one kind of harm.
 const NAMED_MAX: usize = 10;
 
 /// The most voids that are looked for among the ids of a counter; each takes 40 bytes.
 const VOIDS_MAX: usize = 1_000_000;
+
+const FORK: &str = "add a history that has forked from this cluster's, as a staging copy's does";
 
 /// A kind of harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,11 +35,21 @@ pub enum Harm {
     RevivesEvents,
     /// The same for readings.
     RevivesReadings,
+    /// A mark erases readings.
+    ErasesReadings,
+    /// Voids take readings back.
+    VoidsReadings,
+    /// Other versions replace those that count.
+    CorrectsReadings,
 }
 
 /// How many keys of which tenants each kind of harm concerns. As text, what the merge "would" do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MergeHarm(BTreeMap<Harm, Tally>);
+pub struct MergeHarm {
+    /// Whether the restored history has forked from the live one.
+    is_fork: bool,
+    harms: BTreeMap<Harm, Tally>,
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Tally {
@@ -49,16 +57,29 @@ struct Tally {
     others: u64,
 }
 
+/// The harm that the content of two stores shows, and what their positions tell.
+struct Comparison {
+    found: MergeHarm,
+    lineage: Lineage,
+    /// Whether restored history has joined the live cluster before, or is required there.
+    was_restored: bool,
+}
+
+/// Whether a store has applied every batch of the `other` that carries data.
+fn covers(position: &Position, other: &Position) -> bool {
+    position.covers(&other.without_history_marks().requirement(), Partition(0))
+}
+
 impl MergeHarm {
     /// Whether the merge only adds what is new.
     #[must_use]
     pub fn is_none(&self) -> bool {
-        self.0.is_empty()
+        !self.is_fork && self.harms.is_empty()
     }
 
     /// Notes a harm to so many keys of a tenant.
     pub fn add(&mut self, harm: Harm, tenant: TenantName, keys: u64) {
-        let tally = self.0.entry(harm).or_default();
+        let tally = self.harms.entry(harm).or_default();
         match tally.named.len() < NAMED_MAX || tally.named.contains_key(&tenant) {
             true => *tally.named.entry(tenant).or_default() += keys,
             false => tally.others += keys,
@@ -67,11 +88,12 @@ impl MergeHarm {
 
     /// Adds the harm to another partition.
     pub fn add_all(&mut self, other: Self) {
-        for (harm, Tally { named, others }) in other.0 {
+        self.is_fork |= other.is_fork;
+        for (harm, Tally { named, others }) in other.harms {
             named
                 .into_iter()
                 .for_each(|(tenant, keys)| self.add(harm, tenant, keys));
-            self.0.entry(harm).or_default().others += others;
+            self.harms.entry(harm).or_default().others += others;
         }
     }
 
@@ -81,40 +103,110 @@ impl MergeHarm {
     /// # Errors
     /// A snapshot fails.
     pub async fn of(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
+        Ok(Self::compare(restored, peer).await?.found)
+    }
+
+    /// The same for a complete `peer` that has applied its queue. It has the whole live history,
+    /// so a fork shows too.
+    ///
+    /// # Errors
+    /// A snapshot fails.
+    pub async fn of_up_to_date(
+        restored: &dyn Peer,
+        peer: &dyn Peer,
+        is_same_service: bool,
+    ) -> Result<Self, QueryError> {
+        let Comparison {
+            mut found,
+            lineage,
+            was_restored,
+        } = Self::compare(restored, peer).await?;
+        found.is_fork = match lineage {
+            Lineage::Ancestor => false,
+            // The partition was empty when the service was copied. After a restore, it may as well
+            // have begun empty, and have learned its service from another partition.
+            Lineage::Unrelated => is_same_service && !was_restored,
+            Lineage::LaterBackup => !Self::of_only_live(restored, peer).await?.is_none(),
+            Lineage::Fork => true,
+        };
+        Ok(found)
+    }
+
+    async fn compare(restored: &dyn Peer, peer: &dyn Peer) -> Result<Comparison, QueryError> {
         let (ours, mut own) = Keys::open(restored).await?;
         let (theirs, mut live) = Keys::open(peer).await?;
-        // Only a service that runs alone reopens, so the cluster must have come from one.
-        let was_alone = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
-        if was_alone && theirs.covers(&ours.requirement(), Partition(0)) {
-            return Self::of_the_past(&mut own, &mut live).await;
+        let lineage = Lineage::of(&ours, &theirs);
+        // Only a service that runs alone reopens, so the cluster must have come from a backup.
+        let was_restored = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
+        let mut found = Self::default();
+        if !covers(&theirs, &ours) {
+            found.add_all(Self::of_voids(&mut own, &mut live).await?);
+            found.add_all(Self::of_readings(&mut own, &mut live).await?);
+            drop((own, live));
+            // The cluster began with an older backup of the same service.
+            if was_restored && lineage != Lineage::Unrelated {
+                found.add_all(Self::of_erasure(restored, &erased_tenants(peer).await?).await?);
+                if covers(&ours, &theirs) {
+                    found.add_all(Self::of_only_live(restored, peer).await?);
+                }
+            }
+        } else if was_restored {
+            found = Self::of_the_past(&mut own, &mut live).await?;
         }
-        let mut found = Self::of_voids(&mut own, &mut live).await?;
-        drop((own, live));
-        let theirs = theirs.filtered(|(_, epoch), part| !is_history_mark(epoch, part));
-        let is_shared = |(partition, epoch, _)| ours.get(partition, epoch).is_some();
-        // The cluster began with an older backup of the same service.
-        if was_alone && theirs.iter().any(is_shared) {
-            found.add_all(Self::of_hidden(restored, &erased_tenants(peer).await?).await?);
-            if ours.covers(&theirs.requirement(), Partition(0)) {
-                let (mut own, mut live) =
-                    (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
-                found.add_all(Self::of_the_past(&mut live, &mut own).await?);
+        Ok(Comparison {
+            found,
+            lineage,
+            was_restored,
+        })
+    }
+
+    /// What counts at `counter`, and would be hidden by marks of these tenants.
+    ///
+    /// # Errors
+    /// The snapshot fails.
+    pub async fn of_erasure(
+        counter: &dyn Peer,
+        tenants: &ErasedTenants,
+    ) -> Result<Self, QueryError> {
+        let mut found = Self::default();
+        if tenants.is_empty() {
+            return Ok(found);
+        }
+        let mut keys = Keys::open(counter).await?.1;
+        let mut voids = BTreeMap::<TenantName, u64>::new();
+        while let Some((group, hashes)) = keys.next().await? {
+            if !tenants.hides(&group) || keys.erased.hides(&group) {
+                continue;
+            }
+            let (tenant, count) = (TenantName::from(group.tenant()), hashes.len() as u64);
+            match group.kind() {
+                GroupKind::Voids => *voids.entry(tenant).or_default() += count,
+                GroupKind::Ids => {
+                    let voids = voids.entry(tenant.clone()).or_default();
+                    let voided = count.min(*voids);
+                    *voids -= voided;
+                    if count > voided {
+                        found.add(Harm::Erases, tenant, count - voided);
+                    }
+                }
+                // An event counts by its id, and a reading by its versions, which follow.
+                GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => {}
+                GroupKind::Mark => {}
+            }
+        }
+        while let Some(((tenant, _), versions)) = keys.next_reading().await? {
+            let counts = !versions.is_void() && !keys.erased.contains(tenant.as_str());
+            if counts && tenants.contains(tenant.as_str()) {
+                found.add(Harm::ErasesReadings, tenant, 1);
             }
         }
         Ok(found)
     }
 
-    /// The items of the history that the marks of the counter would hide.
-    async fn of_hidden(restored: &dyn Peer, erased: &ErasedTenants) -> Result<Self, QueryError> {
-        let (mut found, mut own) = (Self::default(), Keys::open(restored).await?.1);
-        while let Some((group, hashes)) = own.next().await?.filter(|_| !erased.is_empty()) {
-            if matches!(group.kind(), GroupKind::Ids | GroupKind::ReadingIds)
-                && erased.hides(&group)
-            {
-                found.add(Harm::Erases, group.tenant().into(), hashes.len() as u64);
-            }
-        }
-        Ok(found)
+    /// What the `peer` has, and the `restored` store neither has nor hides.
+    async fn of_only_live(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
+        let (mut own, mut live) = (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
+        Self::of_the_past(&mut live, &mut own).await
     }
 
     /// The `later` store has applied every batch of the `earlier` one. So each key that it lacks,
@@ -153,10 +245,10 @@ impl MergeHarm {
             match group.kind() {
                 GroupKind::Mark => continue,
                 GroupKind::Voids => {}
-                GroupKind::Sightings
-                | GroupKind::ReadingIds
-                | GroupKind::Readings
-                | GroupKind::Ids => break,
+                // They only add, and follow the voids.
+                GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Ids => break,
+                // `of_readings` compares them.
+                GroupKind::Readings => break,
             }
             let (tenant, lacking) = (group.tenant(), live.lacking(&group, hashes).await?);
             if new.len() + lacking.len() > VOIDS_MAX {
@@ -174,11 +266,30 @@ impl MergeHarm {
         }
         Ok(found)
     }
+
+    /// The readings of the counter that the history has voided, or has in a version that wins.
+    async fn of_readings(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
+        let mut found = Self::default();
+        while let Some((id, versions)) = own.next_reading().await? {
+            let (mut held, mut is_displaced) = (live.versions_of(&id).await?, false);
+            for version in versions.all() {
+                held.add(version, |_, _, sign| is_displaced |= sign < 0);
+            }
+            if is_displaced && !live.erased.contains(id.0.as_str()) {
+                let harm = match versions.is_void() {
+                    true => Harm::VoidsReadings,
+                    false => Harm::CorrectsReadings,
+                };
+                found.add(harm, id.0, 1);
+            }
+        }
+        Ok(found)
+    }
 }
 
 impl fmt::Display for MergeHarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sentences = self.0.iter().map(|(harm, tally)| {
+        let sentences = self.harms.iter().map(|(harm, tally)| {
             let (verb, unit) = match harm {
                 Harm::Erases => ("erase for good", "items"),
                 Harm::Voids => ("void", "items"),
@@ -186,151 +297,17 @@ impl fmt::Display for MergeHarm {
                 Harm::RevivesItems => ("bring back from before a reopening", "items"),
                 Harm::RevivesEvents => ("bring back from before a reopening", "events"),
                 Harm::RevivesReadings => ("bring back from before a reopening", "readings"),
+                Harm::ErasesReadings => ("erase for good", "readings"),
+                Harm::VoidsReadings => ("void", "readings"),
+                Harm::CorrectsReadings => ("change", "readings"),
             };
             let named = tally.named.iter();
             let named = named.map(|(it, keys)| format!("{keys} {unit} of {:?}", it.as_str()));
             let others = (tally.others > 0).then(|| format!("{} of other tenants", tally.others));
             format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
         });
-        f.write_str(&Vec::from_iter(sentences).join("; "))
-    }
-}
-
-/// Whether an epoch only stands for a restored history.
-fn is_history_mark(epoch: Epoch, part: &EpochPosition) -> bool {
-    let is_last = |mark| history_mark(epoch, mark).checksum() == part.last_checksum;
-    [Mark::Held, Mark::Required].into_iter().any(is_last)
-}
-
-/// The keys of a snapshot, ascending.
-struct Keys {
-    stream: SnapshotStream,
-    decoder: SnapshotDecoder,
-    /// The keys that were read and not yet passed.
-    rest: Option<(GroupName, VecDeque<ItemHash>)>,
-    /// The marks so far. They come first.
-    erased: ErasedTenants,
-    /// The readings that were read and not yet passed. They follow the keys, and ascend by id.
-    readings: VecDeque<(ReadingId, Version)>,
-    has_ended: bool,
-}
-
-type ReadingId = (TenantName, ItemHash);
-
-fn broken(error: SnapshotError) -> QueryError {
-    QueryError::Unreachable(error.to_string())
-}
-
-impl Keys {
-    async fn open(peer: &dyn Peer) -> Result<(Position, Self), QueryError> {
-        let mut keys = Self {
-            stream: peer.snapshot().await?,
-            decoder: SnapshotDecoder::default(),
-            rest: None,
-            erased: ErasedTenants::default(),
-            readings: VecDeque::new(),
-            has_ended: false,
-        };
-        match keys.part().await? {
-            Part::Head { position, .. } => Ok((position, keys)),
-            _ => Err(broken(SnapshotError::Malformed("it has no head"))),
-        }
-    }
-
-    async fn part(&mut self) -> Result<Part, QueryError> {
-        loop {
-            if let Some(part) = self.decoder.next().map_err(broken)? {
-                return Ok(part);
-            }
-            let idle = AntiEntropyOptions::default().snapshot_idle_timeout;
-            let bytes = tokio::time::timeout(idle, self.stream.next()).await;
-            let bytes = bytes
-                .ok()
-                .flatten()
-                .ok_or(broken(SnapshotError::Truncated))?;
-            self.decoder.push(&bytes?).map_err(broken)?;
-        }
-    }
-
-    /// The next keys of one group.
-    async fn next(&mut self) -> Result<Option<(GroupName, VecDeque<ItemHash>)>, QueryError> {
-        if self.rest.is_none() && self.readings.is_empty() && !self.has_ended {
-            self.read().await?;
-        }
-        Ok(self.rest.take())
-    }
-
-    /// Reads the next part.
-    async fn read(&mut self) -> Result<(), QueryError> {
-        let Part::Keys { tenant, hashes } = self.part().await? else {
-            self.has_ended = true;
-            return Ok(());
-        };
-        self.erased.extend(tenant.erased());
-        match tenant.version() {
-            Some(version) => {
-                let reading = |hash| ((tenant.tenant().into(), hash), version.clone());
-                self.readings.extend(hashes.into_iter().map(reading));
-            }
-            None => self.rest = Some((tenant, hashes.into())),
-        }
-        Ok(())
-    }
-
-    /// The id of the next reading. All keys are passed.
-    async fn peek_reading(&mut self) -> Result<Option<&ReadingId>, QueryError> {
-        while self.readings.is_empty() && !self.has_ended {
-            self.read().await?;
-        }
-        Ok(self.readings.front().map(|(id, _)| id))
-    }
-
-    /// The versions of an id. Each call must ask for a later one.
-    async fn versions_of(&mut self, id: &ReadingId) -> Result<Versions, QueryError> {
-        let mut versions = Versions::default();
-        while self.peek_reading().await?.is_some_and(|next| next <= id) {
-            let next = self.readings.pop_front().filter(|(its, _)| its == id);
-            versions.extend(next.map(|(_, version)| version));
-        }
-        Ok(versions)
-    }
-
-    async fn next_reading(&mut self) -> Result<Option<(ReadingId, Versions)>, QueryError> {
-        let Some(id) = self.peek_reading().await?.cloned() else {
-            return Ok(None);
-        };
-        let versions = self.versions_of(&id).await?;
-        Ok(Some((id, versions)))
-    }
-
-    /// Those of `hashes` that `group` does not have. Each call must ask for later keys.
-    async fn lacking(
-        &mut self,
-        group: &GroupName,
-        mut hashes: VecDeque<ItemHash>,
-    ) -> Result<Vec<ItemHash>, QueryError> {
-        let mut lacking = Vec::new();
-        while let Some((own, mut held)) = self.next().await? {
-            if own < *group {
-                continue;
-            }
-            while own == *group
-                && let (Some(hash), Some(has)) = (hashes.front().copied(), held.front().copied())
-            {
-                if has <= hash {
-                    held.pop_front();
-                }
-                if has >= hash {
-                    lacking.extend(hashes.pop_front().filter(|_| has != hash));
-                }
-            }
-            if !held.is_empty() {
-                self.rest = Some((own, held));
-                break;
-            }
-        }
-        lacking.extend(hashes);
-        Ok(lacking)
+        let fork = self.is_fork.then(|| FORK.to_owned());
+        f.write_str(&Vec::from_iter(fork.into_iter().chain(sentences)).join("; "))
     }
 }
 
@@ -343,7 +320,9 @@ mod tests {
 
     use super::*;
     use crate::CounterTask;
-    use headcount_model::{BatchId, Partitioning, Quarter, TenantItems};
+    use headcount_model::{
+        BatchId, Epoch, ItemHash, Mark, Partitioning, Quarter, TenantItems, Version, history_mark,
+    };
     use headcount_store::memory::MemoryStore;
     use headcount_store::{Store, StoreShape};
 
@@ -367,6 +346,9 @@ mod tests {
         TenantItems::mark(&name(tenant), Partitioning::SINGLE)
     }
 
+    /// The history mark of one restore.
+    const RESTORE: Epoch = Epoch(99);
+
     /// A counter with these keys, and with the first batch of each of these epochs.
     fn counter(epochs: &[Epoch], items: &[TenantItems]) -> impl Peer + use<> {
         let partitioning = Partitioning::SINGLE;
@@ -379,7 +361,8 @@ mod tests {
                 sequence: 1,
             };
             let mark = history_mark(epoch, Mark::Held).checksum();
-            store.record(id, if epoch == RESTORED_EPOCH { mark } else { 0 });
+            let is_mark = [RESTORED_EPOCH, RESTORE].contains(&epoch);
+            store.record(id, if is_mark { mark } else { 0 });
         }
         store.commit().expect("commits");
         CounterTask::new("c".into(), 1, store, headcount_log::local().1).1
@@ -414,6 +397,8 @@ mod tests {
                         \"dated\"";
         assert_eq!(harm(&old, &counter(&epochs, &after)).await, reopened);
         assert_eq!(harm(&old, &counter(&epochs, &before)).await, "");
+        let looked_at = counter(&[Epoch(1), RESTORE], &before);
+        assert_eq!(harm(&looked_at, &counter(&epochs, &after)).await, reopened);
         let (older, newer) = (
             counter(&epochs, &before),
             counter(&[Epoch(1), Epoch(2)], &after),
@@ -432,22 +417,10 @@ mod tests {
     #[tokio::test]
     async fn amounts_and_voids_from_before_a_reopening_do_not_replace_those_of_the_same_ids() {
         let store = |epochs: &[Epoch], parts: &[(Range<u32>, Option<i64>)]| {
-            let tenant = name("t");
-            let of = |(range, amount): &(Range<u32>, Option<i64>)| {
-                let version = amount.map_or_else(Version::void, |it| {
-                    let no_dimensions: &mut [(&str, &str)] = &mut [];
-                    Version::new((0, 0), &mut [("m", it.into())], no_dimensions).expect("valid")
-                });
-                keys(
-                    GroupName::of_readings(tenant.tenant(), &version),
-                    range.clone(),
-                )
-            };
-            let ids = keys(GroupName::of_reading_ids(tenant.tenant()), 0..9);
-            counter(
-                epochs,
-                &Vec::from_iter([ids].into_iter().chain(parts.iter().map(of))),
-            )
+            let parts = parts
+                .iter()
+                .map(|(ids, amount)| readings(ids.clone(), *amount));
+            counter(epochs, &Vec::from_iter(parts.flatten()))
         };
         let (before, epochs) = ([(0..1, None), (1..9, Some(5))], [RESTORED_EPOCH, Epoch(1)]);
         let old = store(&[Epoch(1)], &before);
@@ -456,6 +429,98 @@ mod tests {
         let revived = "bring back from before a reopening 4 readings of \"t\"";
         assert_eq!(harm(&old, &reloaded).await, revived);
         assert_eq!(harm(&old, &store(&epochs, &before)).await, "");
+    }
+
+    /// Readings of the tenant `t` with an amount, or their voids.
+    fn readings(ids: Range<u32>, amount: Option<i64>) -> Vec<TenantItems> {
+        let (tenant, no_dimensions): (_, &mut [(&str, &str)]) = (name("t"), &mut []);
+        let version = amount.map_or_else(Version::void, |it| {
+            Version::new((0, 0), &mut [("m", it.into())], no_dimensions).expect("valid")
+        });
+        vec![
+            keys(GroupName::of_reading_ids(tenant.tenant()), ids.clone()),
+            keys(GroupName::of_readings(tenant.tenant(), &version), ids),
+        ]
+    }
+
+    /// What the tenant `t` has in all histories.
+    fn common() -> Vec<TenantItems> {
+        [vec![ids("t", 0..9)], readings(0..9, Some(5))].concat()
+    }
+
+    /// Changes to [`common`] by each kind of key, with their harm if no history is shared.
+    fn changes() -> Vec<(Vec<TenantItems>, &'static str)> {
+        let of = |kind: &GroupKind| match kind {
+            GroupKind::Mark => vec![(vec![mark("t")], "")],
+            GroupKind::Voids => vec![(vec![keys(name("t").voids(), 0..2)], "void 2 items")],
+            GroupKind::Sightings => {
+                vec![(vec![keys(name("t").sightings(Quarter::FIRST), 0..2)], "")]
+            }
+            GroupKind::ReadingIds => vec![(readings(9..11, Some(5)), "")],
+            GroupKind::Readings => vec![
+                (readings(7..11, None), "void 2 readings"),
+                // The lesser amount counts.
+                (readings(0..3, Some(4)), "change 3 readings"),
+            ],
+            GroupKind::Ids => vec![(vec![ids("t", 9..11)], "")],
+        };
+        GroupKind::ALL.iter().flat_map(of).collect()
+    }
+
+    async fn harm_up_to_date(restored: &impl Peer, live: &impl Peer) -> String {
+        let harm = MergeHarm::of_up_to_date(restored, live, false).await;
+        harm.expect("both are read").to_string()
+    }
+
+    #[tokio::test]
+    async fn a_change_of_any_kind_is_a_fork_unless_the_live_history_contains_it() {
+        let (base, more, other) = (Epoch(1), Epoch(2), Epoch(3));
+        for (change, harm) in changes() {
+            let changed = [common(), change.clone()].concat();
+            let (before, after) = (
+                counter(&[base], &common()),
+                counter(&[base, more], &changed),
+            );
+            let told = harm_up_to_date(&after, &before).await;
+            assert!(told.starts_with(FORK) && told.contains(harm), "{change:?}");
+            assert_eq!(harm_up_to_date(&before, &after).await, "", "{change:?}");
+
+            let unrelated = harm_up_to_date(&after, &counter(&[other], &common())).await;
+            assert_eq!(unrelated.trim_end_matches(" of \"t\""), harm, "{change:?}");
+
+            let was_empty = counter(&[], &[]);
+            let of_its_service = MergeHarm::of_up_to_date(&after, &was_empty, true).await;
+            assert!(of_its_service.expect("both are read").is_fork, "{change:?}");
+
+            // A later backup fits a cluster that was restored from an earlier one, until a post.
+            let (restored, later) = ([base, RESTORE, other], counter(&[base, more], &common()));
+            let idle = harm_up_to_date(&after, &counter(&restored, &common())).await;
+            assert_eq!(idle, unrelated, "{change:?}");
+            let posted_to = harm_up_to_date(&later, &counter(&restored, &changed)).await;
+            assert!(posted_to.starts_with(FORK), "{change:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_erasure_harms_the_items_and_the_readings_that_count() {
+        let harm = async |items: &[TenantItems]| {
+            let mut tenants = ErasedTenants::default();
+            tenants.insert(name("t"));
+            let live = counter(&[Epoch(1)], &[items, &[ids("u", 0..5)]].concat());
+            let harm = MergeHarm::of_erasure(&live, &tenants).await;
+            harm.expect("it is read").to_string()
+        };
+        let only_readings = [readings(0..9, Some(5)), readings(0..2, None)].concat();
+        assert_eq!(
+            harm(&only_readings).await,
+            "erase for good 7 readings of \"t\""
+        );
+        let only_items = [ids("t", 0..30_000), keys(name("t").voids(), 0..20_000)];
+        assert_eq!(
+            harm(&only_items).await,
+            "erase for good 10000 items of \"t\""
+        );
+        assert_eq!(harm(&[common(), vec![mark("t")]].concat()).await, "");
     }
 
     #[test]

@@ -9,3 +9,4 @@ pub(crate) mod cold_epochs;
 pub(crate) mod handover;
 pub(crate) mod merge_harm;
 pub(crate) mod peer;
+mod snapshot_keys;

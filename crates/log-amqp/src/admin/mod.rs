@@ -2,6 +2,7 @@
 //!
 //! Invariant: each checks first, and says why it refuses.
 
+pub(crate) mod barrier;
 pub(crate) mod operator;
 pub(crate) mod remake;
 pub(crate) mod seal;

@@ -4,6 +4,7 @@
 //! counts exact, so a wrong position could delay or repeat work but not change a count.
 
 pub(crate) mod epochs_digest;
+pub(crate) mod lineage;
 pub(crate) mod requirement;
 pub(crate) mod sequences;
 pub(crate) mod settled_epochs;

@@ -9,12 +9,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lapin::Confirmation;
 use tokio::time::{sleep, timeout};
 
 use super::{ConsumerSession, End, refused};
-use crate::broker::connection::{confirming_channel, publish_to_all};
-use crate::broker::{Broker, BrokerError, Dialer, Marker, Names, timed};
+use crate::broker::connection::publish_to_exchanges;
+use crate::broker::{Broker, BrokerError, Dialer, Marker, Names};
 use crate::consume::peer_wait;
 use crate::consume::startup::Facts;
 use crate::identity::generation_queue;
@@ -133,15 +132,16 @@ impl ConsumerSession {
         if let Some(why) = refusal(own, &relation, may_join) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
-        if !is_forced {
-            self.refuse_harm(broker).await?;
-        }
+        // Before the comparison, which takes so long that the claims in `nodes` expire.
         let lacks_history = match relation {
             Relation::Precedes => true,
             // A backup without a service may be this cluster's own, for one lost partition.
             Relation::Beside(_) => own.backup_ms.is_some(),
             _ => !is_forced && !has_complete(&nodes),
         };
+        if !is_forced {
+            self.refuse_harm(broker).await?;
+        }
         if lacks_history {
             require_everywhere(broker).await?;
         }
@@ -158,7 +158,7 @@ impl ConsumerSession {
         Ok(true)
     }
 
-    /// Refuses history that would take items away, or bring back what was reopened.
+    /// Refuses history that has forked, would change what counts, or would undo a reopening.
     async fn refuse_harm(&self, broker: &mut Broker) -> Result<(), End> {
         let Some(HistoryCheck(check)) = &self.options.history_check else {
             return Ok(());
@@ -236,23 +236,9 @@ async fn require(
     let mut dialer = Dialer::new(Arc::clone(&broker.options), "restored history");
     let dialed = dialer.dial_once_at(broker.address).await;
     let link = dialed.map_err(|(_, error)| error)?;
-    let (connection, bytes) = (
-        Arc::clone(&link.connection),
-        wire::encode(&history_mark(epoch, Mark::Required)),
-    );
-    let published = async {
-        let channel = confirming_channel(&connection).await?;
-        for names in &all {
-            let exchange = names.items(Partition(0));
-            let confirmed =
-                timed(async { publish_to_all(&channel, &exchange, &bytes).await?.await });
-            if !matches!(confirmed.await?, Confirmation::Ack(_)) {
-                return Err(BrokerError::undone("the broker rejected the message"));
-            }
-        }
-        Ok(())
-    };
-    let published = published.await;
+    let exchanges = Vec::from_iter(all.iter().map(|names| names.items(Partition(0))));
+    let bytes = wire::encode(&history_mark(epoch, Mark::Required));
+    let published = publish_to_exchanges(&link.connection, &exchanges, &bytes).await;
     link.close().await;
     published
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
 use super::index::{self, Index};
+use super::succession::Backup;
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
 use crate::disk::engine::recovery::recover_backup;
 use crate::disk::engine::shared::{Background, Shared};
@@ -17,10 +18,9 @@ use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
-use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::verify::recount;
-use crate::{StoreError, StoreReader, StoredPosition, origin};
+use crate::{StoreError, StoreReader, origin};
 use headcount_model::Origin;
 
 /// Bytes that are written between two syncs.
@@ -98,13 +98,18 @@ impl BackupDir {
     /// # Errors
     /// A file can't be read.
     pub fn has_shrunk_from(newer: &Path, older: &Path) -> Result<bool, BackupError> {
-        let Some((mut position, true)) = history(newer)? else {
-            return Ok(false);
-        };
-        let Some((before, _)) = history(older)? else {
-            return Ok(false);
-        };
-        Ok(position.union_with(&before.whole()?)?.is_empty())
+        let has_shrunk = compare(newer, older, |newer, older| {
+            Ok(newer.index.manifest.has_deletions && newer.contains(older)? == Some(true))
+        });
+        Ok(has_shrunk?.unwrap_or(false))
+    }
+
+    /// Checks that the backup in `newer` may take the place of that of another store in `older`.
+    ///
+    /// # Errors
+    /// [`BackupError::Forked`] if it lacks a part of that history, or a file can't be read.
+    pub fn check_succeeds(newer: &Path, older: &Path) -> Result<(), BackupError> {
+        compare(newer, older, |newer, older| newer.check_succeeds(older)).map(drop)
     }
 
     /// Identifies the runs that the directory has: they need not be sent again. Those of the former
@@ -156,8 +161,9 @@ impl BackupDir {
     /// Recounts the received backup, then puts it in the place of the one before.
     ///
     /// # Errors
-    /// The stream was truncated, a file is missing or damaged, or counts are wrong. The backup
-    /// before is unchanged; the next one replaces a file of it that is damaged.
+    /// The stream was truncated, a file is missing or damaged, counts are wrong, or the backup
+    /// before has batches that it lacks. That one is unchanged; the next backup replaces a file
+    /// of it that is damaged.
     pub fn finish(self, options: DiskOptions) -> Result<BackupSummary, BackupError> {
         let (index, _) = self.decoder.finish()?;
         let files = &self.sink.files;
@@ -171,6 +177,13 @@ impl BackupDir {
             }
             checked => checked?,
         };
+        if let Some(known) = &self.sink.known {
+            let [received, before] = [&index, known].map(|index| Backup { files, index });
+            if let Err(error) = received.check_succeeds(before) {
+                remove_unused(&**files, Some(known))?;
+                return Err(error);
+            }
+        }
         files.sync_names()?;
         let replaced = files.replace(index::NAME, &index.encode()?);
         let replaced = replaced.map_err(BackupError::from);
@@ -206,20 +219,37 @@ fn give_back_space(files: &dyn Files, error: &BackupError) {
     }
 }
 
-/// The position of the backup in `path`, and whether its store has taken something back.
-fn history(path: &Path) -> Result<Option<(StoredPosition, bool)>, StoreError> {
-    let dir = OpenDir::open(path, Access::ReadOnly);
-    let dir = dir.map_err(StoreError::io("open directory", path))?;
-    let manifest = Index::read(&dir)?.map(|index| index.manifest);
-    let Some(manifest) = manifest.filter(|it| !it.is_former && it.checkpoint != 0) else {
+/// Calls `judge` with the backups in two directories; `None` if one has none.
+fn compare<T>(
+    newer: &Path,
+    older: &Path,
+    judge: impl for<'a> FnOnce(Backup<'a>, Backup<'a>) -> Result<T, BackupError>,
+) -> Result<Option<T>, BackupError> {
+    let open = |path: &Path| {
+        let dir = OpenDir::open(path, Access::ReadOnly);
+        let dir = dir.map_err(StoreError::io("open directory", path))?;
+        let files: Arc<dyn Files> = Arc::new(dir);
+        Ok::<_, StoreError>(Index::read(&*files)?.map(|index| (files, index)))
+    };
+    let (Some(newer), Some(older)) = (open(newer)?, open(older)?) else {
         return Ok(None);
     };
-    let (number, commit) = (manifest.checkpoint, manifest.commit);
-    let mut position = checkpoint::read(&dir, number, commit, manifest.partitioning)?.position;
-    if manifest.epochs != 0 {
-        position.open_cold(&dir, manifest.epochs)?;
-    }
-    Ok(Some((position, manifest.has_deletions)))
+    let [newer, older] = [&newer, &older].map(|(files, index)| Backup { files, index });
+    judge(newer, older).map(Some)
+}
+
+/// Opens a backup for reading.
+pub(super) fn reader_of(
+    files: &Arc<dyn Files>,
+    index: &Index,
+    options: DiskOptions,
+) -> Result<DiskReader, StoreError> {
+    let recovered = recover_backup(files, &index.manifest, &options)?;
+    let (files, hold) = (Arc::clone(files), Weak::new());
+    let shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
+    Ok(DiskReader {
+        shared: Arc::new(shared),
+    })
 }
 
 /// Reads and recounts a backup whose files are in `files`.
@@ -237,12 +267,7 @@ pub(super) fn check(
         }
         bytes += files.open_file(&name)?.len()?;
     }
-    let recovered = recover_backup(files, &index.manifest, &options)?;
-    let (files, hold) = (Arc::clone(files), Weak::new());
-    let shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
-    let reader = DiskReader {
-        shared: Arc::new(shared),
-    };
+    let reader = reader_of(files, index, options)?;
     let found = recount(&reader)?;
     if !found.differences.is_empty() {
         return Err(BackupError::Miscounted(found.differences.len() as u64));

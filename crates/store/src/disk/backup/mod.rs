@@ -44,6 +44,7 @@ mod dir;
 mod encoder;
 mod index;
 mod restore;
+mod succession;
 
 pub use decoder::BackupCheck;
 pub use dir::BackupDir;
@@ -173,12 +174,12 @@ pub enum BackupError {
     },
     /// The store went back to an earlier state, and has continued from there.
     #[error(
-        "{} is newer than the new backup, or differs from it: the data directory was replaced by \
-         an older copy since the last backup; keep this backup, and use an empty backup directory",
+        "{} has changes that the service lacks, and may be their only copy: the service went back \
+         to an older backup or copy; keep this backup, and use a new directory",
         path.display()
     )]
     Forked {
-        /// A file of the backup directory.
+        /// The backup directory, or a file of it.
         path: PathBuf,
     },
     /// A file that was received for an earlier backup has changed since.

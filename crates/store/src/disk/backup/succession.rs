@@ -1,0 +1,164 @@
+//! Whether a backup may take the place of another.
+//!
+//! Invariant: a backup is replaced only by one whose history contains its own, whatever kinds of
+//! data they hold. Only one that cannot tell its history is judged by its number of keys alone.
+
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use super::dir::reader_of;
+use super::index::Index;
+use super::{BackupError, BackupFile};
+use crate::data_dir::LOCAL_COUNTER;
+use crate::disk::DiskOptions;
+use crate::fs::vfs::Files;
+use crate::state::checkpoint;
+use crate::{AllItems, Snapshot, StoreError, StoreReader};
+use headcount_model::{GroupName, ItemHash, Position, TenantName, Versions};
+
+/// A whole backup, and the directory of its files.
+#[derive(Clone, Copy)]
+pub(super) struct Backup<'a> {
+    pub files: &'a Arc<dyn Files>,
+    pub index: &'a Index,
+}
+
+impl Backup<'_> {
+    /// Refuses to replace an `older` backup that may be the only copy of something.
+    pub(super) fn check_succeeds(self, older: Self) -> Result<(), BackupError> {
+        let is_same_store = self.is_of_same_store(older);
+        let has_its_keys = self.keys() >= older.keys();
+        let succeeds = match self.contains(older)? {
+            Some(false) => false,
+            // A position includes batches whose loss was accepted, which only a cluster does.
+            Some(true) if !is_same_store && self.is_of_cluster() && older.is_of_cluster() => {
+                self.has_content_of(older)?
+            }
+            Some(true) => has_its_keys || self.index.manifest.has_deletions,
+            None => has_its_keys || is_same_store,
+        };
+        match succeeds {
+            true => Ok(()),
+            false => Err(BackupError::Forked {
+                path: older.files.dir_path().to_owned(),
+            }),
+        }
+    }
+
+    /// Whether it has every batch of `older`; `None` if one of them cannot tell its history.
+    pub(super) fn contains(self, older: Self) -> Result<Option<bool>, StoreError> {
+        let Some(before) = older.history()? else {
+            return Ok(None);
+        };
+        Ok(self.history()?.map(|it| it.contains_history(&before)))
+    }
+
+    /// Whether a merge with `older` would change nothing. It reads both.
+    fn has_content_of(self, older: Self) -> Result<bool, StoreError> {
+        let reader = |it: Self| reader_of(it.files, it.index, DiskOptions::default());
+        let compare = || {
+            let (newer, older) = (reader(self)?, reader(older)?);
+            contains(newer.snapshot()?, older.snapshot()?)
+        };
+        match compare() {
+            // The next backup must mend it. The newer one was just recounted.
+            Err(StoreError::Damaged { .. }) => Ok(self.keys() >= older.keys()),
+            contains => contains,
+        }
+    }
+
+    fn is_of_cluster(self) -> bool {
+        self.index.identity.counter != LOCAL_COUNTER
+    }
+
+    fn keys(self) -> u64 {
+        self.index.label().keys
+    }
+
+    fn is_of_same_store(self, other: Self) -> bool {
+        let path = self.files.dir_path();
+        self.index.check_same_store(other.index, path).is_ok()
+    }
+
+    /// `None` in the former format, and if it is damaged: the next backup must mend that.
+    fn history(self) -> Result<Option<Position>, StoreError> {
+        let manifest = &self.index.manifest;
+        if manifest.is_former || manifest.checkpoint == 0 {
+            return Ok(None);
+        }
+        for file in self.index.files() {
+            if !matches!(file, BackupFile::Run(_)) && !self.files.has(&file.name())? {
+                return Ok(None);
+            }
+        }
+        let read = || {
+            let (number, commit) = (manifest.checkpoint, manifest.commit);
+            let state = checkpoint::read(&**self.files, number, commit, manifest.partitioning)?;
+            let mut position = state.position;
+            if manifest.epochs != 0 {
+                position.open_cold(&**self.files, manifest.epochs)?;
+            }
+            position.whole()
+        };
+        match read() {
+            Err(StoreError::Damaged { .. } | StoreError::Version { .. }) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+/// Whether `newer` has or hides each key of `older`, and has no reading that would yield to one of
+/// `older`.
+fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
+    let erased = Arc::clone(newer.committed.erased());
+    let mut held = keys(newer.items).peekable();
+    for key in keys(older.items) {
+        let key = key?;
+        while take_if(&mut held, |it| *it < key)?.is_some() {}
+        if take_if(&mut held, |it| *it == key)?.is_none() && !erased.hides(&key.0) {
+            return Ok(false);
+        }
+    }
+    let id_of = |(group, hash): &Key| (TenantName::from(group.tenant()), *hash);
+    let (mut held, mut versions) = (keys(newer.readings).peekable(), Versions::default());
+    let mut last_id = None;
+    for reading in keys(older.readings) {
+        let reading = reading?;
+        let id = id_of(&reading);
+        if last_id.replace(id.clone()).as_ref() != Some(&id) {
+            versions = Versions::default();
+            while take_if(&mut held, |it| id_of(it) < id)?.is_some() {}
+            while let Some((group, _)) = take_if(&mut held, |it| id_of(it) == id)? {
+                versions.extend(group.version());
+            }
+        }
+        let wins = reading.0.version().is_none_or(|it| versions.yields_to(&it));
+        if wins && !erased.hides(&reading.0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+type Key = (GroupName, ItemHash);
+
+fn keys(groups: AllItems) -> impl Iterator<Item = Result<Key, StoreError>> {
+    groups.flat_map(|group| match group {
+        Ok(group) => Vec::from_iter(
+            group
+                .hashes
+                .iter()
+                .map(|it| Ok((group.tenant.clone(), *it))),
+        ),
+        Err(error) => vec![Err(error)],
+    })
+}
+
+/// Takes the next key if it is wanted.
+fn take_if(
+    keys: &mut Peekable<impl Iterator<Item = Result<Key, StoreError>>>,
+    is_wanted: impl FnOnce(&Key) -> bool,
+) -> Result<Option<Key>, StoreError> {
+    keys.next_if(|next| next.as_ref().map_or(true, is_wanted))
+        .transpose()
+}
