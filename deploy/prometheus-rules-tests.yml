@@ -354,3 +354,20 @@ tests:
             exp_annotations:
               summary: "The certificate of a expires within two weeks, or has expired"
               description: "Replace tls-cert-file and tls-key-file, which needs no restart. Probes stay ready while clients refuse an expired certificate."
+
+  - interval: 1m
+    input_series:
+      - series: 'headcount_last_backup_timestamp_seconds{instance="a"}'
+        values: '0+0x1600'
+    alert_rule_test:
+      - eval_time: 25h59m
+        alertname: HeadcountBackupOld
+      - eval_time: 26h1m
+        alertname: HeadcountBackupOld
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "The last complete backup of a is more than 26 hours old"
+              description: "Run headcount backup, and read its error. With the .deb: journalctl -u headcount-backup."

@@ -128,3 +128,10 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within two weeks, or has expired"
           description: "Replace tls-cert-file and tls-key-file, which needs no restart. Probes stay ready while clients refuse an expired certificate."
+      - alert: HeadcountBackupOld
+        expr: time() - headcount_last_backup_timestamp_seconds > 26 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last complete backup of {{ $labels.instance }} is more than 26 hours old"
+          description: "Run headcount backup, and read its error. With the .deb: journalctl -u headcount-backup."

@@ -16,7 +16,8 @@ rm -rf "$stage"
 mkdir -p "$out"
 cp -R packaging/. LICENSE-* rust-toolchain.toml "$stage"
 sed "s/^version = .*/version = \"$version\"/" packaging/Cargo.toml >"$stage/Cargo.toml"
-sed 's|/usr/local/bin/|/usr/bin/|' deploy/headcount.service >"$stage/debian/headcount.service"
+units='headcount.service headcount-backup.service headcount-backup.timer'
+for unit in $units; do sed 's|/usr/local/bin/|/usr/bin/|' "deploy/$unit" >"$stage/debian/$unit"; done
 clients/build.sh "$out"
 cargo package --locked --allow-dirty --no-verify --target-dir "$stage/target" --package headcount-client --package headcount-net
 cp "$stage"/target/package/*.crate "$out"
@@ -31,9 +32,8 @@ mkdir -p bash-completion/completions fish/vendor_completions.d zsh/site-function
 ../bin/headcount completions fish >fish/vendor_completions.d/headcount.fish
 ../bin/headcount completions zsh >zsh/site-functions/_headcount
 ../bin/headcount man man/man1
-for file in README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT deploy/headcount.service; do
-    cp "$checkout/$file" doc/headcount
-done
+for file in README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT; do cp "$checkout/$file" doc/headcount; done
+for unit in $units; do cp "$checkout/deploy/$unit" doc/headcount; done
 
 cd "$stage"
 export CARGO_TARGET_DIR="$stage/target"

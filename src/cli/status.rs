@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use indicatif::{HumanBytes, HumanCount};
+use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;
@@ -16,7 +16,7 @@ use super::StatusArgs;
 use super::print::{print, print_json, print_screen};
 use super::table::table;
 use crate::config::MEMORY_BYTES_MAX;
-use crate::node::Expiry;
+use crate::node::{Expiry, date};
 use headcount_client::{
     ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes, PublicClient,
 };
@@ -46,6 +46,9 @@ struct ClusterStatus {
     writes: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_writes: Option<String>,
+    /// Why it accepts no events and readings, if its clock is wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wrong_clock: Option<String>,
     /// Whether answers can be exact; otherwise `why_not_reads` has the reason.
     reads: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,6 +62,11 @@ struct ClusterStatus {
     /// The certificates that expire soon, or have expired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     certificates: Vec<CertificateNote>,
+    /// When the last complete backup began, in milliseconds since the Unix epoch, and its age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_backup_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_backup_ms_ago: Option<u64>,
     /// `None` if no counter answers, or the coordinator is of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
@@ -101,6 +109,9 @@ impl ClusterStatus {
         let (certificates, counters) = (certificate_notes(&nodes, now_ms), nodes.counters);
         Ok(Self {
             certificates,
+            wrong_clock: nodes.wrong_clock,
+            last_backup_ms: nodes.last_backup_ms,
+            last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
             notes: counters
                 .iter()
                 .flat_map(notes)
@@ -125,7 +136,8 @@ impl ClusterStatus {
                 && counter.warning.is_none()
                 && lag(counter).is_none()
         };
-        self.writes && self.reads && self.counters.iter().all(is_well)
+        let accepts_all = self.writes && self.wrong_clock.is_none();
+        accepts_all && self.reads && self.counters.iter().all(is_well)
     }
 
     fn text(&self) -> String {
@@ -138,6 +150,13 @@ impl ClusterStatus {
                 None => writeln!(text, "{what}: yes"),
                 Some(why) => writeln!(text, "{what}: NO. {why}"),
             };
+        }
+        if let Some(why) = &self.wrong_clock {
+            let _ = writeln!(text, "accepts events and readings: NO. {why}");
+        }
+        if let Some((at_ms, ago_ms)) = self.last_backup_ms.zip(self.last_backup_ms_ago) {
+            let age = HumanDuration(Duration::from_millis(ago_ms));
+            let _ = writeln!(text, "last backup: {age} ago, as of {}", date(at_ms));
         }
         for (partition, why) in &self.partitions_down {
             let _ = writeln!(text, "partition {partition}: {why}");
@@ -446,6 +465,9 @@ mod tests {
         let mut status = ClusterStatus {
             writes: true,
             why_not_writes: None,
+            wrong_clock: None,
+            last_backup_ms: None,
+            last_backup_ms_ago: None,
             reads: true,
             why_not_reads: None,
             partitions_down: BTreeMap::new(),

@@ -17,6 +17,7 @@
 mod api;
 mod cli;
 mod clients;
+mod clock;
 mod dashboard;
 mod deploy;
 #[path = "../common/kinds.rs"]

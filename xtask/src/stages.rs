@@ -81,7 +81,11 @@ const STAGES: [Stage; 31] = [
     ("unit", Test, ""),
     ("corpus", Test, ""),
     ("contract", Test, "rabbitmq"),
-    ("integration", Test, "http-clients cloudevents syslog-ng"),
+    (
+        "integration",
+        Test,
+        "http-clients cloudevents syslog-ng faketime restic",
+    ),
     ("risks", Test, "rabbitmq"),
     ("fmt", Check, ""),
     ("deny", Check, "cargo-deny"),

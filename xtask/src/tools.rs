@@ -247,6 +247,7 @@ fn of_the_system() -> Vec<Tool> {
             "libfaketime",
             "ls /usr/lib/*/faketime/libfaketimeMT.so.1",
         ),
+        apt("restic", "restic", "restic version"),
         apt("valgrind", "valgrind", "valgrind --version"),
         apt(
             "file-tools",

@@ -179,6 +179,10 @@ pub struct Nodes {
     /// When the coordinator's certificate expires, in milliseconds since the Unix epoch, if it has
     /// one.
     pub certificate_expires_ms: Option<u64>,
+    /// When the last complete backup began, in milliseconds since the Unix epoch, if there was one.
+    pub last_backup_ms: Option<u64>,
+    /// Why the coordinator takes no events and readings, if its clock is wrong.
+    pub wrong_clock: Option<String>,
 }
 
 impl PublicClient {

@@ -19,7 +19,7 @@ use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
 use crate::usage_reads::UsageReads;
 use headcount_auth::ClusterSecret;
-use headcount_coordinator::PartitionedCoordinator;
+use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_keys::Keys;
 
 /// Limits on requests.
@@ -125,6 +125,13 @@ impl App {
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
+    }
+
+    /// When the last complete backup began, as far as this node and its `counters` know.
+    pub(crate) fn last_backup_ms(&self, counters: &[CounterInfo]) -> Option<u64> {
+        let statuses = counters.iter().filter_map(|it| it.status.as_ref().ok());
+        let own = self.backups.as_deref().and_then(Backups::last_ms);
+        statuses.filter_map(|it| it.last_backup_ms).chain(own).max()
     }
 
     /// Whether a tenant is erased, by all that reads have shown so far.

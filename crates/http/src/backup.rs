@@ -28,7 +28,8 @@ use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
 use headcount_model::{CounterName, Partition};
 use headcount_rpc::messages::{
-    BACKUP_PATH, BACKUP_PLAN_PATH, BackupPlan, BackupRequest, PlannedStore, SecretFile,
+    BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
+    PlannedStore, SecretFile,
 };
 use headcount_rpc::{BackupRefused, BackupSource};
 use headcount_runtime::clock::now_ms;
@@ -42,6 +43,15 @@ const BODIES: BodyLimits = BodyLimits {
 
 /// Writes a secret to a file that only the node's user can read. Returns its path.
 pub type WriteSecret = Box<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
+
+/// Where a node keeps the time of the last complete backup, in milliseconds since the Unix epoch.
+pub trait LastBackup: Send + Sync {
+    /// When it began; `None` before the first.
+    fn taken_at_ms(&self) -> Option<u64>;
+
+    /// Replaces that time.
+    fn record(&self, taken_at_ms: u64);
+}
 
 /// The secret that operators show.
 pub enum BackupSecret {
@@ -110,6 +120,7 @@ pub struct Backups {
     source: Source,
     guard: Guard,
     bodies: Bodies,
+    last: Option<Box<dyn LastBackup>>,
 }
 
 impl Backups {
@@ -141,7 +152,22 @@ impl Backups {
             source,
             guard: Guard::new(secret),
             bodies: Bodies::new(BODIES),
+            last: None,
         }
+    }
+
+    /// Sets where the time of the last complete backup is kept.
+    #[must_use]
+    pub fn with_last(self, last: impl LastBackup + 'static) -> Self {
+        Self {
+            last: Some(Box::new(last)),
+            ..self
+        }
+    }
+
+    /// When the last complete backup that was reported to this node began.
+    pub(crate) fn last_ms(&self) -> Option<u64> {
+        self.last.as_ref()?.taken_at_ms()
     }
 }
 
@@ -157,7 +183,8 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
         Source::Cluster(_) => own.signed(guard, get, refer).signed(guard, post, refer),
         Source::Stores { .. } => own
             .plain(Needed::Nothing, get, get_secret_file)
-            .signed(guard, post, back_up),
+            .signed(guard, post, back_up)
+            .signed(guard, (Method::POST, BACKUP_DONE_PATH), note_done),
     };
     let own = own.signed(guard, (Method::GET, BACKUP_PLAN_PATH), plan);
     table.merge(own, backups)
@@ -233,6 +260,18 @@ async fn back_up(
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((headers, Body::from_stream(parts)).into_response())
+}
+
+/// Only the command knows whether all partitions have arrived, and were recounted.
+async fn note_done(
+    State(backups): State<Arc<Backups>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let done: BackupDone = receive(&backups.bodies, &headers, body).await?;
+    let last = backups.last.as_ref().ok_or_else(Problem::not_found)?;
+    last.record(done.taken_at_ms);
+    Ok(message(&done))
 }
 
 /// The store that a request is for.

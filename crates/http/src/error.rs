@@ -127,6 +127,7 @@ problems! {
     overloaded: 503 "overloaded", "A limit of waiting requests is reached";
     purge_failed: 503 "purge-failed", "The purge failed";
     store_unreadable: 503 "store-unreadable", "The counter's store can't be read";
+    wrong_clock: 503 "wrong-clock", "The node's clock is wrong";
 }
 
 impl Problem {

@@ -46,7 +46,7 @@ mod server;
 mod usage_reads;
 
 pub use app::{App, HttpLimits};
-pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, WriteSecret};
+pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, LastBackup, WriteSecret};
 pub use body::BodyLimits;
 pub use connection::audit::AuditLog;
 pub use connection::tls::{Certificate, CertificateError};

@@ -14,7 +14,8 @@ use crate::counter::parts;
 use crate::node::{Address, RequestFailure, Sent, refused};
 use headcount_auth::ClusterSecret;
 use headcount_rpc::messages::{
-    BACKUP_PATH, BACKUP_PLAN_PATH, BackupPlan, BackupRequest, Message, SECRET_FILE_NAME, SecretFile,
+    BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
+    Message, SECRET_FILE_NAME, SecretFile,
 };
 use headcount_rpc::{QueryError, SnapshotStream};
 
@@ -28,6 +29,9 @@ const BUSY_PAUSES_MAX: u32 = 25;
 
 /// Timeout for the path of a secret.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for the report of a complete backup.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a plan, for which a coordinator asks all counters.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,6 +86,25 @@ pub async fn request_backup(
         .unwrap_or(Err(RequestFailure::TimedOut))
         .map_err(refused)?;
     Ok(parts(response))
+}
+
+/// Tells the node at `url` that the backup which began at `taken_at_ms` is complete.
+///
+/// # Errors
+/// As of [`request_backup`].
+pub async fn report_backup(
+    url: &str,
+    secret: Option<&ClusterSecret>,
+    taken_at_ms: u64,
+) -> Result<(), ClientError> {
+    let secret = match secret {
+        Some(secret) => secret.clone(),
+        None => local_secret(url).await?,
+    };
+    let address = Address::of_operator(url, Some(&secret))?;
+    let sent = Sent::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
+    let answer = address.fetch(BACKUP_DONE_PATH, sent, REPORT_TIMEOUT).await;
+    answer.map(drop).map_err(refused)
 }
 
 /// The secret that the node has for operators on its machine.

@@ -19,7 +19,7 @@ mod query_batcher;
 #[cfg(test)]
 mod scripted_server;
 
-pub use backup::{request_backup, request_backup_plan};
+pub use backup::{report_backup, request_backup, request_backup_plan};
 pub use counter::RemoteCounter;
 pub use loss::LossClient;
 pub use node::NodeClient;

@@ -274,6 +274,10 @@ pub struct Status {
     /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
+    /// When the last complete backup that its node knows of began, in milliseconds since the Unix
+    /// epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup_ms: Option<u64>,
     /// Its release; empty for one that does not report it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,

@@ -56,6 +56,8 @@ metrics! {
         "Open HTTP connections";
     CERTIFICATE_EXPIRY: Gauge "headcount_tls_certificate_expiry_timestamp_seconds" [],
         "Earliest expiry in the chain of `tls-cert-file`, in seconds since the Unix epoch";
+    LAST_BACKUP: Gauge "headcount_last_backup_timestamp_seconds" [],
+        "Start of the last complete backup, in seconds since the Unix epoch; absent before one";
     READY: Gauge "headcount_ready" ["for"],
         "Whether the node is ready for `writes` and for `reads`, as in `GET /readyz`";
     ITEMS_ACCEPTED: Counter "headcount_items_accepted_total" [],

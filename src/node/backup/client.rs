@@ -28,7 +28,7 @@ use headcount_cluster::partitions::place;
 use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
 use headcount_rpc::SnapshotStream;
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
-use headcount_rpc_client::{request_backup, request_backup_plan};
+use headcount_rpc_client::{report_backup, request_backup, request_backup_plan};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
@@ -386,6 +386,20 @@ impl<'a> Run<'a> {
         };
         Ok(Received { cut, replaces })
     }
+
+    /// Tells the nodes with stores that all partitions are backed up. That is only for their
+    /// metrics, so a node that is gone, or of an earlier release, is no error.
+    async fn report_complete(&self) {
+        let urls = self.plan.stores.iter().map(|it| it.url.as_deref());
+        let urls = BTreeSet::from_iter(urls.map(|url| url.unwrap_or(self.url)));
+        let taken_at_ms = self.plan.now_ms;
+        let reports = urls.into_iter();
+        join_all(reports.map(|url| report_backup(url, self.secret, taken_at_ms))).await;
+    }
+}
+
+fn is_fork(outcome: &Result<Received, Failure>) -> bool {
+    outcome.as_ref().is_err_and(|failure| failure.is_fork)
 }
 
 /// Puts the received backups in their places, and returns them if no partition has failed. After a
@@ -439,6 +453,9 @@ pub async fn back_up_all(
         }
         _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };
+    if stores.len() == usize::from(run.plan.partitions) {
+        run.report_complete().await;
+    }
     Ok(Copied {
         stores,
         service: run.plan.service,
@@ -491,5 +508,8 @@ pub async fn back_up_to(
     }
     output.flush().map_err(failed)?;
     check.finish()?;
+    if run.plan.partitions == 1 {
+        run.report_complete().await;
+    }
     Ok(received)
 }

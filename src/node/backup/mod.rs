@@ -5,6 +5,7 @@
 
 pub(crate) mod client;
 mod cut;
+mod last;
 pub(crate) mod restore;
 pub(crate) mod set;
 
@@ -174,7 +175,7 @@ pub(super) fn serve_backups(
     lender: Option<DiskReader>,
 ) -> Result<Backups, NodeError> {
     let secret = backup_secret(cluster, data_dir, lender)?;
-    Ok(Backups::of_stores(stores, secret))
+    Ok(Backups::of_stores(stores, secret).with_last(last::LastBackupFile::open(data_dir)))
 }
 
 /// What a node with the stores of these counters has to back up.

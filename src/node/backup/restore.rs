@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use super::last::LastBackupFile;
 use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::config::{DivisionArgs, StoreArgs};
 use crate::node::data_dir::consistency::{self, Piece, Place, WHOLE, is_identified, place_of};
@@ -20,6 +21,7 @@ use crate::node::repartition::{Source, open_sources};
 use crate::node::system::raise_files_limit;
 use crate::node::{LOCAL_COUNTER, Recount};
 use headcount_cluster::partitions::{Tenure, partitions, place};
+use headcount_http::LastBackup;
 use headcount_model::{CounterName, Epoch, ItemHash, Origin, Partitioning, Restored, Service};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
@@ -168,6 +170,10 @@ fn restore_all(
             now_ms: now_ms(),
         };
         DataDir::open(&pieces[at].path, &owner)?;
+    }
+    // The alert must fire if no backup follows, as when the old directory refuses the new stores.
+    if !is_used(from) && whole_of(data_dir).is_none() {
+        LastBackupFile::open(data_dir).record(copied.total().taken_at_ms);
     }
     made.0.clear();
     let dir = data_dir.clone();

@@ -23,6 +23,7 @@ pub mod checker;
 pub mod cluster;
 #[cfg(feature = "client")]
 pub mod docs;
+pub mod faketime;
 #[cfg(feature = "client")]
 pub mod node;
 pub mod ports;

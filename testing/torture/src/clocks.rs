@@ -6,8 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where Debian and others install the library, below the directories of libraries.
-const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
+use headcount_testkit::faketime;
 
 /// The clocks of the nodes.
 pub(crate) struct Clocks {
@@ -19,10 +18,7 @@ pub(crate) struct Clocks {
 impl Clocks {
     /// `None` if libfaketime is not installed.
     pub(crate) fn find(dir: &Path) -> Option<Self> {
-        let arch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-        let dirs = [&*arch, "/usr/lib64", "/usr/lib"];
-        let mut libraries = dirs.iter().map(|dir| Path::new(dir).join(LIBRARY));
-        let library = libraries.find(|path| path.exists())?;
+        let library = faketime::library()?;
         fs::create_dir_all(dir).expect("a directory");
         let dir = dir.canonicalize().expect("it exists");
         Some(Self { library, dir })
@@ -35,12 +31,10 @@ impl Clocks {
     /// Gives a process its own clock, from its next start on.
     pub(crate) fn give(&self, name: &str, command: &mut Command) {
         self.shift(name, 0);
+        faketime::preload(command, &self.library);
         command
-            .env("LD_PRELOAD", &self.library)
             .env("FAKETIME_TIMESTAMP_FILE", self.file(name))
-            .env("FAKETIME_CACHE_DURATION", "1")
-            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-            .env("NO_FAKE_STAT", "1");
+            .env("FAKETIME_CACHE_DURATION", "1");
     }
 
     /// Sets the clock of a process this number of seconds ahead, or back.

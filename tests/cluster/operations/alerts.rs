@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::broker::{Broker, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, Node, free_address, items};
+use crate::node::{ApiResponse, Node, client_builder, free_address, items, run};
 use crate::process::Process;
 use crate::tcp_proxy::Forwarding;
 use crate::{amqp, ports, wait};
@@ -208,6 +208,22 @@ async fn a_certificate_raises_an_alert_until_it_is_renewed() {
     let prometheus = Prometheus::watch_at(vec![probes], certificate.client()).await;
     prometheus.fires(&["HeadcountCertificateExpiring"]).await;
     certificate.renew();
+    prometheus.is_quiet().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_backup_raises_an_alert_until_the_next_one() {
+    let (data, backup) = (TempDir::new().expect("made"), TempDir::new().expect("made"));
+    let two_days_ago = format!(".last-backup-{}", now_ms() - 2 * 86_400_000);
+    fs::write(data.path().join(two_days_ago), "").expect("written");
+    let node = Node::start_in(data.path(), &[]);
+    let address = node.url().trim_start_matches("http://").to_owned();
+    let http = client_builder().build().expect("a client");
+    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    prometheus.fires(&["HeadcountBackupOld"]).await;
+    let to = backup.path().display().to_string();
+    let made = run(&["backup", "--url", node.url(), "--to", &to]);
+    assert!(made.status.success(), "{}", made.stderr);
     prometheus.is_quiet().await;
 }
 

@@ -40,7 +40,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 50] = [
+const ANSWERS: [(&str, &str, &str); 51] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -103,6 +103,7 @@ const ANSWERS: [(&str, &str, &str); 50] = [
     ("GET", "/docs", ".........."),
     ("POST", "/internal/v1/backup", "kkkkkkkkkk"),
     ("GET", "/internal/v1/backup/plan", "kkkkkkkkkk"),
+    ("POST", "/internal/v1/backup/done", "kkkkkkkkkk"),
 ];
 
 /// A key that nobody made, one that was revoked, and one that expires in a second; one for each

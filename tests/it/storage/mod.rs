@@ -7,6 +7,8 @@ pub(crate) mod crash;
 pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod full_disk;
+pub(crate) mod off_site;
+pub(crate) mod only_copy;
 pub(crate) mod partitions;
 pub(crate) mod readings;
 pub(crate) mod repartition;

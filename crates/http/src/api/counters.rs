@@ -8,6 +8,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::clock;
 use crate::app::App;
 use crate::connection::tls::Certificate;
 use crate::response::{Whole, json};
@@ -24,6 +25,15 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     certificate_expires_ms: Option<u64>,
+    /// When the last complete backup began, in milliseconds since the Unix epoch; absent before the
+    /// first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    last_backup_ms: Option<u64>,
+    /// Why this node takes no events and readings; absent while its clock is plausible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    wrong_clock: Option<String>,
 }
 
 /// The state of a counter.
@@ -257,6 +267,8 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
         ..CounterAnswer::from(counter)
     };
     json(&CountersAnswer {
+        last_backup_ms: app.last_backup_ms(&counters),
+        wrong_clock: clock::check().err().map(|problem| problem.told().1),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })

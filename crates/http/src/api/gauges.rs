@@ -111,6 +111,13 @@ pub(crate) fn report_connected(is_connected: bool) {
     metrics::gauge!(telemetry::BROKER_CONNECTED).set(flag(is_connected));
 }
 
+/// Sets the time of the last complete backup. Before the first one, the gauge is absent.
+pub(crate) fn report_last_backup(taken_at_ms: Option<u64>) {
+    if let Some(taken_at_ms) = taken_at_ms {
+        metrics::gauge!(telemetry::LAST_BACKUP).set(seconds(taken_at_ms));
+    }
+}
+
 /// Sets the gauges of readiness.
 pub(crate) fn report_ready(writes: bool, reads: bool) {
     for (purpose, is_ready) in [("writes", writes), ("reads", reads)] {

@@ -148,6 +148,9 @@ pub(crate) fn runs(app: &App) -> Result<(), Problem> {
 /// Checks whether posts are accepted. Of `counters`, only one in this process can prevent that.
 fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
     runs(app)?;
+    if app.dates_items {
+        super::clock::check()?;
+    }
     let log = app.coordinator.log_state();
     if !log.connected {
         let failed = (app.refusal)().map(|why| format!("{BROKER_FAILED}: {why}."));
@@ -295,6 +298,7 @@ pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {
     let counters = app.coordinator.counters().await;
     counters.iter().for_each(gauges::report);
     gauges::report_process(&counters);
+    gauges::report_last_backup(app.last_backup_ms(&counters));
     let (refuses_posts, is_inexact) = reasons(&app, &counters);
     gauges::report_ready(refuses_posts.is_none(), is_inexact.is_none());
     app.coordinator.report();

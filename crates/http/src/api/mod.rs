@@ -3,6 +3,7 @@
 //! Invariant: the description of a route is where its handler is.
 
 mod by_query;
+mod clock;
 mod cohorts;
 pub(crate) mod counters;
 pub(crate) mod counts;

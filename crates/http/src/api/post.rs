@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::clock;
 use super::reading_body::{OWN_ATTRIBUTES, ReadingBody};
 use super::validity::Validity;
 use crate::app::App;
@@ -105,6 +106,15 @@ impl Posted {
             Self::Readings => READINGS_PARAMS,
         };
         (self, PostQuery::parse(query, known).map_err(Box::new))
+    }
+
+    /// Whether the clock dates its items, or checks their times.
+    fn needs_clock(self, dates_items: bool) -> bool {
+        match self {
+            Self::Items => dates_items,
+            Self::Events | Self::Readings => true,
+            Self::Voids | Self::ReadingVoids => false,
+        }
     }
 
     fn voids(self) -> bool {
@@ -228,6 +238,9 @@ where
 {
     let partial = query.partial;
     let declared = declared((posted, query), app.dates_items, headers)?;
+    if posted.needs_clock(app.dates_items) {
+        clock::check()?;
+    }
     let client = grant.client();
     let (body, mut permit) = app.bodies.receive(client, body).await?;
     let validity = Validity::now(app, grant, partial);

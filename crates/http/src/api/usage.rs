@@ -356,6 +356,9 @@ pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
         step: step.map_err(|error| invalid(&error))?,
         zone: zone.as_ref().unwrap_or(&utc),
     };
+    if asked.to.is_none() {
+        super::clock::check()?;
+    }
     let now = (now_ms() / 1000) as i64;
     let schedule = match zone {
         Some(_) => Schedule::new(asked, now),

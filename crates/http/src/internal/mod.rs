@@ -201,6 +201,7 @@ async fn get_status(
 ) -> Result<Response, Problem> {
     Ok(message(&Status {
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
+        last_backup_ms: app.backups.as_deref().and_then(Backups::last_ms),
         ..app.meant(&headers)?.status().await?
     }))
 }

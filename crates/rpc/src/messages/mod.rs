@@ -19,6 +19,7 @@
 //! | `GET /internal/v1/backup` (without a cluster secret) | | [`SecretFile`] |
 //! | `GET /internal/v1/backup/plan` | | [`BackupPlan`] |
 //! | `POST /internal/v1/backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) |
+//! | `POST /internal/v1/backup/done` | [`BackupDone`] | the same |
 //! | `GET /internal/v1/loss` (a coordinator) | | [`LossPlan`] |
 //! | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
 //!
@@ -73,6 +74,8 @@ pub const SNAPSHOT_PATH: &str = "/internal/v1/snapshot";
 pub const BACKUP_PATH: &str = "/internal/v1/backup";
 /// The path of what a node has to back up.
 pub const BACKUP_PLAN_PATH: &str = "/internal/v1/backup/plan";
+/// The path where operators report a complete backup.
+pub const BACKUP_DONE_PATH: &str = "/internal/v1/backup/done";
 /// The path where operators accept losses.
 pub const LOSS_PATH: &str = "/internal/v1/loss";
 
@@ -172,6 +175,13 @@ pub struct BackupRequest {
     /// The counter whose store is meant; needed if the node has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counter: Option<CounterName>,
+}
+
+/// The report that a backup of all partitions is complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupDone {
+    /// When it began, by the service's clock, in milliseconds since the Unix epoch.
+    pub taken_at_ms: u64,
 }
 
 /// A query and what its answer must cover.

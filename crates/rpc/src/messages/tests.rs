@@ -206,6 +206,7 @@ proptest! {
             memory_wanted_bytes: 15,
             conflicts: 16,
             certificate_expires_ms: Some(17),
+            last_backup_ms: Some(18),
             version: "0.1.0".into(),
             name: "c1".into(), complete: flag, tenants, items, epochs, last_applied: last, holes,
             lag_ms, redeliveries, snapshots, forks, disk_bytes, memory_bytes, runs, doubt,

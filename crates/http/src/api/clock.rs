@@ -1,0 +1,29 @@
+//! Whether the node's clock is fit to date anything.
+//!
+//! Invariant: a clock that shows a time before this release dates nothing, and judges no time as
+//! ahead. Such a request gets 503, so that its sender keeps it.
+
+use jiff::Timestamp;
+
+use crate::error::Problem;
+use headcount_runtime::clock::now_ms;
+
+/// The first day of the month of this release, 2026-12-01, in milliseconds since the Unix epoch.
+const RELEASED_MS: u64 = 1_796_083_200_000;
+
+/// Refuses if the clock is certainly wrong.
+pub(super) fn check() -> Result<(), Problem> {
+    match now_ms() {
+        RELEASED_MS.. => Ok(()),
+        now_ms => Err(problem(now_ms)),
+    }
+}
+
+#[cold]
+fn problem(now_ms: u64) -> Problem {
+    let now = Timestamp::from_second((now_ms / 1_000).cast_signed()).unwrap_or_default();
+    Problem::wrong_clock(format!(
+        "The clock of this node shows {now}, which is before its release, so it dates nothing. Set \
+         the machine's clock, then resend the request."
+    ))
+}

@@ -1,0 +1,60 @@
+//! The time of the last complete backup, kept through restarts.
+//!
+//! Invariant: it is the name of an empty file in the data directory, `.last-backup-UNIX_MS`. So it
+//! takes no block of a full disk, cannot be torn, and is ignored by earlier releases.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+use headcount_http::LastBackup;
+
+const PREFIX: &str = ".last-backup-";
+
+/// See the module documentation.
+pub(super) struct LastBackupFile {
+    data_dir: PathBuf,
+    taken_at_ms: Mutex<Option<u64>>,
+}
+
+impl LastBackupFile {
+    pub(super) fn open(data_dir: &Path) -> Self {
+        Self {
+            data_dir: data_dir.to_owned(),
+            taken_at_ms: Mutex::new(times_in(data_dir).max()),
+        }
+    }
+
+    fn path(&self, taken_at_ms: u64) -> PathBuf {
+        self.data_dir.join(format!("{PREFIX}{taken_at_ms}"))
+    }
+
+    fn write(&self, taken_at_ms: u64) -> io::Result<()> {
+        let mut options = File::options();
+        let options = options.write(true).create(true).truncate(true);
+        options.mode(0o600).open(self.path(taken_at_ms))?;
+        let mut others = times_in(&self.data_dir).filter(|it| *it != taken_at_ms);
+        others.try_for_each(|it| fs::remove_file(self.path(it)))
+    }
+}
+
+fn times_in(data_dir: &Path) -> impl Iterator<Item = u64> + use<> {
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    entries.filter_map(|it| it.file_name().to_str()?.strip_prefix(PREFIX)?.parse().ok())
+}
+
+impl LastBackup for LastBackupFile {
+    fn taken_at_ms(&self) -> Option<u64> {
+        *self.taken_at_ms.lock()
+    }
+
+    fn record(&self, taken_at_ms: u64) {
+        *self.taken_at_ms.lock() = Some(taken_at_ms);
+        if let Err(error) = self.write(taken_at_ms) {
+            tracing::warn!(%error, "the time of the last backup is kept only until a restart");
+        }
+    }
+}

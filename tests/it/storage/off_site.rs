@@ -1,0 +1,130 @@
+//! Copies of a backup off the machine, and the age of the last backup.
+//!
+//! Invariant: the recipe is that of docs/backup.md, with the real restic and a local repository.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::backup::{shell, tells};
+use crate::node::{Node, items, run};
+use headcount_runtime::clock::now_ms;
+use headcount_testkit::docs;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_machine_is_restored_from_restic_with_its_keys() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let root = dir.path().display().to_string();
+    let data_dir = format!("{root}/machine/data");
+    let add_key = [
+        "key",
+        "add",
+        "all",
+        "--scope=admin",
+        "--data-dir",
+        &data_dir,
+    ];
+    let key = run(&add_key).stdout;
+    fs::write(dir.path().join("password"), "sesame").expect("written");
+    let [settings, copy, restore] = &docs::blocks("## A copy somewhere else", "sh")[..] else {
+        panic!("another recipe");
+    };
+    let follow = |block: &str, url: &str| {
+        let settings = settings.replace("restic init", "restic cat config >&2 || restic init");
+        let script = format!("{settings}{block}")
+            .replace("sftp:vault:/srv/headcount", &format!("{root}/vault"))
+            .replace(
+                "/etc/headcount/restic-password",
+                &format!("{root}/password"),
+            )
+            .replace("/restored", &format!("{root}/restored"))
+            .replace("/backups/", &format!("{root}/machine/backups/"))
+            .replace("/var/lib/headcount/data", &data_dir);
+        let own = format!("RESTIC_CACHE_DIR={root}/cache HEADCOUNT_URL={url}");
+        let script = format!("export {own} HEADCOUNT_KEY={key}\n{script}");
+        docs::try_run(&script).unwrap_or_else(|told| panic!("{script}\n{told}"))
+    };
+    let node = Node::start_in(Path::new(&data_dir), &[]);
+    follow(&format!("headcount add acme ann bob\n{copy}"), node.url());
+    drop(node);
+    fs::remove_dir_all(dir.path().join("machine")).expect("removed");
+
+    follow(restore, "");
+    let node = Node::start_in(Path::new(&data_dir), &[]);
+    assert_eq!(node.get("/items/acme/count").await.status, 401);
+    let counted = follow("headcount count acme", node.url()).stdout;
+    assert_eq!(counted, "acme\t2\n");
+}
+
+/// The time of the last backup by the metric, which `status` must tell too.
+async fn last_backup_ms(node: &Node) -> Option<u64> {
+    let metrics = node.get("/metrics").await.text;
+    let mut lines = metrics.lines();
+    let seconds = lines.find_map(|it| it.strip_prefix("headcount_last_backup_timestamp_seconds "));
+    let at_ms = seconds.map(|it| (it.parse::<f64>().expect("a number") * 1e3).round() as u64);
+    let json = run(&["status", "--json", "--url", node.url()]).stdout;
+    let json: Value = serde_json::from_str(&json).expect("JSON");
+    assert_eq!(json["last_backup_ms"].as_u64(), at_ms);
+    let text = run(&["status", "--url", node.url()]).stdout;
+    assert_eq!(text.contains("last backup: "), at_ms.is_some(), "{text}");
+    at_ms
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_complete_backup_is_the_last_one_and_a_restart_keeps_its_time() {
+    let (dir, flags) = (tempfile::tempdir().expect("made"), ["--partitions", "2"]);
+    let mut node = Node::start(&flags);
+    node.post(&items("asd", 0, 100)).await;
+    let back_up = |node: &Node, rest: &str, code| {
+        let command = format!("backup --url {} {rest}", node.url());
+        tells(dir.path(), &command, code, "");
+    };
+    back_up(&node, "--to one --counter local-p0", 0);
+    assert_eq!(last_backup_ms(&node).await, None);
+
+    let before_ms = now_ms();
+    back_up(&node, "--to all", 0);
+    let first = last_backup_ms(&node).await;
+    assert!(first.is_some_and(|at| (before_ms..=now_ms()).contains(&at)));
+    shell(dir.path(), "touch all/p1of2.next");
+    back_up(&node, "--to all", 1);
+    node.kill_and_restart(&flags);
+    assert_eq!(last_backup_ms(&node).await, first);
+
+    shell(dir.path(), "rm all/p1of2.next");
+    back_up(&node, "--to all", 0);
+    node.kill_and_restart(&flags);
+    assert!(last_backup_ms(&node).await > first);
+    tells(dir.path(), "restore --from all --data-dir new", 0, "");
+    let restored = Node::start_in(&dir.path().join("new"), &flags);
+    assert!(last_backup_ms(&restored).await > first);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_url_is_refused_wherever_a_path_is_meant() {
+    let (dir, node) = (tempfile::tempdir().expect("made"), Node::start(&[]));
+    let (dir, back_up) = (dir.path(), format!("backup --url {} --to", node.url()));
+    for command in [
+        &back_up,
+        "restore --data-dir new --from",
+        "restore --from b --data-dir",
+        "salvage --to",
+        "repartition --into 2 --to",
+        "verify --data-dir",
+        "serve --listen 127.0.0.1:0 --data-dir",
+        "serve --listen 127.0.0.1:0 --audit-file",
+        "key add k --scope read --keys-file",
+        "load",
+        "man",
+    ] {
+        for url in ["s3://bucket/x", "file:///x", "https://ann:sesame@host/x"] {
+            let told = tells(dir, &format!("{command} {url}"), 2, "not a URL");
+            assert!(!told.contains("sesame"), "{told}");
+        }
+    }
+    assert_eq!(fs::read_dir(dir).expect("listed").count(), 0);
+    tells(dir, &format!("{back_up} at-12:00"), 0, "Backed up");
+    tells(dir, &format!("{back_up} ./s3://bucket/x"), 0, "Backed up");
+    tells(dir, "restore --from ./s3:/bucket/x --data-dir d", 0, "");
+}
