@@ -22,6 +22,8 @@ struct Contents {
     /// An id of `asd` that is voided.
     voided: Option<u64>,
     erased: &'static [&'static str],
+    /// What `acme` cost in May, in all and for the model `large`, if that is to be checked.
+    cost: Option<[&'static str; 2]>,
 }
 
 const FOLDER: Contents = Contents {
@@ -29,12 +31,22 @@ const FOLDER: Contents = Contents {
     first_of_may: 190,
     voided: Some(100),
     erased: &["gone", "left"],
+    cost: None,
 };
 const BACKUP: Contents = Contents {
     count: 280,
     first_of_may: 200,
     voided: Some(0),
     erased: &["gone"],
+    cost: None,
+};
+const METERED_FOLDER: Contents = Contents {
+    cost: Some(["141.25", "120"]),
+    ..FOLDER
+};
+const METERED_BACKUP: Contents = Contents {
+    cost: Some(["135", "115"]),
+    ..BACKUP
 };
 const VOIDS: Contents = Contents {
     count: 390,
@@ -47,6 +59,7 @@ const EVENTS: Contents = Contents {
     first_of_may: 400,
     voided: None,
     erased: &[],
+    cost: None,
 };
 const PLAIN: Contents = Contents {
     count: 120,
@@ -55,7 +68,9 @@ const PLAIN: Contents = Contents {
 };
 
 /// The data directories and backups of each format.
-const SOURCES: [(&str, &str, Contents); 7] = [
+const SOURCES: [(&str, &str, Contents); 9] = [
+    ("a7edb554", "folder", METERED_FOLDER),
+    ("a7edb554", "backup", METERED_BACKUP),
     ("a7b70edb", "folder", FOLDER),
     ("a7b70edb", "backup", BACKUP),
     ("voids", "folder", VOIDS),
@@ -146,6 +161,11 @@ async fn assert_has(node: &Node, contents: Contents) {
         node.get(&path).await.json["total"].clone()
     };
     assert_eq!(total("new").await, total("distinct").await);
+    let filters = ["", "&where=model:large"];
+    for (cost, filter) in contents.cost.into_iter().flatten().zip(filters) {
+        let path = format!("/items/acme/meters/cost?from=2025-05-01&to=2025-06-01{filter}");
+        assert_eq!(node.get(&path).await.json["total"], cost, "{filter}");
+    }
     for tenant in ["asd", "gone", "left"] {
         let dry_run = node.request(Method::DELETE, &format!("/tenants/{tenant}?dry_run=true"));
         let is_erased = contents.erased.contains(&tenant);
@@ -237,14 +257,19 @@ async fn a_new_backup_has_the_old_contents_and_later_voids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backup_directory_of_a7b70edb_is_continued() {
-    let service = Upgraded::from("a7b70edb", "folder");
+async fn backup_directories_are_continued() {
+    continues_the_backup("a7b70edb", FOLDER).await;
+    continues_the_backup("a7edb554", METERED_FOLDER).await;
+}
+
+async fn continues_the_backup(release: &str, contents: Contents) {
+    let service = Upgraded::from(release, "folder");
     let back_up = || {
         service.run("backup --to backup");
         restored(service.dir.path(), "backup")
     };
-    assert_has(&back_up(), FOLDER).await;
-    let left = service.void(FOLDER);
+    assert_has(&back_up(), contents).await;
+    let left = service.void(contents);
     service.run("purge");
     assert_has(&back_up(), left).await;
     service.run("erase gone --yes --reopen");
