@@ -151,7 +151,8 @@ pub struct CounterArgs {
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub adopt: bool,
-    /// Maximum number of batches delivered to a counter and not yet committed, and their MiB.
+    /// Maximum number of batches delivered to a counter and not yet committed, and their MiB, up
+    /// to 16.
     #[arg(long, env, value_name = "N", default_value = "64",
           value_parser = whole::<u16>(1..=10_000))]
     pub prefetch: u16,

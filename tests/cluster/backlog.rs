@@ -10,7 +10,8 @@ use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, T
 use headcount_runtime::clock::now_ms;
 
 const MIB: u64 = 1 << 20;
-const PREFETCH: u64 = 16;
+/// What docs/sizing.md allows for a long queue.
+const BACKLOG_BYTES: u64 = 64 * MIB;
 const BATCHES: u64 = 20;
 /// Long names make a batch large, and quick to apply.
 const TENANTS: u64 = 24_000;
@@ -41,16 +42,14 @@ async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
         let bytes = batch(sequence);
         let queue = Cluster::queue("c1");
         client.publish("", &queue, &bytes).expect("confirmed");
-        bytes.len() as u64
     };
     // What one such batch takes is not the backlog's.
-    let batch_bytes = publish(1);
+    publish(1);
     cluster.counter_holds("c1", TENANTS + 1).await;
     let process = &mut cluster.counter("c1").process;
     let alone = process.peak_anonymous_bytes();
     process.terminate();
-    (2..=BATCHES).for_each(|sequence| _ = publish(sequence));
-    process.command.args(["--prefetch", &PREFETCH.to_string()]);
+    (2..=BATCHES).for_each(publish);
     process.restart();
 
     for applied in [3, 6] {
@@ -64,7 +63,7 @@ async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
     }
     cluster.shows(0, "asd", BATCHES, "consistency=strong").await;
     let peak = cluster.counter("c1").process.peak_anonymous_bytes();
-    let most = alone + PREFETCH * MIB + 6 * batch_bytes;
+    let most = alone + BACKLOG_BYTES;
     eprintln!("{} MiB, {} alone", peak / MIB, alone / MIB);
     assert!(peak <= most, "{} of {} MiB", peak / MIB, most / MIB);
 }

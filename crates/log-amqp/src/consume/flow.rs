@@ -12,6 +12,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use headcount_log::{Delivered, DeliveryError};
 use headcount_model::Batch;
 
+/// The most MiB of batches that wait for the counter's task: two commits. More would not keep it
+/// any busier, and the broker holds a backlog at no cost to the counter.
+const WAITING_MIB_MAX: u16 = 16;
+
 /// What a session passes to the consuming end.
 pub(super) enum SessionItem {
     /// A batch, the size of its encoding, and the handle to acknowledge it.
@@ -20,7 +24,7 @@ pub(super) enum SessionItem {
         bytes: usize,
         acker: Acker,
         /// Its share of the bytes that may wait.
-        _reserved: Option<OwnedSemaphorePermit>,
+        _reserved: OwnedSemaphorePermit,
     },
     /// An event of the log. `remembered` is notified when the counter's store has committed it.
     Event {
@@ -56,10 +60,10 @@ pub(super) struct Outbox {
 pub(super) struct Closed;
 
 impl Outbox {
-    /// Starts with the first round. One MiB of batches may wait for each delivery of the
-    /// `prefetch`, which is their usual size at most.
+    /// Starts with the first round. Up to [`WAITING_MIB_MAX`], one MiB of batches may wait for each
+    /// delivery of the `prefetch`, which is their usual size at most.
     pub(super) fn new(sender: mpsc::Sender<(u64, SessionItem)>, prefetch: u16) -> Self {
-        let kib_max = u32::from(prefetch.max(1)) * 1024;
+        let kib_max = u32::from(prefetch.clamp(1, WAITING_MIB_MAX)) * 1024;
         Self {
             round: 0,
             sender,
@@ -69,13 +73,10 @@ impl Outbox {
     }
 
     /// Waits until a batch of `bytes` fits. One that exceeds the limit waits alone.
-    pub(super) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
         let kib = bytes.div_ceil(1024).min(self.kib_max as usize) as u32;
-        // The semaphore is never closed.
-        Arc::clone(&self.free_kib)
-            .acquire_many_owned(kib)
-            .await
-            .ok()
+        let reserved = Arc::clone(&self.free_kib).acquire_many_owned(kib).await;
+        reserved.map_err(|_| Closed)
     }
 
     pub(super) async fn send(&self, item: SessionItem) -> Result<(), Closed> {

@@ -361,7 +361,9 @@ impl ConsumerSession {
                     return End::Lost;
                 }
             };
-            let reserved = self.outbox.reserve(delivery.data.len()).await;
+            let Ok(reserved) = self.outbox.reserve(delivery.data.len()).await else {
+                return End::Dropped;
+            };
             let batch = match wire::decode_of(partition, &delivery.data) {
                 Ok(batch) => Arc::new(batch),
                 Err(error) => {
