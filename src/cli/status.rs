@@ -49,6 +49,9 @@ struct ClusterStatus {
     /// Why it accepts no events and readings, if its clock is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     wrong_clock: Option<String>,
+    /// What is not possible until all nodes are upgraded. That is no fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    older_format: Option<String>,
     /// Whether answers can be exact; otherwise `why_not_reads` has the reason.
     reads: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,6 +113,7 @@ impl ClusterStatus {
         Ok(Self {
             certificates,
             wrong_clock: nodes.wrong_clock,
+            older_format: nodes.older_format,
             last_backup_ms: nodes.last_backup_ms,
             last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
             notes: counters
@@ -153,6 +157,9 @@ impl ClusterStatus {
         }
         if let Some(why) = &self.wrong_clock {
             let _ = writeln!(text, "accepts events and readings: NO. {why}");
+        }
+        if let Some(why) = &self.older_format {
+            let _ = writeln!(text, "keeps and lists the ids of readings: not yet. {why}");
         }
         if let Some((at_ms, ago_ms)) = self.last_backup_ms.zip(self.last_backup_ms_ago) {
             let age = HumanDuration(Duration::from_millis(ago_ms));
@@ -466,6 +473,7 @@ mod tests {
             writes: true,
             why_not_writes: None,
             wrong_clock: None,
+            older_format: None,
             last_backup_ms: None,
             last_backup_ms_ago: None,
             reads: true,

@@ -233,6 +233,15 @@ pub struct StoreArgs {
     pub memory_mb: usize,
 }
 
+/// How the ids of readings are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReadingIds {
+    /// As they were posted.
+    Text,
+    /// As a hash; lists show null.
+    Hash,
+}
+
 /// Settings of a node with the public API.
 #[derive(Debug, Args)]
 pub struct ApiArgs {
@@ -272,6 +281,9 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub date_items: bool,
+    /// How the ids of new readings are kept: as text, which lists show, or only as a hash.
+    #[arg(long, env, value_name = "HOW", default_value = "text")]
+    pub reading_ids: ReadingIds,
     /// Other origins whose pages may send requests, such as https://app.example; * allows any.
     #[arg(long, env, value_name = "ORIGIN,…", default_value = "", value_parser = values::origins)]
     pub cors_origins: List<String>,

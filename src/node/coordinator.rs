@@ -65,6 +65,7 @@ pub async fn coordinator(
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
+        .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
         .with_keys(keys)
         .with_certificate(certificate)
         .with_caveat(amqp.queue_type.caveat())

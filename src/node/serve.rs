@@ -76,6 +76,7 @@ pub async fn serve(
     let backups = serve_backups(stores, secret, &config.store.dir.data_dir, lender)?;
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
+        .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
         .with_backups(backups)
         .with_certificate(certificate)
         .with_keys(keys);

@@ -6,13 +6,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use headcount_counter::apply;
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotEncoder};
 use headcount_log::wire::{decode, encode};
 use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, TenantItems, TenantName,
+    Batch, BatchId, Decimal, Entry, Epoch, GroupName, ItemHash, ListOf, MeterQuestion, Order,
+    Partition, Partitioning, TenantItems, TenantName, Version,
 };
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{BackupDir, BackupError, DiskOptions, DiskStore, RestoredDir};
+use headcount_store::usage::Scan;
 use headcount_store::verify::recount;
 use headcount_store::{Store, StoreReader, StoreShape};
 
@@ -39,6 +42,10 @@ fn opened(dir: &Path) -> DiskStore {
         let file = file.expect("a file");
         fs::copy(file.path(), dir.join(file.file_name())).expect("copied");
     }
+    open(dir)
+}
+
+fn open(dir: &Path) -> DiskStore {
     let owner = ExpectedOwner {
         cluster: None,
         counter: "c1".to_owned(),
@@ -191,4 +198,102 @@ fn a_batch_is_what_was_written() {
         assert!(encode(&batch) == bytes(name), "the bytes of {name}");
         assert_eq!(decode(&bytes(name)).expect("decoded"), batch);
     }
+}
+
+/// The entries of a tenant.
+fn list(store: &DiskStore, name: &str) -> Vec<Entry> {
+    let question = MeterQuestion::List(Box::new(ListOf {
+        tenant: tenant(name),
+        times_ms: 0..u64::MAX,
+        meters: Default::default(),
+        filter: Default::default(),
+        order: Order::Asc,
+        after: None,
+        limit: usize::MAX,
+        bytes_max: usize::MAX,
+    }));
+    let reader = store.reader();
+    let begun = reader.meters(&reader.committed(), &question);
+    begun
+        .finish()
+        .and_then(Scan::finish)
+        .expect("read")
+        .list
+        .entries
+}
+
+fn encoded_snapshot(store: &DiskStore) -> Vec<u8> {
+    let parts = SnapshotEncoder::new(store.reader().snapshot().expect("taken"));
+    parts.flat_map(|part| part.expect("encoded")).collect()
+}
+
+#[test]
+fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_later() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut store, mut decoder) = (open(dir.path()), SnapshotDecoder::default());
+    let (released, mut position) = (bytes("../a7edb554/snapshot.bin"), None);
+    store.begin_ingest().expect("begun");
+    decoder.push(&released).expect("taken");
+    while let Some(part) = decoder.next().expect("decoded") {
+        match part {
+            Part::Head { position: its, .. } => position = Some(its),
+            Part::Keys { tenant, hashes } => store.ingest(&tenant, &hashes).expect("taken"),
+            Part::End => {
+                (store.finish_ingest(&position.take().expect("a head"), true)).expect("done")
+            }
+        }
+    }
+    // So a counter of that release can still catch up from this one.
+    assert!(
+        encoded_snapshot(&store) == released,
+        "the bytes of a snapshot"
+    );
+    assert_eq!(list(&store, "wide").len(), 2 * 400);
+
+    let batch = decode(&bytes("../a7edb554/batch.bin")).expect("decoded");
+    assert!(
+        encode(&batch) == bytes("../a7edb554/batch.bin"),
+        "the bytes of a batch"
+    );
+    let cost_and_ids = |store: &mut DiskStore, batch: &Batch| {
+        apply(store, batch)
+            .and_then(|_| store.commit())
+            .expect("committed");
+        let entries = list(store, "acme");
+        let costs = entries
+            .iter()
+            .filter_map(|it| it.version.parts().value("cost"));
+        let cost = costs.fold(Decimal::ZERO, |sum, it| sum + it).to_string();
+        (
+            cost,
+            Vec::from_iter(entries.into_iter().filter_map(|it| it.id)),
+        )
+    };
+    assert_eq!(
+        cost_and_ids(&mut store, &batch),
+        ("142.5".to_owned(), vec![])
+    );
+
+    let outranked = Version::new((0, 1 << 42), &mut [("cost", 9.into())], &mut [("d", "x")]);
+    let repeat = TenantItems {
+        tenant: GroupName::of_reading(
+            tenant("acme").tenant(),
+            &outranked.expect("valid"),
+            Some("3"),
+        ),
+        hashes: [ItemHash::of_id("3")].into(),
+    };
+    let repeat = Batch::new(id(1), 1, vec![repeat]);
+    assert_eq!(encode(&repeat)[3], 6, "the version of the batch");
+    assert_eq!(decode(&encode(&repeat)).expect("decoded"), repeat);
+    assert_eq!(
+        cost_and_ids(&mut store, &repeat),
+        ("142.5".to_owned(), vec!["3".into()])
+    );
+    drop(store);
+    assert_eq!(
+        encoded_snapshot(&open(dir.path()))[4],
+        5,
+        "the version of the snapshot"
+    );
 }

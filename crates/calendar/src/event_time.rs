@@ -185,14 +185,22 @@ pub fn parse_instant_ms(
     if Written::read(text).is_err() {
         return parse_any_number(text, 3);
     }
-    let fraction = text.split_once(['.', ',']).map_or("", |(_, rest)| rest);
-    let digits = fraction
-        .bytes()
-        .take_while(u8::is_ascii_digit)
-        .chain([b'0'; 3]);
-    Ok(digits
+    Ok(1_000 * seconds + milliseconds_of(fraction_of(text)))
+}
+
+/// The digits after the seconds of a [`Written`] time.
+pub(crate) fn fraction_of(text: &str) -> &str {
+    let start = text.bytes().position(|it| matches!(it, b'.' | b','));
+    let rest = start.map_or("", |at| &text[at + 1..]);
+    &rest[..rest.bytes().take_while(u8::is_ascii_digit).count()]
+}
+
+/// The milliseconds of the digits after the seconds. A point among them is skipped.
+pub(crate) fn milliseconds_of(fraction: &str) -> i64 {
+    let digits = fraction.bytes().filter(u8::is_ascii_digit).chain([b'0'; 3]);
+    digits
         .take(3)
-        .fold(seconds, |sum, digit| sum * 10 + i64::from(digit - b'0')))
+        .fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'))
 }
 
 /// A date as it is written, with its time of day and offset if it has them.
@@ -200,8 +208,6 @@ pub fn parse_instant_ms(
 pub(crate) struct Written {
     /// In whole seconds.
     pub(crate) civil: DateTime,
-    /// Whether it is later than `civil` by a part of a second.
-    pub(crate) has_fraction: bool,
     pub(crate) offset: Option<Offset>,
 }
 
@@ -212,12 +218,14 @@ impl Written {
         let year = i16::from(rest.pair()?) * 100 + i16::from(rest.pair()?);
         let (month, day) = (rest.pair_after(b'-')?, rest.pair_after(b'-')?);
         let has_time = rest.skip(b"Tt ");
-        let (mut time, mut has_fraction, mut offset) = ([0; 3], false, None);
+        let (mut time, mut offset) = ([0; 3], None);
         if has_time {
             (time[0], time[1]) = (rest.pair()?, rest.pair_after(b':')?);
             if rest.skip(b":") {
                 time[2] = rest.pair()?;
-                has_fraction = rest.skip(b".,") && rest.fraction()?;
+                if rest.skip(b".,") {
+                    rest.skip_digits()?;
+                }
             }
             offset = rest.offset()?;
         }
@@ -229,7 +237,6 @@ impl Written {
         let civil = DateTime::new(year, month, day, time[0], time[1], second, 0);
         Ok(Self {
             civil: civil.map_err(|_| TimeError::Impossible)?,
-            has_fraction,
             offset,
         })
     }
@@ -261,15 +268,11 @@ impl Rest<'_> {
         }
     }
 
-    /// Reads digits. Returns whether any is not 0.
-    fn fraction(&mut self) -> Result<bool, TimeError> {
+    /// Skips at least one digit.
+    fn skip_digits(&mut self) -> Result<(), TimeError> {
         let count = self.0.iter().take_while(|it| it.is_ascii_digit()).count();
-        let digits;
-        (digits, self.0) = self.0.split_at(count);
-        match count {
-            0 => Err(TimeError::Form),
-            _ => Ok(digits.iter().any(|digit| *digit != b'0')),
-        }
+        self.0 = &self.0[count..];
+        (count > 0).then_some(()).ok_or(TimeError::Form)
     }
 
     fn offset(&mut self) -> Result<Option<Offset>, TimeError> {

@@ -1,7 +1,7 @@
 //! The buckets of a period: range, step and zone become boundaries.
 //!
 //! Invariant: boundary k is `from` plus k steps, never the one before plus a step, so the 31st
-//! survives February. Every boundary is on a quarter-hour, or the period is refused.
+//! survives February. For events every boundary is on a quarter-hour, or the period is refused.
 
 use std::num::NonZero;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 use thiserror::Error;
 
-use crate::event_time::{EARLIEST, TimeError, Written, parse_unix};
+use crate::event_time::{EARLIEST, TimeError, Written, fraction_of, milliseconds_of, parse_unix};
 use headcount_model::{BUCKETS_MAX, Period, QUARTER_SECONDS, Quarter};
 
 /// The length of a bucket.
@@ -147,6 +147,15 @@ pub struct Asked<'a> {
     pub zone: &'a TimeZone,
 }
 
+/// Where boundaries may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resolution {
+    /// On quarter-hours, as events are kept.
+    Quarter,
+    /// On milliseconds, as readings are kept. Finer digits are cut.
+    Millisecond,
+}
+
 /// An instant, and the date from which steps of days count.
 #[derive(Debug, Clone, Copy)]
 struct Moment {
@@ -179,11 +188,23 @@ impl Schedule {
     /// # Errors
     /// [`ScheduleError`], whose message names the remedy.
     pub fn new(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
+        Self::new_at(Resolution::Quarter, asked, now)
+    }
+
+    /// The same as [`Self::new`] with any resolution.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn new_at(
+        resolution: Resolution,
+        asked: Asked<'_>,
+        now: i64,
+    ) -> Result<Self, ScheduleError> {
         let zone = asked.zone;
-        let from = moment("from", asked.from, zone)?;
+        let from = moment("from", asked.from, zone, resolution)?;
         let present = Quarter::nearest(now + QUARTER_SECONDS).start_seconds();
         let to = match asked.to {
-            Some(to) => moment("to", to, zone)?.instant,
+            Some(to) => moment("to", to, zone, resolution)?.instant,
             None => Timestamp::from_second(present).unwrap_or(Timestamp::MAX),
         };
         if to <= from.instant {
@@ -193,7 +214,10 @@ impl Schedule {
         let inner = (1..).map_while(|count| asked.step?.after(from, count, zone));
         let inner = inner.take_while(|it| *it < to).take(BUCKETS_MAX);
         let boundaries = Vec::from_iter([from.instant].into_iter().chain(inner).chain([to]));
-        let quarters = boundaries.iter().map(|it| quarter("a boundary", *it, zone));
+        let quarters = boundaries.iter().map(|it| match resolution {
+            Resolution::Quarter => quarter("a boundary", *it, zone),
+            Resolution::Millisecond => Ok(Quarter::nearest(it.as_second())),
+        });
         let period = Period::new(quarters.collect::<Result<_, _>>()?);
         Ok(Self {
             zone: zone.clone(),
@@ -210,9 +234,21 @@ impl Schedule {
     /// # Errors
     /// As for [`Self::new`].
     pub fn following_from(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
+        Self::following_from_at(Resolution::Quarter, asked, now)
+    }
+
+    /// The same as [`Self::following_from`] with any resolution.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn following_from_at(
+        resolution: Resolution,
+        asked: Asked<'_>,
+        now: i64,
+    ) -> Result<Self, ScheduleError> {
         let offset = offset_of(asked.from);
         let zone = &offset.map_or_else(|| asked.zone.clone(), TimeZone::fixed);
-        let schedule = Self::new(Asked { zone, ..asked }, now)?;
+        let schedule = Self::new_at(resolution, Asked { zone, ..asked }, now)?;
         Ok(Self {
             zone: asked.zone.clone(),
             warning: offset.and_then(|it| doubt(asked, it, &schedule.boundaries)),
@@ -226,13 +262,23 @@ impl Schedule {
         self.warning
     }
 
-    /// The buckets for counters. A boundary before or after all events is the nearest quarter-hour.
+    /// The buckets for counters. A boundary before or after all events is the nearest quarter-hour,
+    /// and one within a quarter-hour is its beginning.
     #[must_use]
     pub fn period(&self) -> &Period {
         &self.period
     }
 
-    /// The same after the earlier buckets that a rolling window of so many steps needs.
+    /// The boundaries in Unix milliseconds. One before or after all readings is the nearest time
+    /// that a reading can have.
+    #[must_use]
+    pub fn boundaries_ms(&self) -> Vec<u64> {
+        let ms = |it: &Timestamp| it.as_millisecond().max(0).cast_unsigned();
+        let each = self.boundaries.iter().map(ms);
+        each.map(|it| it.min(Quarter::LAST.start_ms())).collect()
+    }
+
+    /// The [period](Self::period) after the earlier buckets that a rolling window of so many steps needs.
     ///
     /// # Errors
     /// [`ScheduleError`], whose message names the remedy.
@@ -284,7 +330,9 @@ fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&
             .is_some_and(|it| it != offset && !it.is_zero());
         return (has_calendar_steps && differs).then_some(TWO_OFFSETS);
     }
-    let from = Offset::UTC.to_datetime(*boundaries.first()?);
+    // Every local midnight is on a quarter-hour.
+    let is_on_quarter = |it: &&Timestamp| it.as_millisecond() % (1_000 * QUARTER_SECONDS) == 0;
+    let from = Offset::UTC.to_datetime(*boundaries.first().filter(is_on_quarter)?);
     let minutes = i32::from(from.hour()) * 60 + i32::from(from.minute());
     // Zones are from 11 hours west to 14 east, where it is the next day already.
     let (is_west, is_east) = ((1..=11 * 60).contains(&minutes), minutes >= 10 * 60);
@@ -304,30 +352,36 @@ fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&
 }
 
 /// Reads `from` or `to`.
-fn moment(name: &'static str, text: &str, zone: &TimeZone) -> Result<Moment, ScheduleError> {
+fn moment(
+    name: &'static str,
+    text: &str,
+    zone: &TimeZone,
+    resolution: Resolution,
+) -> Result<Moment, ScheduleError> {
     let late = |_| ScheduleError::Late(name);
     let of_instant = |instant| (instant, zone.to_datetime(instant));
-    let ((instant, civil), has_fraction) = match Written::read(&with_plus(text)) {
-        Ok(it) => match it.offset {
-            Some(offset) => (
-                of_instant(offset.to_timestamp(it.civil).map_err(late)?),
-                it.has_fraction,
-            ),
-            None => (
-                (zone.to_timestamp(it.civil).map_err(late)?, it.civil),
-                it.has_fraction,
-            ),
-        },
+    let ((instant, civil), fraction) = match Written::read(&with_plus(text)) {
+        Ok(it) => {
+            let whole = match it.offset {
+                Some(offset) => of_instant(offset.to_timestamp(it.civil).map_err(late)?),
+                None => (zone.to_timestamp(it.civil).map_err(late)?, it.civil),
+            };
+            (whole, fraction_of(text))
+        }
         Err(TimeError::Impossible) => return Err(ScheduleError::Impossible(name)),
         Err(_) => {
-            let (seconds, has_fraction) = unix(text).ok_or(ScheduleError::Form(name))?;
-            (
-                of_instant(Timestamp::from_second(seconds).map_err(late)?),
-                has_fraction,
-            )
+            let (seconds, finer) = unix(text).ok_or(ScheduleError::Form(name))?;
+            let instant = Timestamp::from_second(seconds).map_err(late)?;
+            (of_instant(instant), finer)
         }
     };
-    if has_fraction {
+    if resolution == Resolution::Millisecond {
+        let fraction = SignedDuration::from_millis(milliseconds_of(fraction));
+        return Ok(Moment {
+            instant: instant.checked_add(fraction).map_err(late)?,
+            civil: civil.checked_add(fraction).map_err(late)?,
+        });
+    } else if fraction.contains(|it| !matches!(it, '0' | '.')) {
         return Err(off_quarter(name, text.to_owned(), instant, zone));
     }
     quarter(name, instant, zone).map(|_| Moment { instant, civil })
@@ -345,15 +399,15 @@ fn with_plus(text: &str) -> String {
     }
 }
 
-/// Reads a Unix time in digits, and whether it has a part of a second. A number as short as a year
-/// or `20250501` is none.
-fn unix(text: &str) -> Option<(i64, bool)> {
+/// Reads a Unix time in digits, and its digits after the seconds. A number as short as a year or
+/// `20250501` is none.
+fn unix(text: &str) -> Option<(i64, &str)> {
     let seconds = parse_unix(text).ok().filter(|it| *it >= 100_000_000)?;
     let finer = text.strip_prefix(&seconds.to_string())?;
     let is_digits = finer
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'.');
-    is_digits.then(|| (seconds, finer.contains(|it| !matches!(it, '0' | '.'))))
+    is_digits.then_some((seconds, finer))
 }
 
 fn quarter(name: &'static str, at: Timestamp, zone: &TimeZone) -> Result<Quarter, ScheduleError> {
@@ -383,9 +437,14 @@ fn off_quarter(
 /// An instant in RFC 3339, which has no offsets with seconds.
 fn written(instant: Timestamp, zone: &TimeZone) -> String {
     let offset = zone.to_offset(instant);
+    let digits = if instant.subsec_nanosecond() == 0 {
+        0
+    } else {
+        3
+    };
     match offset.is_zero() || offset.seconds() % 60 != 0 {
-        true => instant.to_string(),
-        false => instant.display_with_offset(offset).to_string(),
+        true => format!("{instant:.digits$}"),
+        false => format!("{:.digits$}", instant.display_with_offset(offset)),
     }
 }
 

@@ -183,6 +183,9 @@ pub struct Nodes {
     pub last_backup_ms: Option<u64>,
     /// Why the coordinator takes no events and readings, if its clock is wrong.
     pub wrong_clock: Option<String>,
+    /// What is not possible until all nodes have agreed on the newest format; absent after that.
+    #[serde(default)]
+    pub older_format: Option<String>,
 }
 
 impl PublicClient {

@@ -37,6 +37,8 @@ pub struct App {
     pub(crate) limits: HttpLimits,
     /// Whether items are taken as events of the present time.
     pub(crate) dates_items: bool,
+    /// Whether the ids of readings are kept as text, not only as hashes.
+    pub(crate) keeps_reading_ids: bool,
     pub(crate) bodies: Bodies,
     pub(crate) decompressors: Decompressors,
     pub(crate) usage_reads: UsageReads,
@@ -70,6 +72,7 @@ impl App {
             coordinator: coordinator.into(),
             limits,
             dates_items: false,
+            keeps_reading_ids: true,
             bodies: Bodies::new(limits.bodies),
             decompressors: Decompressors::default(),
             usage_reads: UsageReads::default(),
@@ -117,6 +120,15 @@ impl App {
     pub fn with_dated_items(self, dates_items: bool) -> Self {
         Self {
             dates_items,
+            ..self
+        }
+    }
+
+    /// Sets whether the ids of readings are kept as text, so that lists show them.
+    #[must_use]
+    pub fn with_reading_ids(self, keeps_reading_ids: bool) -> Self {
+        Self {
+            keeps_reading_ids,
             ..self
         }
     }

@@ -1,6 +1,7 @@
 //! How many reads of usage one share may have in progress at a coordinator.
 //!
-//! Invariant: a read waits here only for reads of its own share.
+//! Invariant: a read waits here only for reads of its own share, unless it needs much memory and
+//! other shares hold that.
 //!
 //! On its way to a scan, a read needs permits that all reads share: for a barrier, for a request to
 //! a counter, for a wait there, for the disk. This limit is at most half of each of theirs. The
@@ -28,6 +29,9 @@ const SHARE_READS_MAX: usize = 32;
 /// The same for reads of totals, which take milliseconds.
 const SHARE_TOTALS_MAX: usize = 8;
 
+/// The most memory that the large reads of one share build, in bytes. All shares have twice that.
+pub(crate) const SHARE_BYTES_MAX: usize = 64 << 20;
+
 /// The longest such wait.
 const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 
@@ -36,6 +40,8 @@ const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 pub(crate) enum Lane {
     Scans,
     Totals,
+    /// A permit for each byte.
+    Memory,
 }
 
 impl From<Measure> for Lane {
@@ -48,29 +54,64 @@ impl From<Measure> for Lane {
 }
 
 /// The permits of the shares that have reads in progress.
-#[derive(Default)]
-pub(crate) struct UsageReads(Mutex<HashMap<(Share, Lane), Weak<Semaphore>>>);
+pub(crate) struct UsageReads {
+    shares: Mutex<HashMap<(Share, Lane), Weak<Semaphore>>>,
+    memory: Arc<Semaphore>,
+}
+
+impl Default for UsageReads {
+    fn default() -> Self {
+        Self {
+            shares: Mutex::default(),
+            memory: Arc::new(Semaphore::new(2 * SHARE_BYTES_MAX)),
+        }
+    }
+}
+
+/// Waits for so many permits, and takes that time off the timeout of the read.
+async fn acquire(
+    permits: Arc<Semaphore>,
+    count: u32,
+    options: &mut ReadOptions,
+) -> Result<OwnedSemaphorePermit, Problem> {
+    if let Ok(permit) = Arc::clone(&permits).try_acquire_many_owned(count) {
+        return Ok(permit);
+    }
+    let began = Instant::now();
+    let permit = timeout(WAIT_MAX, permits.acquire_many_owned(count)).await;
+    options.timeout = options.timeout.saturating_sub(began.elapsed());
+    let permit = permit.ok().and_then(Result::ok);
+    permit.ok_or_else(|| ReadError::TooManyScans.into())
+}
 
 impl UsageReads {
-    /// Waits for a permit of `share`, and takes that time off the timeout of the read.
+    /// Waits for a permit of `share`.
     pub(crate) async fn admit(
         &self,
         share: (Share, Lane),
         options: &mut ReadOptions,
     ) -> Result<OwnedSemaphorePermit, Problem> {
-        let permits = self.of(share);
-        if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
-            return Ok(permit);
-        }
-        let began = Instant::now();
-        let permit = timeout(WAIT_MAX, permits.acquire_owned()).await;
-        options.timeout = options.timeout.saturating_sub(began.elapsed());
-        let permit = permit.ok().and_then(Result::ok);
-        permit.ok_or_else(|| ReadError::TooManyScans.into())
+        acquire(self.of(share), 1, options).await
+    }
+
+    /// Waits for memory: that of `share`, then that of all. A read that needs more than a share has
+    /// runs alone in it.
+    pub(crate) async fn reserve(
+        &self,
+        share: Share,
+        bytes: usize,
+        options: &mut ReadOptions,
+    ) -> Result<[OwnedSemaphorePermit; 2], Problem> {
+        let bytes = bytes.min(SHARE_BYTES_MAX) as u32;
+        let own = acquire(self.of((share, Lane::Memory)), bytes, options).await?;
+        Ok([
+            own,
+            acquire(Arc::clone(&self.memory), bytes, options).await?,
+        ])
     }
 
     fn of(&self, share: (Share, Lane)) -> Arc<Semaphore> {
-        let mut shares = self.0.lock();
+        let mut shares = self.shares.lock();
         if let Some(permits) = shares.get(&share).and_then(Weak::upgrade) {
             return permits;
         }
@@ -78,6 +119,7 @@ impl UsageReads {
         let permits = Arc::new(Semaphore::new(match share.1 {
             Lane::Scans => SHARE_READS_MAX,
             Lane::Totals => SHARE_TOTALS_MAX,
+            Lane::Memory => SHARE_BYTES_MAX,
         }));
         shares.insert(share, Arc::downgrade(&permits));
         permits
@@ -121,6 +163,6 @@ mod tests {
         let (admitted, ()) = tokio::join!(admit("a"), end);
         assert_eq!(admitted.map(|it| it.0), Some(4 * second));
         admit("c").await;
-        assert_eq!(reads.0.lock().len(), 1, "idle shares are forgotten");
+        assert_eq!(reads.shares.lock().len(), 1, "idle shares are forgotten");
     }
 }

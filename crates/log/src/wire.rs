@@ -8,14 +8,14 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCB` | 3 |
-//! | format version, 1 to 5 | 1 |
+//! | format version, 1 to 6 | 1 |
 //! | partition | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
 //! | accepted at, ms since the Unix epoch | 8 |
 //! | number of tenants | 4 |
 //! | per tenant, ascending: length of its name in bytes | 2 |
-//! | … its name, UTF-8; from version 3 on that of any group | 1 to 4,226 |
+//! | … its name, UTF-8; from version 3 on that of any group | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes | 12 each |
 //! | kind of the rest, see below | 1 |
@@ -33,7 +33,8 @@
 //!
 //! A batch has the lowest version that can express it, because a counter of an earlier release
 //! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events,
-//! version 4 only with voids or marks, version 5 only with readings. Each of these is a hash in a
+//! version 4 only with voids or marks, version 5 only with readings, version 6 only with
+//! [extended](headcount_model::GroupName::is_extended) ones. Each of these is a hash in a
 //! [group of its kind](headcount_model::GroupName).
 
 use thiserror::Error;
@@ -41,7 +42,7 @@ use thiserror::Error;
 use headcount_model::{
     Acceptance, Batch, BatchId, Completes, CounterName, Epoch, Fields, GroupKind, ITEM_HASH_BYTES,
     ItemHash, ItemHashes, LOSSES_PER_RECORD_MAX, LossId, Malformed, NamedLosses, Partition,
-    TenantItems, first_kind, has_readings, is_sequence,
+    TenantItems, first_kind, has_extended, has_readings, is_sequence,
 };
 
 const MAGIC: [u8; 3] = *b"HCB";
@@ -61,8 +62,12 @@ pub const VERSION_DELETIONS: u8 = 4;
 /// The format version of batches with readings or their voids.
 pub const VERSION_READINGS: u8 = 5;
 
+/// The format version of batches with the ids of readings, or with readings beyond the limits of
+/// release 0.4. A cluster that has agreed on it also answers lists, and periods between any instants.
+pub const VERSION_EXTENDED: u8 = 6;
+
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_READINGS;
+pub const VERSION_READ_MAX: u8 = VERSION_EXTENDED;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -176,6 +181,7 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
 pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
     match first_kind(items) {
         GroupKind::Ids => None,
+        _ if has_extended(items) => Some(VERSION_EXTENDED),
         GroupKind::ReadingIds | GroupKind::Readings => Some(VERSION_READINGS),
         _ if has_readings(items) => Some(VERSION_READINGS),
         GroupKind::Mark | GroupKind::Voids => Some(VERSION_DELETIONS),
@@ -428,6 +434,7 @@ mod tests {
     fn first_version(groups: &[TenantItems]) -> u8 {
         let versions = groups.iter().map(|group| match group.tenant.kind() {
             GroupKind::Mark | GroupKind::Voids => 4,
+            GroupKind::Readings if group.tenant.is_extended() => 6,
             GroupKind::ReadingIds | GroupKind::Readings => 5,
             GroupKind::Sightings => 3,
             GroupKind::Ids => 1,

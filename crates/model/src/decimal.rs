@@ -1,6 +1,6 @@
 //! Exact amounts and their sums, with twelve decimals.
 //!
-//! Invariant: text is rounded once, half to even, and never passes through a float. A sum of 2^64
+//! Invariant: text is rounded once, half to even, and never passes through a float. A sum of 10^17
 //! values fits, so none wraps.
 
 use std::fmt;
@@ -11,7 +11,9 @@ use thiserror::Error;
 /// The number of decimals that are kept.
 pub const DECIMALS: usize = 12;
 /// The most digits of a value before its point.
-const VALUE_DIGITS: i64 = 16;
+const VALUE_DIGITS: i64 = 20;
+/// The most digits that always fit a `u64`.
+const U64_DIGITS: usize = 19;
 /// The same for a sum.
 const SUM_DIGITS: i64 = 37;
 const ONE: u64 = 10_u64.pow(DECIMALS as u32);
@@ -42,7 +44,7 @@ impl Decimal {
         fraction: 0,
     };
 
-    /// Reads the value of a reading: a JSON number below 10^16.
+    /// Reads the value of a reading: a JSON number below 10^20.
     ///
     /// # Errors
     /// If it is anything else.
@@ -62,7 +64,31 @@ impl Decimal {
     /// Whether a reading may have it.
     #[must_use]
     pub fn is_value(self) -> bool {
-        self.max(-self).whole < 10_i128.pow(VALUE_DIGITS as u32)
+        self.has_digits(VALUE_DIGITS as u32)
+    }
+
+    /// Whether it has at most so many digits before its point.
+    pub(crate) fn has_digits(self, digits_max: u32) -> bool {
+        self.max(-self).whole < 10_i128.pow(digits_max)
+    }
+
+    /// Writes its text. That takes a third of the time of `write!`.
+    #[inline]
+    pub(crate) fn write_to(self, out: &mut impl fmt::Write) -> fmt::Result {
+        let (size, mut digits) = (self.max(-self), itoa::Buffer::new());
+        if self.whole < 0 {
+            out.write_char('-')?;
+        }
+        out.write_str(match u64::try_from(size.whole) {
+            Ok(whole) => digits.format(whole),
+            Err(_) => digits.format(size.whole.unsigned_abs()),
+        })?;
+        if size.fraction == 0 {
+            return Ok(());
+        }
+        // The leading 1 keeps the zeros after the point.
+        out.write_char('.')?;
+        out.write_str(digits.format(ONE + size.fraction)[1..].trim_end_matches('0'))
     }
 
     /// The greatest integer that is not above it, and the rest in units of 10^-12.
@@ -122,7 +148,7 @@ impl<'t> Written<'t> {
     fn rounded(&self, digits_max: i64) -> Option<Decimal> {
         // Nearly all amounts need no rounding, and the store reads each several times.
         if self.exponent == 0
-            && self.whole.len() as i64 <= VALUE_DIGITS
+            && self.whole.len() <= U64_DIGITS
             && let Some(zeros) = DECIMALS.checked_sub(self.fraction.len())
         {
             let add = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
@@ -196,20 +222,7 @@ impl Neg for Decimal {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sign, size) = if self.whole < 0 {
-            ("-", -*self)
-        } else {
-            ("", *self)
-        };
-        write!(f, "{sign}{}", size.whole.unsigned_abs())?;
-        let (mut fraction, mut width) = (size.fraction, DECIMALS);
-        if fraction == 0 {
-            return Ok(());
-        }
-        while fraction % 10 == 0 {
-            (fraction, width) = (fraction / 10, width - 1);
-        }
-        write!(f, ".{fraction:0width$}")
+        self.write_to(f)
     }
 }
 
@@ -258,14 +271,14 @@ mod tests {
             assert_eq!(Decimal::value(text), Err(DecimalError::Form), "{text}");
         }
         for text in [
-            "1e16",
-            "-1e16",
-            "9999999999999999.9999999999995",
+            "1e20",
+            "-1e20",
+            "99999999999999999999.9999999999995",
             "1e9999999999999999999",
         ] {
             assert_eq!(
                 Decimal::value(text),
-                Err(DecimalError::TooLarge(16)),
+                Err(DecimalError::TooLarge(20)),
                 "{text}"
             );
         }
@@ -273,9 +286,9 @@ mod tests {
 
     #[test]
     fn the_greatest_values_add_up_without_wrapping() {
-        let greatest = Decimal::value("9999999999999999.999999999999").expect("valid");
-        let sum = (0..64).fold(greatest, |sum, _| sum + sum);
-        let text = "184467440737095516159999999981553255.926290448384";
+        let greatest = Decimal::value("99999999999999999999.999999999999").expect("valid");
+        let sum = (0..56).fold(greatest, |sum, _| sum + sum);
+        let text = "7205759403792793599999999999999927942.405962072064";
         assert_eq!(
             (sum.to_string(), Decimal::sum(text)),
             (text.to_owned(), Ok(sum))

@@ -11,6 +11,7 @@
 //! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
 //! | ids of readings | byte 0x11, the tenant's name |
 //! | readings | byte 0x12, the tenant's name, byte 0x01, the text of the [`Version`] |
+//! | a reading with its id | the same, byte 0x00, the id |
 //! | ids | the tenant's name, which has no control characters |
 //!
 //! The number has four digits of base 64, the most significant first; a digit is its value plus
@@ -24,11 +25,13 @@ use std::fmt;
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use super::{CheckedTenant, NameError, Quarter, TenantName, Version};
-use crate::reading::meters_in;
+use super::{CheckedTenant, NameError, Quarter, TenantName, Version, check_item_id};
+use crate::reading::{VersionParts, meters_in};
 
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
+/// Neither a version nor an id has it.
+const BEFORE_ID: char = '\0';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
 const ZERO: u8 = b'0';
@@ -142,8 +145,10 @@ impl GroupName {
     /// # Errors
     /// The first rule that `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        if version_of(text).is_some_and(|it| Version::read(it).is_none()) {
-            return Err(NameError::Control);
+        if let Some((version, id)) = split_reading(text) {
+            let version = Version::read(version).filter(|it| id.is_none() || !it.is_void());
+            version.ok_or(NameError::Control)?;
+            id.map(check_item_id).transpose()?;
         }
         CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
     }
@@ -181,22 +186,63 @@ impl GroupName {
     /// The group of a tenant's readings with one version.
     #[must_use]
     pub fn of_readings(tenant: CheckedTenant<'_>, version: &Version) -> Self {
-        let mut name = GroupKind::Readings.name(tenant);
+        Self::of_reading(tenant, version, None)
+    }
+
+    /// The same with the text of an id, which must be valid. A void keeps none.
+    #[must_use]
+    pub fn of_reading(tenant: CheckedTenant<'_>, version: &Version, id: Option<&str>) -> Self {
+        let (tenant, text) = (tenant.as_str(), version.as_str());
+        let mut name =
+            String::with_capacity(3 + tenant.len() + text.len() + id.map_or(0, str::len));
+        name.extend(GroupKind::Readings.prefix().map(char::from));
+        name.push_str(tenant);
         name.push(SEPARATOR);
-        name.push_str(version.as_str());
-        Self(name.finish())
+        name.push_str(text);
+        if let Some(id) = id.filter(|_| !version.is_void()) {
+            name.push(BEFORE_ID);
+            name.push_str(id);
+        }
+        Self(name.into())
     }
 
     /// The version of a group of readings.
     #[must_use]
     pub fn version(&self) -> Option<Version> {
-        version_of(&self.0).map(Version::trusted)
+        self.reading().map(|(version, _)| version)
+    }
+
+    /// The same, and the text of its id if it has that.
+    #[must_use]
+    pub fn reading(&self) -> Option<(Version, Option<&str>)> {
+        split_reading(&self.0).map(|(version, id)| (Version::trusted(version), id))
+    }
+
+    /// Its name without the text of an id.
+    pub(crate) fn without_id(&self) -> &str {
+        let id = split_reading(&self.0).and_then(|(_, id)| id);
+        &self.0[..self.0.len() - id.map_or(0, |id| id.len() + 1)]
+    }
+
+    /// Removes the text of an id.
+    pub(crate) fn forget_id(&mut self) {
+        self.0 = self.without_id().into();
+    }
+
+    /// Whether it is of *extended* readings, which release 0.4 cannot read: it has the text of an
+    /// id, or exceeds the limits of that release.
+    #[inline]
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        split_reading(&self.0).is_some_and(|(version, id)| {
+            id.is_some() || VersionParts::of(version).is_some_and(|it| it.exceeds_former_limits())
+        })
     }
 
     /// The number of values of a group of readings.
     #[inline]
     pub(crate) fn values(&self) -> Option<usize> {
-        version_of(&self.0).map(|text| meters_in(text).count())
+        split_reading(&self.0).map(|(version, _)| meters_in(version).count())
     }
 
     /// The group that has the ids of its keys.
@@ -285,11 +331,15 @@ pub(crate) fn tenant_of(name: &str) -> &str {
     }
 }
 
-/// The text of the version in the name of a group of readings.
+/// The texts of the version and of the id in the name of a group of readings.
 #[inline]
-fn version_of(name: &str) -> Option<&str> {
+fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
     let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
-    Some(rest.split_once(SEPARATOR)?.1)
+    let (_, reading) = rest.split_once(SEPARATOR)?;
+    Some(match reading.split_once(BEFORE_ID) {
+        Some((version, id)) => (version, Some(id)),
+        None => (reading, None),
+    })
 }
 
 #[inline]

@@ -48,15 +48,15 @@ impl TenantItems {
         self.tenant.kind()
     }
 
-    /// About half the memory that its readings take in a store, in bytes: each has a record, and
-    /// rows for each of its values. That can be thousands of times their size in a post or batch.
+    /// About half the most memory that its readings take during their commit, in bytes. That can be
+    /// thousands of times their size in a post or batch. Ids are left out: a body limits them.
     #[inline]
     #[must_use]
     pub fn readings_weight(&self) -> usize {
         /// Half of what a row takes besides its text.
         const ROW_BYTES: usize = 64;
         self.tenant.values().map_or(0, |values| {
-            self.hashes.len() * (1 + values) * (ROW_BYTES + self.tenant.as_str().len())
+            self.hashes.len() * (1 + values) * (ROW_BYTES + self.tenant.without_id().len())
         })
     }
 }
@@ -90,6 +90,13 @@ pub fn has_readings(groups: &[TenantItems]) -> bool {
         .map(TenantItems::kind)
         .take_while(|it| *it != GroupKind::Ids);
     others.any(|kind| kind > GroupKind::Sightings)
+}
+
+/// Whether any of ascending groups [is extended](GroupName::is_extended).
+#[must_use]
+pub fn has_extended(groups: &[TenantItems]) -> bool {
+    let mut others = groups.iter().take_while(|it| it.kind() != GroupKind::Ids);
+    others.any(|it| it.tenant.is_extended())
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.
@@ -145,6 +152,13 @@ impl GroupedItems {
         for group in &mut self.0 {
             group.tenant = GroupName::of_readings(group.tenant.tenant(), &Version::void());
         }
+        self.0.into()
+    }
+
+    /// The same without the texts of the ids of readings.
+    #[must_use]
+    pub fn without_ids(mut self) -> Self {
+        self.0.iter_mut().for_each(|it| it.tenant.forget_id());
         self.0.into()
     }
 

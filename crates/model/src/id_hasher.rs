@@ -52,6 +52,16 @@ struct Waiting {
     places: [usize; LANES],
 }
 
+impl ItemHash {
+    /// Hashes many ids, in a fraction of the time of one after the other.
+    #[must_use]
+    pub fn of_ids<'i>(ids: impl IntoIterator<Item = &'i str>) -> SmallVec<[Self; 1]> {
+        let mut hasher = IdHasher::default();
+        ids.into_iter().for_each(|id| hasher.push(id));
+        hasher.finish()
+    }
+}
+
 impl IdHasher {
     /// The number of ids so far.
     pub(crate) fn len(&self) -> usize {

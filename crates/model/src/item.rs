@@ -2,8 +2,8 @@
 //!
 //! Invariant: names and ids have a limited number of characters, no control characters, and are
 //! never `.` or `..`. They are compared byte for byte; they are not trimmed, folded or normalised.
-//! Ids are not stored; only their [`ItemHash`] is. An id has the same hash on every node and in
-//! every release, because the hash is part of the formats on disk and on the wire.
+//! Only the ids of readings are stored; of others, their [`ItemHash`] is. An id has the same hash
+//! on every node and in every release, because the hash is part of the formats.
 
 use std::borrow::Borrow;
 use std::fmt;

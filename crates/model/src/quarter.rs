@@ -36,6 +36,20 @@ impl Quarter {
         Self(number.clamp(0, i64::from(Self::LAST.0)) as u32)
     }
 
+    /// The same for a Unix time in milliseconds.
+    #[inline]
+    #[must_use]
+    pub fn of_ms(time_ms: u64) -> Self {
+        Self::nearest((time_ms / 1_000).cast_signed())
+    }
+
+    /// The Unix time at which it begins, in milliseconds.
+    #[inline]
+    #[must_use]
+    pub fn start_ms(self) -> u64 {
+        self.start_seconds().cast_unsigned() * 1_000
+    }
+
     /// Its number since the Unix epoch.
     #[inline]
     #[must_use]

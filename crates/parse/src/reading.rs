@@ -91,32 +91,32 @@ impl<'r> ReadingShape<'r> {
         }
     }
 
-    /// The tenant and the hash of an element, and its time if it has one.
+    /// The tenant and the id of an element, and its time if it has one.
     fn identify<'f>(
         &mut self,
         fields: &'f ReadingFields<'_>,
         place: Place,
         faults: &mut Faults<'_>,
-    ) -> Option<(CheckedTenant<'f>, ItemHash, Option<u64>)>
+    ) -> Option<(CheckedTenant<'f>, Cow<'f, str>, Option<u64>)>
     where
         'r: 'f,
     {
         let (layout, clock) = (self.rules.layout, self.rules.clock());
-        let (tenant, hash, time) = match (&mut self.cloud_events, &fields.attributes) {
+        let (tenant, id, time) = match (&mut self.cloud_events, &fields.attributes) {
             (Some(shape), Some(event)) => {
                 let (tenant, _) = shape.check(event, place, faults)?;
                 let time = present(fields.time).map_or(Written::Missing, |_| fields.time);
-                (Some(tenant), Some(ItemHash::of_id(shape.id())), time)
+                (Some(tenant), Some(shape.id().to_owned().into()), time)
             }
             _ if fields.has_specversion && layout.id_field.is_none() => {
                 faults.of_field(place, "specversion", &OTHER_TYPE);
                 return None;
             }
             _ => {
-                let hash = checked_id(&fields.id, place, faults).map(ItemHash::of_id);
+                let id = checked_id(&fields.id, place, faults).map(Cow::from);
                 (
                     checked_tenant(layout, &fields.tenant, place, faults),
-                    hash,
+                    id,
                     fields.time,
                 )
             }
@@ -129,7 +129,7 @@ impl<'r> ReadingShape<'r> {
             Written::Missing => Some(None),
             _ => clock.milliseconds(time, place, faults).map(Some),
         };
-        let found = (tenant?, hash?, time_ms?);
+        let found = (tenant?, id?, time_ms?);
         faults.doubt(place, found.0, clock.when(time), &Ignored::default());
         Some(found)
     }
@@ -395,7 +395,7 @@ impl Shape for ReadingShape<'_> {
     }
 
     fn take(&mut self, fields: &ReadingFields<'_>, place: Place, faults: &mut Faults<'_>) {
-        let Some((tenant, hash, time_ms)) = self.identify(fields, place, faults) else {
+        let Some((tenant, id, time_ms)) = self.identify(fields, place, faults) else {
             return;
         };
         if let Some(name) = fields.unknown.as_ref().filter(|_| self.rules.is_strict()) {
@@ -404,8 +404,8 @@ impl Shape for ReadingShape<'_> {
         let version = self.rules.version((fields, time_ms), place, faults);
         if let Some(version) = version.filter(|_| !faults.refuse_all()) {
             let reading = TenantItems {
-                tenant: GroupName::of_readings(tenant, &version),
-                hashes: [hash].into(),
+                tenant: GroupName::of_reading(tenant, &version, Some(&id)),
+                hashes: [ItemHash::of_id(&id)].into(),
             };
             self.weight += reading.readings_weight();
             self.kept.push(reading);

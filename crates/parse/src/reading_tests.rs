@@ -120,7 +120,7 @@ fn other_values_are_refused_with_their_place_and_cause() {
         ),
         (
             r#""values":{"a":1e16}"#.to_owned(),
-            "/values/a values.a must be above -10^16",
+            "/values/a values.a must be above -10^20",
         ),
         (
             r#""values":{"a/b":1}"#.to_owned(),

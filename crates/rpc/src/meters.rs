@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{Answer, Query, SCAN_TIME_MAX, Share};
-use headcount_model::{MeterQuestion, Metered, TenantCells, TenantSpan};
+use headcount_model::{MeterQuestion, Metered, TenantCells};
 
-/// Requests a page of a meter, the meters of a tenant, or the versions of an id.
+/// Requests a page of a meter or of a list, the meters of a tenant, or the versions of an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeterQuery {
     /// Which of these.
@@ -23,13 +23,7 @@ impl MeterQuery {
     /// Whose share of a counter's long scans it uses.
     #[must_use]
     pub fn share(&self) -> Share {
-        let tenant = match &self.question {
-            MeterQuestion::Names(tenant) | MeterQuestion::Versions(tenant, _) => Some(tenant),
-            MeterQuestion::Page(asked) => match &asked.tenants[..] {
-                [TenantSpan::One(tenant)] => Some(tenant),
-                _ => None,
-            },
-        };
+        let tenant = self.question.tenant();
         let of_tenant = || tenant.cloned().map_or(Share::Listing, Share::Tenant);
         self.key.clone().map_or_else(of_tenant, Share::Key)
     }
@@ -41,7 +35,7 @@ impl Query for MeterQuery {
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 
     fn fits(&self, answer: &Answer<Metered>) -> bool {
-        let MeterQuestion::Page(asked) = &self.question else {
+        let Some(asked) = self.question.page() else {
             return true;
         };
         let (buckets, by) = (asked.period.buckets(), asked.by.len());

@@ -17,11 +17,12 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use headcount_model::{
     BatchId, GroupKind, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, MeterQuestion,
     Metered, Partition, PartitionCounts, Position, Shape, TenantItems, TenantName, TenantRange,
-    Usage, Verdict, Versions,
+    Usage, Verdict,
 };
 
-use crate::disk::memtable::meters::{Fact, Meters};
+use crate::disk::memtable::meters::Meters;
 use crate::disk::meters::answer::Begun;
+use crate::disk::meters::record::{Change, Record};
 use crate::disk::meters::records::Records;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
@@ -66,7 +67,19 @@ struct Shared {
 struct Items {
     tenants: Tenants,
     keys: HashSet<Key>,
-    readings: BTreeMap<(TenantName, ItemHash), Versions>,
+    readings: BTreeMap<(TenantName, ItemHash), Record>,
+}
+
+/// Adds a reading to the record of its id. Returns whether that has changed.
+fn add_reading(record: &mut Record, group: &GroupName, hash: ItemHash) -> bool {
+    group.reading().is_some_and(|(version, id)| {
+        let id = id
+            .filter(|id| ItemHash::of_id(id) == hash)
+            .unwrap_or_default();
+        let is_change = record.yields_to(&version, id);
+        record.add(&version, id);
+        is_change
+    })
 }
 
 impl Items {
@@ -100,23 +113,19 @@ impl Items {
 
     fn add_reading(&mut self, group: &GroupName, hash: ItemHash) {
         let known = self.readings.entry((group.tenant().into(), hash));
-        known.or_default().extend(group.version());
+        add_reading(known.or_default(), group, hash);
     }
 
     /// The meters of all readings, derived anew.
     fn meters(&self) -> Meters {
         let mut meters = Meters::default();
-        for ((tenant, hash), versions) in &self.readings {
-            for version in versions.all().into_iter().cloned() {
-                meters.keep(&Fact {
-                    tenant: tenant.clone(),
-                    hash: *hash,
-                    version,
-                });
-            }
-            versions
-                .counting()
-                .for_each(|(meter, it)| meters.count(tenant, meter, it, 1));
+        for ((tenant, hash), record) in &self.readings {
+            meters.apply(&Change {
+                tenant: tenant.clone(),
+                hash: *hash,
+                before: Record::default(),
+                after: record.clone(),
+            });
         }
         meters
     }
@@ -284,15 +293,15 @@ impl Store for MemoryStore {
                 place += items.hashes.len();
                 continue;
             }
-            if let Some(version) = items.tenant.version() {
+            if items.kind() == GroupKind::Readings {
                 for hash in &items.hashes {
                     let id = (items.tenant.tenant().into(), *hash);
                     let mut before = known.readings.get(&id).cloned().unwrap_or_default();
                     let staged = self.staged.readings().iter();
                     let staged =
                         staged.filter(|it| (it.0.ids(), it.1) == (items.tenant.ids(), *hash));
-                    before.extend(staged.filter_map(|(group, _)| group.version()));
-                    if before.yields_to(&version) {
+                    staged.for_each(|(group, _)| _ = add_reading(&mut before, group, *hash));
+                    if add_reading(&mut before, &items.tenant, *hash) {
                         self.staged.add_reading(items.tenant.clone(), *hash);
                         added += 1;
                     }
@@ -392,6 +401,7 @@ impl Store for MemoryStore {
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
         for (tenant, hashes) in &ingest {
+            committed.has_extended |= tenant.is_extended();
             match tenant.kind() {
                 GroupKind::Readings => hashes.iter().for_each(|it| items.add_reading(tenant, *it)),
                 _ => committed.add_ingested(tenant, items.insert(tenant, hashes)),
@@ -535,11 +545,8 @@ impl StoreReader for MemoryReader {
         Ok(Snapshot {
             committed: committed.clone(),
             items: Box::new(items.sorted().into_iter().map(Ok)),
-            readings: Records::new(
-                Vec::new(),
-                vec![items.meters().excerpt(committed.erased(), false)],
-            )
-            .into_groups(),
+            readings: Records::new(Vec::new(), vec![items.meters().excerpt(committed.erased())])
+                .into_groups(),
             counts: Box::new(counts),
         })
     }

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use reqwest::Method;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::backup::{shell, tells};
 use crate::node::{ApiResponse, Node, items};
+use headcount_model::Decimal;
 
 const AUTO: [&str; 2] = ["--partitions", "auto"];
 
@@ -68,9 +70,10 @@ const PLAIN: Contents = Contents {
 };
 
 /// The data directories and backups of each format.
-const SOURCES: [(&str, &str, Contents); 9] = [
+const SOURCES: [(&str, &str, Contents); 10] = [
     ("a7edb554", "folder", METERED_FOLDER),
     ("a7edb554", "backup", METERED_BACKUP),
+    ("a7edb554", "whole.backup", METERED_BACKUP),
     ("a7b70edb", "folder", FOLDER),
     ("a7b70edb", "backup", BACKUP),
     ("voids", "folder", VOIDS),
@@ -165,6 +168,14 @@ async fn assert_has(node: &Node, contents: Contents) {
     for (cost, filter) in contents.cost.into_iter().flatten().zip(filters) {
         let path = format!("/items/acme/meters/cost?from=2025-05-01&to=2025-06-01{filter}");
         assert_eq!(node.get(&path).await.json["total"], cost, "{filter}");
+        let path = format!("/items/acme/readings?meter=cost{filter}");
+        let listed = node.get(&path).await.json;
+        let entries = listed["readings"].as_array().expect("a list").iter();
+        let value = |it: &Value| Decimal::value(it["values"]["cost"].as_str()?).ok();
+        let sum = entries
+            .filter_map(value)
+            .fold(Decimal::ZERO, |sum, it| sum + it);
+        assert_eq!(sum.to_string(), cost, "{filter}");
     }
     for tenant in ["asd", "gone", "left"] {
         let dry_run = node.request(Method::DELETE, &format!("/tenants/{tenant}?dry_run=true"));
@@ -291,4 +302,46 @@ async fn the_backup_directory_of_a7b70edb_is_continued_after_a_purge() {
         &["asd", "gone", "left"],
     );
     assert_has(&node, Contents { erased, ..EMPTY }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_readings_have_no_ids_until_they_are_posted_again() {
+    for (source, contents) in [("folder", METERED_FOLDER), ("whole.backup", METERED_BACKUP)] {
+        let mut service = Upgraded::from("a7edb554", source);
+        let ids = async |node: &Node| {
+            let listed = node.get("/items/acme/readings").await.json;
+            let entries = listed["readings"].as_array().expect("a list").iter();
+            BTreeSet::from_iter(entries.map(|it| it["id"].as_str().map(str::to_owned)))
+        };
+        assert_eq!(ids(&service.node).await, [None].into());
+        // An outranked revision, a voided id, and a later retry.
+        let again = ["3", "15", "140"].map(|id| {
+            json!({"tenant": "acme", "id": id, "time": "2025-05-09T00:00:00Z", "values": {"cost": 7}})
+        });
+        let post = service.node.request(Method::POST, "/readings").json(&again);
+        assert_eq!(ApiResponse::of(post).await.status, 200);
+        service.has(contents).await;
+        let named = [None, Some("140".to_owned()), Some("3".to_owned())];
+        assert_eq!(ids(&service.node).await, named.into());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_records_that_span_blocks_are_converted_and_salvaged() {
+    let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+    let backup = format!("{root}/tests/fixtures/a7edb554/whole.backup");
+    tells(
+        dir.path(),
+        &format!("restore --from {backup} --data-dir old"),
+        0,
+        "Restored",
+    );
+    tells(dir.path(), "verify --data-dir old", 0, "all counts agree");
+    tells(dir.path(), "salvage --data-dir old --to salvaged", 0, "");
+    for name in ["old", "salvaged"] {
+        let node = Node::start_in(&dir.path().join(name), &AUTO);
+        assert_has(&node, METERED_BACKUP).await;
+        let wide = node.get("/items/wide/readings").await.json;
+        assert_eq!(wide["readings"].as_array().map(Vec::len), Some(2 * 400));
+    }
 }

@@ -107,24 +107,26 @@ impl Divide for MeterQuery {
             MeterQuestion::Versions(tenant, hash) => {
                 partitioning.of_tenant(tenant.as_str()).of(hash) == partition
             }
-            MeterQuestion::Page(_) | MeterQuestion::Names(_) => true,
+            MeterQuestion::Page(_)
+            | MeterQuestion::PageBetween(_)
+            | MeterQuestion::Names(_)
+            | MeterQuestion::List(_) => true,
         }
     }
 
     fn counts_any(&self, found: &Metered, meant: impl Fn(&TenantName) -> bool) -> bool {
         match &self.question {
-            MeterQuestion::Page(_) => found.page.tenants.keys().any(meant),
+            MeterQuestion::Page(_) | MeterQuestion::PageBetween(_) => {
+                found.page.tenants.keys().any(meant)
+            }
+            MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
             MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
             MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),
         }
     }
 
     fn sum(&self, answers: Vec<Metered>) -> Metered {
-        let add = |mut sum: Metered, other| {
-            sum.add(other, &self.question);
-            sum
-        };
-        answers.into_iter().reduce(add).unwrap_or_default()
+        Metered::sum(answers, &self.question)
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
 use crate::{Receipt, WriteError};
-use headcount_log::wire::version_to_agree;
+use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
 use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
@@ -20,9 +20,12 @@ impl PartitionedCoordinator {
     /// # Errors
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
-    pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        if let Some(version) = version_to_agree(&items) {
-            self.check_format(version).inspect_err(count_rejected)?;
+    pub async fn write(&self, mut items: GroupedItems) -> Result<Receipt, WriteError> {
+        if version_to_agree(&items).is_some_and(|it| self.check_format(it).is_err()) {
+            // Until all nodes read the ids of readings, these count by their hashes alone.
+            items = items.without_ids();
+            let checked = version_to_agree(&items).map(|it| self.check_format(it));
+            checked.transpose().inspect_err(count_rejected)?;
         }
         if !self.several() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;
@@ -53,6 +56,18 @@ impl PartitionedCoordinator {
             if *error == WriteError::PartlyRejected {
                 count_rejected(error);
             }
+        })
+    }
+
+    /// The nodes that the cluster awaits before it keeps the ids of readings, and answers lists and
+    /// periods between any instants. There are none during the last seconds before the agreement.
+    /// `None` after it, and while nothing is known.
+    #[must_use]
+    pub fn awaited_for_lists(&self) -> Option<Vec<String>> {
+        self.parts.iter().find_map(|part| {
+            let agreement = &part.inner.writer.admission.lock().agreement;
+            let is_known = agreement.version > 0 || !agreement.awaited.is_empty();
+            (is_known && agreement.version < VERSION_EXTENDED).then(|| agreement.awaited.clone())
         })
     }
 

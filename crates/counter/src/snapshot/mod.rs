@@ -10,7 +10,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCSN` | 4 |
-//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 with readings | 4 |
+//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 with readings; 5 see below | 4 |
 //! | frames: one head, any number of positions, any number of keys, one end | |
 //!
 //! A frame:
@@ -29,14 +29,17 @@
 //! | … number of ranges beyond the prefix, at most 1,024; more continue in the next entry | 4 |
 //! | … the ranges, first and last sequence | 16 each |
 //! | keys: groups, at least 1, adjacent for each tenant: length of its name in bytes | 2 |
-//! | … its name, UTF-8; from version 2 on that of any group | 1 to 4,226 |
+//! | … its name, UTF-8; from version 2 on that of any group | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes, ascending over all groups of the tenant | 12 each |
 //! | end: number of tenants | 8 |
 //! | … number of keys | 8 |
 //! | … CRC-32 (IEEE) of all bytes of the stream before this frame | 4 |
 //!
-//! Readings follow all other keys, ascending by tenant and hash.
+//! Readings follow all other keys, ascending by tenant and hash. Version 5 is only for
+//! [extended](GroupName::is_extended) ones, so an older counter can catch up until its cluster has
+//! agreed on these. Their ids are never left out: anti-entropy compares positions, not content, and
+//! would not bring them back.
 
 mod decode;
 mod encode;
@@ -58,6 +61,8 @@ const VERSION_DATED: u32 = 2;
 const VERSION_DELETIONS: u32 = 3;
 /// The same for readings.
 const VERSION_READINGS: u32 = 4;
+/// The same for extended readings.
+const VERSION_EXTENDED: u32 = 5;
 /// Bytes of the stream before its first frame.
 const PREAMBLE_BYTES: usize = 8;
 /// Bytes of a frame before its content.

@@ -15,6 +15,7 @@ use super::cohorts::{CohortsAnswer, get_cohorts};
 use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict};
 use super::items::{self, ItemAnswer};
 use super::meters::{self, MeterAnswer, MetersAnswer};
+use super::reading_list::{self, ListParams, ReadingsAnswer};
 use super::readings::{self, ReadingAnswer};
 use super::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
 use crate::app::App;
@@ -144,6 +145,28 @@ pub(crate) async fn get_reading_by_query(
 ) -> Result<Whole, Problem> {
     let names = (query.take("tenant")?, query.take("id")?);
     readings::get_reading(app, by, PathParams(names), query).await
+}
+
+/// Lists the readings of a tenant, for names that a proxy would change in a path.
+///
+/// This is `GET /items/{tenant}/readings`.
+#[utoipa::path(
+    get,
+    path = "/tenant/readings",
+    tag = "meters",
+    params(TenantQuery, ListParams, super::ReadParams),
+    responses(
+        (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_readings_by_query(
+    app: State<Arc<App>>,
+    by: (Caller, Grant),
+    mut query: QueryParams,
+) -> Result<Whole, Problem> {
+    reading_list::get_readings(app, by, PathParams(query.take("tenant")?), query).await
 }
 
 /// Lists the meters of a tenant, for names that a proxy would change in a path.

@@ -34,6 +34,11 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     wrong_clock: Option<String>,
+    /// What is not possible until all nodes have agreed on this release's format, and which are
+    /// awaited; absent after that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    older_format: Option<String>,
 }
 
 /// The state of a counter.
@@ -269,6 +274,7 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
     json(&CountersAnswer {
         last_backup_ms: app.last_backup_ms(&counters),
         wrong_clock: clock::check().err().map(|problem| problem.told().1),
+        older_format: super::meter_reads::older_format(&app),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })

@@ -11,9 +11,9 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::counts::read_with;
+use super::meter_reads::{Held, MeterReads};
 use super::tenants::spans;
-use super::usage::{PeriodParams, key_name, schedule};
+use super::usage::{PeriodParams, schedule_at};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -23,13 +23,11 @@ use crate::request::params::{
     ALL_METER_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
 };
 use crate::response::Whole;
-use crate::usage_reads::Lane;
-use headcount_coordinator::{Read, ReadOptions};
+use headcount_calendar::Resolution;
+use headcount_coordinator::ReadOptions;
 use headcount_model::{
-    Cell, Decimal, MeterPage, MeterQuestion, Metered, PageOf, Partition, TENANT_CHARS_MAX,
-    TenantCells, TenantSpan,
+    Cell, Decimal, MeterQuestion, PageOf, Partition, TENANT_CHARS_MAX, TenantCells, TenantSpan,
 };
-use headcount_rpc::MeterQuery;
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
 /// an empty page.
@@ -233,29 +231,6 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Asks a question, once its share has room for it.
-pub(super) async fn ask(
-    (app, caller, grant): (&App, &Caller, &Grant),
-    question: MeterQuestion,
-    mut options: ReadOptions,
-) -> Result<Read<Metered>, Problem> {
-    let lane = match &question {
-        MeterQuestion::Page(it)
-            if !it.aggregate.adds() || !it.by.is_empty() || !it.filter.is_empty() =>
-        {
-            Lane::Scans
-        }
-        _ => Lane::Totals,
-    };
-    let query = MeterQuery {
-        question,
-        key: key_name(grant),
-    };
-    let admitted = app.usage_reads.admit((query.share(), lane), &mut options);
-    let _permit = caller.unless_gone(admitted).await??;
-    read_with(app, caller, &query, options).await
-}
-
 /// Returns the sum, the number, the greatest or the latest of a tenant's values in a meter.
 ///
 /// An unknown meter has none.
@@ -278,15 +253,22 @@ pub(crate) async fn get_meter(
 ) -> Result<Whole, Problem> {
     params.only(METER_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (tenant, schedule) = (grant.tenant(&name)?, schedule(&params)?);
+    let (tenant, schedule) = (
+        grant.tenant(&name)?,
+        schedule_at(Resolution::Millisecond, &params)?,
+    );
     let spans = vec![TenantSpan::One(tenant.clone())];
-    let mut asked = page_of((spans, &meter), schedule.period().clone(), &params)?;
+    let mut asked = page_of((spans, &meter), &schedule, &params)?;
     asked.limits.0 = 1;
     if (asked.after.as_ref()).is_some_and(|it| it.tenant != tenant || it.group.is_none()) {
         return Err(meter_query::wrong_cursor());
     }
-    let question = MeterQuestion::Page(Box::new(asked.clone()));
-    let read = ask((&app, &caller, &grant), question, options).await?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let Held { read, .. } = &reads.page(&asked, options).await?;
     let (page, boundaries) = (&read.value.page, &schedule.boundaries());
     let (cells, writer) = (
         page.tenants.get(&tenant),
@@ -336,18 +318,26 @@ pub(crate) async fn get_meter_run(
 ) -> Result<Whole, Problem> {
     params.only(ALL_METER_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (schedule, least) = (schedule(&params)?, meter_query::at_least(&params)?);
+    let (schedule, least) = (
+        schedule_at(Resolution::Millisecond, &params)?,
+        meter_query::at_least(&params)?,
+    );
     let spans = spans(
         &grant,
         params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default(),
     );
-    let asked = page_of((spans, &meter), schedule.period().clone(), &params)?;
-    let read = read_run((&app, &caller, &grant), (&asked, least), options).await?;
+    let asked = page_of((spans, &meter), &schedule, &params)?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let Held { read, .. } = &read_run(reads, &asked, least, options).await?;
     let writer = Writer {
         asked: &asked,
         boundaries: &schedule.boundaries(),
     };
-    let tenants = read.value.tenants.iter().map(|(tenant, cells)| {
+    let tenants = read.value.page.tenants.iter().map(|(tenant, cells)| {
         let continued = asked.after.as_ref().is_some_and(|it| it.tenant == *tenant);
         let measured = (!continued).then(|| writer.measured(&cells.buckets));
         let (total, buckets) = measured.map(|it| (it.total, it.buckets)).unzip();
@@ -365,7 +355,7 @@ pub(crate) async fn get_meter_run(
             meter: &meter,
             measure: asked.aggregate.as_str(),
             tz: schedule.zone_name(),
-            next_cursor: read.value.end.as_ref().map(|it| it.cursor()),
+            next_cursor: read.value.page.end.as_ref().map(|it| it.cursor()),
             exact: read.exact,
             missing_partitions: read.missing.iter().copied().collect(),
             warnings: Vec::from_iter(schedule.warning()),
@@ -376,36 +366,25 @@ pub(crate) async fn get_meter_run(
 
 /// Reads a page of the tenants that have reached `least`. It passes over pages without any.
 async fn read_run(
-    by: (&App, &Caller, &Grant),
-    (asked, least): (&PageOf, Option<Decimal>),
+    reads: MeterReads<'_>,
+    asked: &PageOf,
+    least: Option<Decimal>,
     options: ReadOptions,
-) -> Result<Read<MeterPage>, Problem> {
+) -> Result<Held, Problem> {
     let (mut next, deadline) = (asked.clone(), Instant::now() + SEARCH_TIME_MAX);
     if least.is_some() {
         next.limits = (TENANTS_MAX, next.limits.1.max(TENANTS_MAX));
     }
     loop {
-        let question = MeterQuestion::Page(Box::new(next.clone()));
-        let Read {
-            value,
-            exact,
-            missing,
-            voided,
-        } = ask(by, question, options.clone()).await?;
-        let mut page = value.page;
-        least
-            .into_iter()
-            .for_each(|least| page.keep_reached(least, asked));
+        let mut held = reads.page(&next, options.clone()).await?;
+        let page = &mut held.read.value.page;
+        least.inspect(|least| page.keep_reached(*least, asked));
         page.truncate(asked.limits());
-        if !page.tenants.is_empty() || page.end.is_none() || !exact || Instant::now() >= deadline {
-            return Ok(Read {
-                value: page,
-                exact,
-                missing,
-                voided,
-            });
+        let is_found = !page.tenants.is_empty() || page.end.is_none();
+        if is_found || !held.read.exact || Instant::now() >= deadline {
+            return Ok(held);
         }
-        next.after = page.end;
+        next.after = held.read.value.page.end;
     }
 }
 
@@ -430,7 +409,12 @@ pub(crate) async fn get_meters(
     params.only(COUNT_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let question = MeterQuestion::Names(grant.tenant(&name)?);
-    let read = ask((&app, &caller, &grant), question, options).await?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let read = reads.ask(question, options).await?;
     let meters = read.value.names.into_iter();
     let answer = MetersAnswer {
         tenant: &name,

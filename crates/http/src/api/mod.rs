@@ -18,10 +18,12 @@ pub(crate) mod health;
 pub(crate) mod item_schema;
 pub(crate) mod items;
 pub(crate) mod loss;
+mod meter_reads;
 mod meters;
 pub(crate) mod post;
 pub(crate) mod purge;
 mod reading_body;
+mod reading_list;
 mod reading_schema;
 mod readings;
 pub(crate) mod tenants;
@@ -189,6 +191,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(cohorts::get_cohorts))
         .described(write, routes!(readings::post_readings))
         .described(read, routes!(readings::get_reading))
+        .described(read, routes!(reading_list::get_readings))
         .described(read, routes!(meters::get_meters))
         .described(read, routes!(meters::get_meter))
         .described(read, routes!(meters::get_meter_run))
@@ -197,6 +200,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(by_query::get_usage_by_query))
         .described(read, routes!(by_query::get_cohorts_by_query))
         .described(read, routes!(by_query::get_reading_by_query))
+        .described(read, routes!(by_query::get_readings_by_query))
         .described(read, routes!(by_query::get_meters_by_query))
         .described(read, routes!(by_query::get_meter_by_query))
         .described(delete, routes!(readings::void_reading))

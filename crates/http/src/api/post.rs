@@ -185,6 +185,7 @@ where
     // The coordinator has its own limit for what waits.
     let held = (!items.left_out.is_empty()).then_some(permit);
     let groups = match posted {
+        Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
         Posted::Items | Posted::Events | Posted::Readings => items.tenants,
         Posted::Voids => items.tenants.into_voids(),
         Posted::ReadingVoids => items.tenants.into_reading_voids(),

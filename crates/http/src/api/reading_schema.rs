@@ -60,7 +60,7 @@ impl PartialSchema for Reading {
         let amount = of(&[Type::Number, Type::String, Type::Null])
             .pattern(Some("^-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][-+]?[0-9]+)?$"));
         let values = format!(
-            "1 to {VALUES_MAX} amounts by meter: numbers or strings of one, below 10^16. More than \
+            "1 to {VALUES_MAX} amounts by meter: numbers or strings of one, below 10^20. More than \
              12 decimals are rounded half to even."
         );
         let dimension = of(&[Type::String, Type::Integer, Type::Boolean, Type::Null]);

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
-use jiff::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::event_schema::CloudEvent;
 use super::item_schema::{Item, ItemOrItems};
 use super::items::PostProblems;
-use super::meters::ask;
+use super::meter_reads::MeterReads;
 use super::post::{Accepted, Posted, post};
+use super::reading_list::UtcTime;
 use super::reading_schema::{Reading, ReadingOrReadings};
 use super::voids::void_one;
 use crate::app::App;
@@ -36,8 +36,8 @@ pub(crate) struct Counting<'a> {
     #[schema(value_type = String)]
     value: Decimal,
     /// Its time, in UTC.
-    #[schema(format = DateTime)]
-    time: String,
+    #[schema(value_type = String, format = DateTime)]
+    time: UtcTime,
     /// Its revision.
     revision: u64,
     /// Its dimensions.
@@ -217,18 +217,18 @@ pub(crate) async fn get_reading(
     params.only(ITEM_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let question = MeterQuestion::Versions(grant.tenant(&name)?, item_hash(&id)?);
-    let read = ask((&app, &caller, &grant), question, options).await?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let read = reads.ask(question, options).await?;
     let versions = &read.value.versions;
     let meters = versions.counting().map(|(meter, version)| {
         let parts = version.parts();
-        let time = Timestamp::from_millisecond(parts.time_ms.cast_signed());
         let counting = Counting {
             value: parts.value(meter).unwrap_or_default(),
-            time: format!(
-                "{:.*}",
-                if parts.time_ms % 1_000 == 0 { 0 } else { 3 },
-                time.unwrap_or_default()
-            ),
+            time: UtcTime(parts.time_ms),
             revision: parts.revision,
             dimensions: parts.dimensions().collect(),
         };

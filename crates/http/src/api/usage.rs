@@ -21,7 +21,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PARAMS};
 use crate::response::Whole;
-use headcount_calendar::{Asked, Schedule, Step};
+use headcount_calendar::{Asked, Resolution, Schedule, Step};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{BUCKETS_MAX, Measure, Partition, Period, Shape, TenantName, Usage};
 use headcount_rpc::{Scanned, Share, UsageQuery};
@@ -35,7 +35,8 @@ use headcount_runtime::clock::now_ms;
     reason = "used only for the OpenAPI description; `period` parses the parameters"
 )]
 pub(super) struct PeriodParams {
-    /// The beginning: a date in `tz`, or an instant. It must be on a quarter-hour.
+    /// The beginning: a date in `tz`, or an instant. For events it must be on a quarter-hour; for
+    /// meters it may be any millisecond.
     #[param(example = "2025-05-01")]
     from: String,
     /// The end, which is excluded; by default that of the present quarter-hour.
@@ -344,14 +345,31 @@ impl Question {
     }
 }
 
-/// Parses the parameters of [`PeriodParams`].
+/// Parses the parameters of [`PeriodParams`] for events.
 pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
+    schedule_at(Resolution::Quarter, params)
+}
+
+/// The same with any resolution.
+pub(super) fn schedule_at(
+    resolution: Resolution,
+    params: &QueryParams,
+) -> Result<Schedule, Problem> {
+    let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
+    schedule_from(params.one("from")?.ok_or_else(missing)?, resolution, params)
+}
+
+/// The same with this `from`.
+pub(super) fn schedule_from(
+    from: &str,
+    resolution: Resolution,
+    params: &QueryParams,
+) -> Result<Schedule, Problem> {
     let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
     let (zone, utc) = (params.zone()?, TimeZone::UTC);
-    let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
     let step = params.one("step")?.map(str::parse).transpose();
     let asked = Asked {
-        from: params.one("from")?.ok_or_else(missing)?,
+        from,
         to: params.one("to")?,
         step: step.map_err(|error| invalid(&error))?,
         zone: zone.as_ref().unwrap_or(&utc),
@@ -361,8 +379,8 @@ pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
     }
     let now = (now_ms() / 1000) as i64;
     let schedule = match zone {
-        Some(_) => Schedule::new(asked, now),
-        None => Schedule::following_from(asked, now),
+        Some(_) => Schedule::new_at(resolution, asked, now),
+        None => Schedule::following_from_at(resolution, asked, now),
     };
     schedule.map_err(|error| invalid(&error))
 }

@@ -8,8 +8,9 @@ use utoipa::IntoParams;
 
 use super::params::QueryParams;
 use crate::error::Problem;
+use headcount_calendar::Schedule;
 use headcount_model::{
-    Aggregate, DIMENSIONS_MAX, Decimal, PageEnd, PageOf, Period, TenantSpan, check_dimension,
+    Aggregate, DIMENSIONS_MAX, Decimal, PageEnd, PageOf, Quarter, TenantSpan, check_dimension,
     check_meter_name,
 };
 
@@ -81,7 +82,7 @@ pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
 /// Parses the parameters of [`SelectionParams`].
 pub(crate) fn page_of(
     (tenants, meter): (Vec<TenantSpan>, &str),
-    period: Period,
+    schedule: &Schedule,
     params: &QueryParams,
 ) -> Result<PageOf, Problem> {
     let measure = params
@@ -97,12 +98,17 @@ pub(crate) fn page_of(
         )));
     }
     let limit = params.number("limit", 1, LIMIT_MAX)?.map(|it| it as usize);
+    let mut instants_ms = schedule.boundaries_ms();
+    if (instants_ms.iter()).all(|it| Quarter::of_ms(*it).start_ms() == *it) {
+        instants_ms.clear();
+    }
     Ok(PageOf {
         tenants,
         meter: name("The meter", meter)?.to_owned(),
         aggregate: *aggregate
             .ok_or_else(|| invalid("measure must be sum, count, max or latest"))?,
-        period,
+        period: schedule.period().clone(),
+        instants_ms,
         filter: filter(params)?,
         after: params
             .one("cursor")?
@@ -113,7 +119,8 @@ pub(crate) fn page_of(
     })
 }
 
-fn filter(params: &QueryParams) -> Result<BTreeMap<String, BTreeSet<String>>, Problem> {
+/// Parses `where`.
+pub(crate) fn filter(params: &QueryParams) -> Result<BTreeMap<String, BTreeSet<String>>, Problem> {
     if params.all("where").count() > FILTERS_MAX {
         return Err(invalid(format!("where may be given {FILTERS_MAX} times")));
     }

@@ -86,6 +86,20 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
 ];
 /// The parameters of `GET /items/{tenant}/meters/{meter}`: those that choose no tenants.
 pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
+/// The parameters of `GET /items/{tenant}/readings`.
+pub(crate) const LIST_PARAMS: &[&str] = &[
+    "meter",
+    "where",
+    "order",
+    "limit",
+    "cursor",
+    "from",
+    "to",
+    "tz",
+    "after",
+    "consistency",
+    "timeout_ms",
+];
 /// The parameters of `GET /usage`.
 pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
     "prefix",

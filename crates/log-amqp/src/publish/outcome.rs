@@ -8,7 +8,7 @@ use lapin::protocol::AMQPSoftError;
 
 use crate::broker::{BrokerError, Missing};
 use headcount_log::wire::OVERHEAD_BYTES;
-use headcount_model::{ITEM_HASH_BYTES, TENANT_CHARS_MAX, VERSION_BYTES_MAX};
+use headcount_model::{ITEM_HASH_BYTES, ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX, VERSION_BYTES_MAX};
 
 /// Confirms that may time out in a row before the connection is replaced, not only the channel.
 const CONFIRMS_LOST_MAX: u32 = 2;
@@ -27,7 +27,9 @@ const PERMANENT: [AMQPSoftError; 3] = [
 const MESSAGE_BYTES_MIN: usize = 16 * 1024;
 const _: () = {
     const CHAR_BYTES_MAX: usize = 4;
-    let tenant_bytes = CHAR_BYTES_MAX * TENANT_CHARS_MAX + size_of::<u64>() + VERSION_BYTES_MAX;
+    let tenant_bytes = CHAR_BYTES_MAX * (TENANT_CHARS_MAX + ITEM_ID_CHARS_MAX)
+        + size_of::<u128>()
+        + VERSION_BYTES_MAX;
     assert!(OVERHEAD_BYTES + tenant_bytes + ITEM_HASH_BYTES < MESSAGE_BYTES_MIN);
 };
 

@@ -9,6 +9,7 @@ use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
+use super::list::{EntryPage, ListOf};
 use super::versions::Versions;
 use crate::{Decimal, ItemHash, Period, TenantName};
 
@@ -157,6 +158,9 @@ pub struct PageOf {
     pub aggregate: Aggregate,
     /// The buckets.
     pub period: Period,
+    /// Their boundaries in Unix milliseconds if any is not on a quarter-hour; otherwise empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instants_ms: Vec<u64>,
     /// The names of the dimensions of groups.
     pub by: Vec<String>,
     /// By name, what a reading's dimension must be one of. A missing one is empty.
@@ -168,6 +172,16 @@ pub struct PageOf {
 }
 
 impl PageOf {
+    /// Where each bucket begins and where the last one ends, in Unix milliseconds.
+    #[must_use]
+    pub fn boundaries_ms(&self) -> Vec<u64> {
+        let quarters = self.period.boundaries();
+        match self.instants_ms.len() == quarters.len() && self.instants_ms.is_sorted() {
+            true => self.instants_ms.clone(),
+            false => quarters.iter().map(|it| it.start_ms()).collect(),
+        }
+    }
+
     /// A name that no tenant of the page in `span` precedes.
     #[must_use]
     pub fn start_in<'a>(&'a self, span: &'a TenantSpan) -> &'a str {
@@ -278,6 +292,53 @@ pub enum MeterQuestion {
     Names(TenantName),
     /// For [`Metered::versions`].
     Versions(TenantName, ItemHash),
+    /// For [`Metered::page`], with [`PageOf::instants_ms`]. Release 0.4 would ignore that field, so
+    /// this has a name that it refuses.
+    PageBetween(Box<PageOf>),
+    /// For [`Metered::list`].
+    List(Box<ListOf>),
+}
+
+impl From<PageOf> for MeterQuestion {
+    fn from(asked: PageOf) -> Self {
+        match asked.instants_ms.is_empty() {
+            true => Self::Page(Box::new(asked)),
+            false => Self::PageBetween(Box::new(asked)),
+        }
+    }
+}
+
+impl MeterQuestion {
+    /// The page of a meter that it asks for.
+    #[must_use]
+    pub fn page(&self) -> Option<&PageOf> {
+        match self {
+            Self::Page(asked) | Self::PageBetween(asked) => Some(asked),
+            Self::Names(_) | Self::Versions(..) | Self::List(_) => None,
+        }
+    }
+
+    /// Its tenant, if it is about a single one.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&TenantName> {
+        match self {
+            Self::Names(tenant) | Self::Versions(tenant, _) => Some(tenant),
+            Self::List(asked) => Some(&asked.tenant),
+            Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
+                [TenantSpan::One(tenant)] => Some(tenant),
+                _ => None,
+            },
+        }
+    }
+
+    /// Whether release 0.4 cannot answer it.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        match self {
+            Self::PageBetween(_) | Self::List(_) => true,
+            Self::Page(_) | Self::Names(_) | Self::Versions(..) => false,
+        }
+    }
 }
 
 /// The answer to a [`MeterQuestion`]. What was not asked for is empty.
@@ -291,16 +352,39 @@ pub struct Metered {
     pub has_more_names: bool,
     /// The versions of an id.
     pub versions: Versions,
+    /// A page of a list.
+    #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
+    pub list: EntryPage,
     /// The ids of all readings of the store. Of two replicas, the one with more of them knows more,
     /// whichever has the greater sum.
     pub ids: u64,
 }
 
 impl Metered {
+    /// The sum of the answers of partitions. Its list has all their entries up to the first end.
+    #[must_use]
+    pub fn sum(mut answers: Vec<Self>, question: &MeterQuestion) -> Self {
+        // Merging two lists at a time would sort the first ones again and again.
+        let lists = Vec::from_iter(answers.iter_mut().map(|it| std::mem::take(&mut it.list)));
+        let add = |mut sum: Self, other| {
+            sum.add(other, question);
+            sum
+        };
+        let mut sum = answers.into_iter().reduce(add).unwrap_or_default();
+        if let MeterQuestion::List(asked) = question {
+            sum.list = EntryPage::merge(lists, asked.order);
+        }
+        sum
+    }
+
     /// Adds the answer of another partition.
     pub fn add(&mut self, other: Self, question: &MeterQuestion) {
-        if let MeterQuestion::Page(asked) = question {
+        if let Some(asked) = question.page() {
             self.page.add(other.page, asked);
+        }
+        if let MeterQuestion::List(asked) = question {
+            let both = vec![std::mem::take(&mut self.list), other.list];
+            self.list = EntryPage::merge(both, asked.order);
         }
         for (meter, names) in other.names {
             self.names.entry(meter).or_default().extend(names);

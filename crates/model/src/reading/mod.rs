@@ -5,14 +5,15 @@
 //!
 //! The text is `meters/names/dimensions/revision,time,values`, and empty for a void. Meters, names
 //! of dimensions and values have commas between them, and ascend by name. Each dimension follows a
-//! character whose number is its length in bytes. The time is in Unix milliseconds. What most
-//! readings share stands first, so that files need not repeat it.
+//! character whose number is its length in bytes. The time is in Unix milliseconds. The part before
+//! the last slash is its [`Labels`], which many readings share.
 
+pub(crate) mod list;
 pub(crate) mod meters;
 pub(crate) mod versions;
 
 use std::cmp::{Ordering, Reverse};
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -27,11 +28,15 @@ pub const DIMENSIONS_MAX: usize = 8;
 /// The most bytes of the name of a meter or a dimension.
 pub const METER_NAME_BYTES_MAX: usize = 64;
 /// The most bytes of a dimension.
-pub const DIMENSION_BYTES_MAX: usize = 128;
+pub const DIMENSION_BYTES_MAX: usize = 512;
 /// The greatest revision.
 pub const REVISION_MAX: u64 = i64::MAX as u64;
 /// More than the bytes of any version's text.
-pub const VERSION_BYTES_MAX: usize = 3_200;
+pub const VERSION_BYTES_MAX: usize = 6_400;
+
+/// The limits of release 0.4: the bytes of a dimension, and the digits of a value.
+const FORMER_DIMENSION_BYTES_MAX: usize = 128;
+const FORMER_VALUE_DIGITS: u32 = 16;
 
 /// Why a part of a reading is not valid. The messages continue its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -84,9 +89,44 @@ pub fn check_dimension(text: &str) -> Result<(), ReadingError> {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Version(Arc<str>);
 
+/// The meters and dimensions of a version: `meters/names/dimensions`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Labels<'v> {
+    /// Its meters; see [`names_in`].
+    pub meters: &'v str,
+    /// The names of its dimensions; see [`names_in`].
+    pub names: &'v str,
+    /// Its dimensions; see [`texts_in`].
+    pub texts: &'v str,
+}
+
+impl<'v> Labels<'v> {
+    /// Splits [`VersionParts::labels`]. Any other text has none.
+    #[inline]
+    #[must_use]
+    pub fn of(text: &'v str) -> Self {
+        let (meters, rest) = split_at(text, b'/').unwrap_or_default();
+        let (names, texts) = split_at(rest, b'/').unwrap_or_default();
+        Self {
+            meters,
+            names,
+            texts,
+        }
+    }
+
+    /// The dimension with this name; empty if there is none.
+    #[must_use]
+    pub fn dimension(self, name: &str) -> &'v str {
+        let mut all = names_in(self.names).zip(texts_in(self.texts));
+        all.find(|it| it.0 == name).map_or("", |(_, text)| text)
+    }
+}
+
 /// The parts of a [`Version`]. A void has no values.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct VersionParts<'v> {
+    /// The text of its [`Labels`].
+    pub labels: &'v str,
     meters: &'v str,
     /// The names of its dimensions, as in its text.
     pub names: &'v str,
@@ -135,14 +175,65 @@ impl Version {
         push_names(&mut text, dimensions.clone().map(|(name, _)| name));
         for (_, dimension) in dimensions {
             check_dimension(dimension)?;
-            text.push(char::from(dimension.len() as u8));
+            text.extend(char::from_u32(dimension.len() as u32));
             text.push_str(dimension);
         }
-        let _ = write!(text, "/{revision},{time_ms}");
-        for (_, value) in values {
-            let _ = write!(text, ",{value}");
+        let values = values.iter().map(|(_, value)| *value);
+        Ok(Self::with_numbers(text, revision, time_ms, values))
+    }
+
+    /// Makes a version of the [parts](Self::parts) of a valid one. Other parts cause no panic.
+    #[must_use]
+    pub fn from_parts(
+        labels: &str,
+        revision: u64,
+        time_ms: u64,
+        values: impl Iterator<Item = Decimal>,
+    ) -> Self {
+        if labels.is_empty() {
+            return Self::void();
         }
-        Ok(Self(text.into()))
+        let mut text = String::with_capacity(labels.len() + 64);
+        text.push_str(labels);
+        Self::with_numbers(text, revision, time_ms, values)
+    }
+
+    fn with_numbers(
+        mut text: String,
+        revision: u64,
+        time_ms: u64,
+        values: impl Iterator<Item = Decimal>,
+    ) -> Self {
+        let mut digits = itoa::Buffer::new();
+        for (separator, number) in [('/', revision), (',', time_ms)] {
+            text.push(separator);
+            text.push_str(digits.format(number));
+        }
+        for value in values {
+            text.push(',');
+            let _ = value.write_to(&mut text);
+        }
+        Self(text.into())
+    }
+
+    /// The same with only the values of some meters; `None` if it has none of them.
+    #[must_use]
+    pub fn only_in(&self, is_kept: impl Fn(&str) -> bool) -> Option<Self> {
+        self.meters().any(&is_kept).then_some(())?;
+        if self.meters().all(&is_kept) {
+            return Some(self.clone());
+        }
+        let (parts, mut text) = (self.parts(), String::with_capacity(self.0.len()));
+        push_names(&mut text, self.meters().filter(|it| is_kept(it)));
+        text.extend([parts.names, "/", parts.texts]);
+        let kept = parts.values().filter(|(meter, _)| is_kept(meter));
+        let values = kept.map(|(_, value)| value);
+        Some(Self::with_numbers(
+            text,
+            parts.revision,
+            parts.time_ms,
+            values,
+        ))
     }
 
     /// Reads what [`Self::as_str`] returned; `None` for any other text.
@@ -242,13 +333,18 @@ pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
 }
 
 impl<'v> VersionParts<'v> {
-    fn of(text: &'v str) -> Option<Self> {
-        let (meters, rest) = split_at(text, b'/')?;
-        let (names, rest) = split_at(rest, b'/')?;
-        let (texts, numbers) = rest.rsplit_once('/')?;
+    pub(crate) fn of(text: &'v str) -> Option<Self> {
+        let end = text.bytes().rposition(|byte| byte == b'/')?;
+        let (labels, numbers) = (text.get(..end)?, text.get(end + 1..)?);
+        let Labels {
+            meters,
+            names,
+            texts,
+        } = Labels::of(labels);
         let (revision, numbers) = split_at(numbers, b',')?;
         let (time_ms, values) = split_at(numbers, b',')?;
         Some(Self {
+            labels,
             meters,
             names,
             texts,
@@ -262,6 +358,18 @@ impl<'v> VersionParts<'v> {
     pub fn values(self) -> impl Iterator<Item = (&'v str, Decimal)> {
         let values = names_in(self.values).map(|it| Decimal::value(it).unwrap_or_default());
         names_in(self.meters).zip(values)
+    }
+
+    /// Its meters with the texts of their values, ascending.
+    pub fn value_texts(self) -> impl Iterator<Item = (&'v str, &'v str)> {
+        names_in(self.meters).zip(names_in(self.values))
+    }
+
+    /// Whether release 0.4 would refuse it.
+    #[must_use]
+    pub fn exceeds_former_limits(self) -> bool {
+        texts_in(self.texts).any(|text| text.len() > FORMER_DIMENSION_BYTES_MAX)
+            || !self.values().all(|it| it.1.has_digits(FORMER_VALUE_DIGITS))
     }
 
     /// Its value in a meter.
@@ -279,7 +387,7 @@ impl<'v> VersionParts<'v> {
     /// The quarter-hour of its time.
     #[must_use]
     pub fn quarter(self) -> Quarter {
-        Quarter::nearest((self.time_ms / 1_000) as i64)
+        Quarter::of_ms(self.time_ms)
     }
 
     /// Whether `other` shares its revision and a meter, but has other values or dimensions.
@@ -351,13 +459,24 @@ pub(crate) mod tests {
     #[test]
     fn the_longest_version_is_within_its_limit() {
         let name = |at: usize| format!("{at:064}");
-        let least = Decimal::value("-9999999999999999.999999999999").expect("valid");
+        let least = Decimal::value("-99999999999999999999.999999999999").expect("valid");
         let mut values = Vec::from_iter((0..VALUES_MAX).map(|at| (name(at), least)));
-        let mut texts = Vec::from_iter((0..DIMENSIONS_MAX).map(|at| (name(at), "é".repeat(64))));
+        let mut texts = Vec::from_iter((0..DIMENSIONS_MAX).map(|at| (name(at), "é".repeat(256))));
         let longest = Version::new((REVISION_MAX, 15_000_000_000_000), &mut values, &mut texts);
         let longest = longest.expect("valid");
         assert!(longest.as_str().len() < VERSION_BYTES_MAX);
         assert_eq!(Version::read(longest.as_str()), Some(longest));
+    }
+
+    #[test]
+    fn the_former_limits_are_exceeded_by_one_byte_or_one_digit() {
+        let exceeds = |value: i64, bytes: usize| {
+            let made = version((0, 0), &[("a", value)], &[("d", &"x".repeat(bytes))]);
+            made.parts().exceeds_former_limits()
+        };
+        let greatest = 10_i64.pow(16) - 1;
+        assert!(!exceeds(greatest, 128) && !exceeds(-greatest, 0));
+        assert!(exceeds(greatest + 1, 1) && exceeds(-greatest - 1, 1) && exceeds(1, 129));
     }
 
     proptest! {

@@ -30,14 +30,48 @@ impl Versions {
     /// The versions, ascending.
     #[must_use]
     pub fn all(&self) -> SmallVec<[&Version; 1]> {
-        let mut all: SmallVec<_> = match &self.0 {
-            Known::Nothing => SmallVec::new(),
-            Known::One(only) => [only].into(),
-            Known::Many(by_meter) => by_meter.values().collect(),
-        };
+        let mut all = SmallVec::from_iter(self.unordered());
         all.sort_unstable();
-        all.dedup();
         all
+    }
+
+    /// The versions, each once. That costs less than [`Self::all`].
+    pub fn unordered(&self) -> impl Iterator<Item = &Version> {
+        let (one, many) = self.one_or_many();
+        let firsts = many.into_iter().flatten().filter(|(meter, version)| {
+            let mut counting = version.meters().filter(|it| self.counts_in(it, version));
+            counting.next() == Some(meter)
+        });
+        one.into_iter().chain(firsts.map(|(_, version)| version))
+    }
+
+    /// The entries of a list: each version with only the values that count. A void has none.
+    pub fn entries(&self) -> impl Iterator<Item = Version> {
+        self.unordered().filter_map(|version| match self.0 {
+            Known::One(_) => (!version.is_void()).then(|| version.clone()),
+            _ => version.only_in(|meter| self.counts_in(meter, version)),
+        })
+    }
+
+    /// Whether this is one of its versions.
+    #[must_use]
+    pub fn has(&self, version: &Version) -> bool {
+        match &self.0 {
+            Known::One(only) => only == version,
+            _ => version.meters().any(|it| self.counts_in(it, version)),
+        }
+    }
+
+    fn counts_in(&self, meter: &str, version: &Version) -> bool {
+        self.in_meter(meter) == Some(version)
+    }
+
+    fn one_or_many(&self) -> (Option<&Version>, Option<&BTreeMap<Box<str>, Version>>) {
+        match &self.0 {
+            Known::Nothing => (None, None),
+            Known::One(only) => (Some(only), None),
+            Known::Many(by_meter) => (None, Some(by_meter)),
+        }
     }
 
     /// Whether nothing is known.
@@ -54,11 +88,7 @@ impl Versions {
 
     /// Each meter with the version that counts in it, ascending.
     pub fn counting(&self) -> impl Iterator<Item = (&str, &Version)> {
-        let (one, many) = match &self.0 {
-            Known::Nothing => (None, None),
-            Known::One(only) => (Some(only), None),
-            Known::Many(by_meter) => (None, Some(by_meter)),
-        };
+        let (one, many) = self.one_or_many();
         let one = one.into_iter();
         let one = one.flat_map(|it| it.meters().map(move |meter| (meter, it)));
         one.chain(many.into_iter().flatten().map(|(meter, it)| (&**meter, it)))
@@ -126,7 +156,7 @@ impl Versions {
     pub fn absorb(&mut self, other: &Self) {
         match self.is_empty() {
             true => self.clone_from(other),
-            false => self.extend(other.all().into_iter().cloned()),
+            false => self.extend(other.unordered().cloned()),
         }
     }
 }

@@ -17,8 +17,9 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Aggregate, Generation, GroupName, ItemHash, KeptGeneration, Measure, MeterQuestion, PageOf,
-    Partition, Partitioning, Period, Position, Quarter, Shape, TenantItems, TenantSpan, Version,
+    Aggregate, Generation, GroupName, ItemHash, KeptGeneration, ListOf, Measure, MeterQuestion,
+    Order, PageOf, Partition, Partitioning, Period, Position, Quarter, Shape, TenantItems,
+    TenantSpan, Version,
 };
 
 /// Names and contents of a store's files.
@@ -208,12 +209,14 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
     let Some((tenant, version)) = tenant(0).zip(version.ok()) else {
         return Ok(());
     };
-    let (group, hashes) = (
-        GroupName::of_readings(tenant.tenant(), &version),
-        ["0", "1"].map(ItemHash::of_id),
-    );
-    store.insert(Partition(0), &group.ids(), &hashes)?;
-    store.insert(Partition(0), &group, &hashes).map(drop)
+    // The first has no text.
+    for number in 0..8 {
+        let id = number.to_string();
+        let group = GroupName::of_reading(tenant.tenant(), &version, (number > 0).then_some(&id));
+        store.insert(Partition(0), &group.ids(), &[ItemHash::of_id(&id)])?;
+        store.insert(Partition(0), &group, &[ItemHash::of_id(&id)])?;
+    }
+    Ok(())
 }
 
 /// Reads their meter in every way.
@@ -228,10 +231,28 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             meter: "m".to_owned(),
             aggregate,
             period: period.clone(),
+            instants_ms: Vec::new(),
             by: vec!["d".to_owned(); by],
             filter: Default::default(),
             after: None,
             limits: (2, 2),
+        }));
+        let begun = reader.meters(&reader.committed(), &question);
+        begun.finish()?.finish()?;
+    }
+    for (tenant, order) in [Order::Asc, Order::Desc]
+        .into_iter()
+        .filter_map(|it| Some((tenant(0)?, it)))
+    {
+        let question = MeterQuestion::List(Box::new(ListOf {
+            tenant,
+            times_ms: 0..u64::MAX,
+            meters: Default::default(),
+            filter: Default::default(),
+            order,
+            after: None,
+            limit: 1_000,
+            bytes_max: usize::MAX,
         }));
         let begun = reader.meters(&reader.committed(), &question);
         begun.finish()?.finish()?;

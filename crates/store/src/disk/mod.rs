@@ -206,6 +206,7 @@
 //! and a crash at an operation after the disk became full. The contract suite is in `tests/store`.
 
 mod backup;
+pub(crate) mod chunk;
 mod engine;
 mod files;
 #[cfg(feature = "test-util")]
@@ -343,6 +344,12 @@ impl DiskOptions {
     /// limit.
     fn meters_bytes_max(&self) -> usize {
         2 * self.memtable_keys_max() * super::KEY_BYTES
+    }
+
+    /// Memory for what the readings of one commit displace. Beyond it, they are committed as an
+    /// ingest.
+    fn displaced_bytes_max(&self) -> usize {
+        self.meters_bytes_max() / 2
     }
 
     /// Size of the reserve in bytes: the size of a flush of a full memtable and of a new segment,

@@ -28,6 +28,8 @@ pub struct CommittedState {
     /// ids: the runs tell the rest.
     pub(crate) totals: KeyTotals,
     pub(crate) erased: Arc<ErasedTenants>,
+    /// Not in a checkpoint, but in the manifest.
+    pub(crate) has_extended: bool,
     /// How often names were reopened since the store was opened. Only then do keys go and return.
     pub(crate) reopenings: u64,
     pub(crate) position: StoredPosition,
@@ -57,6 +59,7 @@ impl CommittedState {
             tenants,
             totals: KeyTotals::of_ids(items),
             erased: Arc::default(),
+            has_extended: false,
             reopenings: 0,
             position: position.into(),
             commits: 0,
@@ -137,6 +140,12 @@ impl CommittedState {
         self.totals.reading_ids
     }
 
+    /// Whether any reading may be [extended](GroupName::is_extended).
+    #[must_use]
+    pub fn has_extended(&self) -> bool {
+        self.has_extended
+    }
+
     /// The number of keys of all kinds.
     #[must_use]
     pub fn keys(&self) -> u64 {
@@ -191,6 +200,7 @@ impl CommittedState {
         self.commits += 1;
         self.tenants.add(staged.tenants());
         self.totals += staged.added_totals(tenants);
+        self.has_extended = self.has_extended || staged.has_extended();
         if !staged.erased().is_empty() {
             Arc::make_mut(&mut self.erased).extend(staged.erased().iter().cloned());
         }

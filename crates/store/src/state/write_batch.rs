@@ -131,6 +131,11 @@ impl WriteBatch {
         &self.readings
     }
 
+    /// Whether any of them [is extended](GroupName::is_extended).
+    pub(crate) fn has_extended(&self) -> bool {
+        self.readings.iter().any(|(group, _)| group.is_extended())
+    }
+
     /// Records an applied batch.
     pub(crate) fn record(&mut self, id: BatchId, checksum: u32) {
         self.records.push((id, checksum));

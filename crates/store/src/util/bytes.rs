@@ -171,6 +171,22 @@ impl<'a> Cursor<'a> {
     /// Decodes what [`put_signed`] appends.
     #[inline]
     pub(crate) fn signed(&mut self) -> Option<i128> {
+        let rest = self.rest;
+        self.signed_64().map(i128::from).or_else(|| {
+            self.rest = rest;
+            self.wide_signed()
+        })
+    }
+
+    /// The same for a number that fits 64 bits.
+    #[inline]
+    pub(crate) fn signed_64(&mut self) -> Option<i64> {
+        let zigzag = self.varint()?;
+        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    }
+
+    #[cold]
+    fn wide_signed(&mut self) -> Option<i128> {
         let mut zigzag = 0_u128;
         for shift in (0..128).step_by(7) {
             let byte = self.u8()?;
@@ -182,6 +198,7 @@ impl<'a> Cursor<'a> {
         None
     }
 
+    #[inline]
     fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -211,6 +228,7 @@ pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
 }
 
 /// Appends `value` in the encoding that [`Cursor::varint`] decodes.
+#[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push((value as u8 & 0x7f) | 0x80);

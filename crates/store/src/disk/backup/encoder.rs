@@ -196,7 +196,7 @@ fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
     let manifest = shared.manifest.lock();
     // After an upgrade, a run may have the rows of commits that only the journal has.
     let wanted = shared.backup_commit.load(Ordering::Acquire);
-    Ok(manifest.commit >= wanted.max(manifest.derived.unwrap_or(0)))
+    Ok(manifest.commit >= wanted.max(manifest.last_derived()))
 }
 
 /// Takes numbers for a run and a checkpoint that only a backup has. The manifest records that: if

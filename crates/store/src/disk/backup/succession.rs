@@ -11,10 +11,11 @@ use super::index::Index;
 use super::{BackupError, BackupFile};
 use crate::data_dir::LOCAL_COUNTER;
 use crate::disk::DiskOptions;
+use crate::disk::meters::record::Record;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::{AllItems, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupName, ItemHash, Position, TenantName, Versions};
+use headcount_model::{GroupName, ItemHash, Position, TenantName};
 
 /// A whole backup, and the directory of its files.
 #[derive(Clone, Copy)]
@@ -120,19 +121,22 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
         }
     }
     let id_of = |(group, hash): &Key| (TenantName::from(group.tenant()), *hash);
-    let (mut held, mut versions) = (keys(newer.readings).peekable(), Versions::default());
+    let (mut held, mut record) = (keys(newer.readings).peekable(), Record::default());
     let mut last_id = None;
     for reading in keys(older.readings) {
         let reading = reading?;
         let id = id_of(&reading);
         if last_id.replace(id.clone()).as_ref() != Some(&id) {
-            versions = Versions::default();
+            record = Record::default();
             while take_if(&mut held, |it| id_of(it) < id)?.is_some() {}
             while let Some((group, _)) = take_if(&mut held, |it| id_of(it) == id)? {
-                versions.extend(group.version());
+                if let Some((version, id)) = group.reading() {
+                    record.add(&version, id.unwrap_or_default());
+                }
             }
         }
-        let wins = reading.0.version().is_none_or(|it| versions.yields_to(&it));
+        let wins = (reading.0.reading())
+            .is_none_or(|(it, id)| record.yields_to(&it, id.unwrap_or_default()));
         if wins && !erased.hides(&reading.0) {
             return Ok(false);
         }

@@ -35,6 +35,9 @@ impl DiskStore {
 
     /// Makes the write batch durable and visible. If there is no space for it, drops it.
     pub(crate) fn commit_staged(&mut self) -> Result<(), StoreError> {
+        if self.staged_readings.has_overflowed {
+            return self.commit_as_ingest();
+        }
         let older = self.append_staged().inspect_err(|error| {
             self.note_if_full(error);
             if error.is_full() {
@@ -57,7 +60,7 @@ impl DiskStore {
             memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
             memtable.derive(self.staged_keys.as_slice(), &older);
-            std::mem::take(&mut self.staged_readings).apply_to(&mut memtable.meters);
+            self.staged_readings.apply_to(&mut memtable.meters);
             for (key, part) in self.continued.drain(..) {
                 committed.position.revive(key, part);
             }
@@ -142,8 +145,14 @@ impl DiskStore {
     fn append_record(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let kinds = self.staged.tenants().iter().map(GroupName::kind);
         let mut kinds = kinds.chain(self.staged.readings().first().map(|(it, _)| it.kind()));
-        if !kinds.clone().all(|kind| self.allowed.contains(&kind)) {
-            let allow = |next: &mut Manifest| kinds.by_ref().for_each(|kind| next.allow(kind));
+        let extends = !self.staged.readings().is_empty()
+            && !self.shared.committed.read().has_extended
+            && self.staged.has_extended();
+        if extends || !kinds.clone().all(|kind| self.allowed.contains(&kind)) {
+            let allow = |next: &mut Manifest| {
+                kinds.by_ref().for_each(|kind| next.allow(kind));
+                next.has_extended |= extends;
+            };
             self.allowed = self.shared.change_manifest(allow)?.allowed();
         }
         let older = self.older_facts()?;
@@ -155,7 +164,7 @@ impl DiskStore {
         self.check_dir().map(|()| older)
     }
 
-    fn forget_staged(&mut self) {
+    pub(super) fn forget_staged(&mut self) {
         self.staged.clear();
         self.staged_readings = StagedReadings::default();
         self.staged_position = Position::default();

@@ -29,9 +29,10 @@ use super::{flush, purge};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::manifest::RunEntry;
+use crate::disk::meters::write::Inputs;
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
-use crate::disk::run::meter_row::tenant_of;
 use crate::disk::run::row_merge::RowMerge;
+use crate::disk::run::section::{is_of_readings, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, filters, kinds};
 use headcount_model::{ErasedTenants, GroupName};
@@ -404,7 +405,7 @@ impl<'m> Merge<'m> {
             }
         }
         let mut rows = RowMerge::from(&[], inputs, &[])?;
-        while let Some((key, value)) = rows.row() {
+        while let Some((key, value)) = rows.row().filter(|(key, _)| !is_of_readings(key)) {
             let is_erased = || {
                 self.erased
                     .contains(&String::from_utf8_lossy(tenant_of(key)))
@@ -418,7 +419,13 @@ impl<'m> Merge<'m> {
                 return Ok(None);
             }
         }
-        output.finish().map(Some)
+        let readings = Inputs {
+            runs: inputs,
+            memory: &[],
+            erased: &self.erased,
+        };
+        let is_whole = readings.write_while(&mut output, || self.gives_way(busy))?;
+        is_whole.then(|| output.finish()).transpose()
     }
 
     /// Runs the smaller compactions that are due. Returns whether this one goes on.

@@ -16,8 +16,6 @@ use crate::StoreError;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::ledger::derive::Facts;
 use crate::disk::memtable::view::MemtableView;
-use crate::disk::meters::records::Record;
-use crate::disk::meters::spill::{Room, Spill};
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
@@ -28,24 +26,27 @@ use crate::fs::vfs::Files;
 use crate::state::key_totals::KeyTotals;
 
 /// The interval between two log lines about its progress.
-const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
-/// About the bytes of the tallies of a reading with one value, in a spill and then in the run.
-const TALLIES_BYTES: u64 = 60;
+const ACTION: &str = "derive the totals of events in";
 
 /// The space that it needs for stores that take turns: a row for each id with a fact, and the facts
 /// of one store while they are sorted.
-fn needed_bytes(stores: &[KeyTotals]) -> u64 {
+pub(super) fn needed_bytes(stores: &[KeyTotals]) -> u64 {
     let facts = |totals: &KeyTotals| totals.sightings + totals.voids;
-    let rows = stores.iter().map(|totals| {
-        facts(totals).min(totals.ids) * RUN_KEY_BYTES_MAX
-            + totals.reading_ids * TALLIES_BYTES
-            + FLUSH_BYTES
-    });
+    let rows = stores
+        .iter()
+        .map(|totals| facts(totals).min(totals.ids) * RUN_KEY_BYTES_MAX + FLUSH_BYTES);
     rows.sum::<u64>() + stores.iter().map(facts).max().unwrap_or_default() * RECORD_BYTES as u64
 }
 
-fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
+/// The error of a conversion that has no space for an `action`.
+pub(super) fn no_space(
+    files: &dyn Files,
+    action: &'static str,
+    needed: u64,
+    free: u64,
+) -> StoreError {
     let why = format!(
         "that needs about {needed} bytes of free disk space, and {free} are free. Nothing was \
          changed: free {} bytes more and start again, or go on with the release that last ran \
@@ -53,14 +54,14 @@ fn no_space(files: &dyn Files, needed: u64, free: u64) -> StoreError {
         needed.saturating_sub(free).max(FLUSH_BYTES)
     );
     let full = io::Error::new(io::ErrorKind::StorageFull, why);
-    StoreError::writing("derive the totals of events in", files.dir_path())(full)
+    StoreError::writing(action, files.dir_path())(full)
 }
 
 /// Refuses to begin without space.
 pub(crate) fn check_space(files: &dyn Files, stores: &[KeyTotals]) -> Result<(), StoreError> {
     let needed = needed_bytes(stores);
     match files.free_space()? {
-        Some(free) if free < needed => Err(no_space(files, needed, free)),
+        Some(free) if free < needed => Err(no_space(files, ACTION, needed, free)),
         _ => Ok(()),
     }
 }
@@ -74,16 +75,10 @@ pub(crate) fn derive(
 ) -> Result<(), StoreError> {
     let mut manifest = store.manifest.clone();
     let name = run::name(manifest.next_number);
-    let next_number = Cell::new(manifest.next_number + 1);
-    let room = Room {
-        files,
-        take_number: &|| Ok(next_number.replace(next_number.get() + 1)),
-        bytes_max: options.meters_bytes_max(),
-    };
-    let written = write_run(&room, options, store).and_then(|run| {
+    let written = write_run(files, options, store).and_then(|run| {
         let run = Some(run).filter(Run::has_rows);
         manifest.runs.extend(run.as_ref().map(RunEntry::from));
-        (manifest.derived, manifest.next_number) = (Some(commit), next_number.get());
+        (manifest.derived, manifest.next_number) = (Some(commit), manifest.next_number + 1);
         // It may have taken long.
         DirLock::look_if_held(hold)?;
         if run.is_none() {
@@ -100,6 +95,7 @@ pub(crate) fn derive(
             let needed = needed_bytes(&[store.committed.totals]);
             return Err(no_space(
                 &**files,
+                ACTION,
                 needed.max(free.saturating_add(needed / 2)),
                 free,
             ));
@@ -111,25 +107,11 @@ pub(crate) fn derive(
     Ok(())
 }
 
-/// The tallies of all readings.
-fn tallies(room: &Room<'_>, store: &Recovered) -> Result<Spill, StoreError> {
-    let (erased, mut tallies) = (store.committed.erased(), Spill::default());
-    for records in store.version.records(erased) {
-        for Record {
-            tenant, versions, ..
-        } in records?.iter().filter(|it| !erased.hides(&it.tenant))
-        {
-            for (meter, version) in versions.counting() {
-                tallies.memory.count(tenant, meter, version, 1);
-            }
-        }
-        tallies.make_room(room)?;
-    }
-    Ok(tallies)
-}
-
-fn write_run(room: &Room<'_>, options: &DiskOptions, store: &Recovered) -> Result<Run, StoreError> {
-    let files = room.files;
+fn write_run(
+    files: &Arc<dyn Files>,
+    options: &DiskOptions,
+    store: &Recovered,
+) -> Result<Run, StoreError> {
     let events = store.committed.totals.sightings + store.committed.totals.voids;
     tracing::info!(events, "deriving the totals of events, once");
     let (read, told) = (Cell::new(0), Cell::new(Instant::now()));
@@ -154,6 +136,5 @@ fn write_run(room: &Room<'_>, options: &DiskOptions, store: &Recovered) -> Resul
     let number = store.manifest.next_number;
     let mut writer = RunWriter::create(Arc::clone(files), number, RunFilter::new(0))?;
     facts.write_rows(&[], &mut sorter, &mut writer)?;
-    tallies(room, store)?.write(&mut writer)?;
     writer.finish()
 }

@@ -12,6 +12,7 @@ use super::meters::timed;
 use super::shared::{Flush, Shared, State, Stop};
 use crate::disk::files::journal;
 use crate::disk::files::manifest::RunEntry;
+use crate::disk::meters::write::Inputs;
 use crate::disk::run::Run;
 use crate::disk::run::writer::RunWriter;
 use crate::{KEY_BYTES, StoreError};
@@ -217,7 +218,7 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     let erased = flush.image.committed.erased();
     let kept = || keys.groups().filter(|(group, _)| !erased.hides(group));
     let count: usize = kept().map(|(_, hashes)| hashes.len()).sum();
-    let meters = flush.memtable.read().meters.excerpt(erased, true);
+    let meters = flush.memtable.read().meters.excerpt(erased);
     if count == 0 && meters.is_empty() {
         return Ok(None);
     }
@@ -228,6 +229,11 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     }
     drop(keys);
     flush.memtable.read().ledger.write(&mut writer, erased)?;
-    meters.write(&mut writer)?;
+    let readings = Inputs {
+        runs: &[],
+        memory: &[meters],
+        erased,
+    };
+    readings.write(&mut writer)?;
     writer.finish().map(Some)
 }

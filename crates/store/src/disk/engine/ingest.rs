@@ -17,7 +17,7 @@ use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
-use crate::{CommittedState, StoreError};
+use crate::{CommittedState, Key, StoreError};
 use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Position};
 
 impl DiskStore {
@@ -99,6 +99,49 @@ impl DiskStore {
         done
     }
 
+    /// Commits the write batch as an ingest of its own, because its readings displace more than
+    /// fits into memory. That is as atomic as a record of the journal, and no start replays it.
+    #[cold]
+    pub(super) fn commit_as_ingest(&mut self) -> Result<(), StoreError> {
+        // A reopening already waits for an ingest that is open.
+        if self.ingest.is_none() {
+            purge::wait_for_reopening(&self.shared);
+        }
+        let mut ingest = IngestKeys::default();
+        let pushed = self.push_staged(&mut ingest);
+        let (position, complete) = (
+            std::mem::take(&mut self.staged_position),
+            self.staged.complete(),
+        );
+        self.forget_staged();
+        let done = pushed.and_then(|()| {
+            // An ingest cannot make a store incomplete, so an ordinary commit does that first.
+            if complete == Some(false) {
+                self.staged.set_complete(false);
+            }
+            self.merge_ingest(&mut ingest, &position, complete == Some(true))
+        });
+        ingest.remove_files(&self.shared);
+        done.inspect_err(|error| {
+            self.forget_staged();
+            self.note_if_full(error);
+        })
+    }
+
+    fn push_staged(&self, ingest: &mut IngestKeys) -> Result<(), StoreError> {
+        self.shared.check_space()?;
+        let (version, keys) = (self.shared.version(), self.staged_keys.as_slice());
+        for keys in keys.chunk_by(|one, next| one.tenant() == next.tenant()) {
+            let memtable = version.memtable.read();
+            if let Some(group) = self.staged.name(keys[0].tenant(), &memtable.tenants) {
+                let hashes = Vec::from_iter(keys.iter().map(Key::hash));
+                ingest.push_absent(&self.shared, group, &hashes)?;
+            }
+        }
+        let mut readings = self.staged.readings().iter();
+        readings.try_for_each(|(group, hash)| ingest.readings.push(&self.shared, group, &[*hash]))
+    }
+
     fn merge_ingest(
         &mut self,
         ingest: &mut IngestKeys,
@@ -119,6 +162,7 @@ impl DiskStore {
         let shared = Arc::clone(&self.shared);
         shared.replace_checkpoint(|of_run, of_checkpoint| {
             let mut committed = shared.committed.read().clone();
+            committed.has_extended |= ingest.readings.has_extended;
             let run = self.write_ingested(ingest, of_run, &mut committed)?;
             let run = run.map(Arc::new);
             if !committed.erased().is_empty() {
@@ -126,6 +170,7 @@ impl DiskStore {
                 runs.extend(run.clone());
                 committed.totals = kinds::visible(&runs, committed.erased())?;
             }
+            committed.has_extended &= committed.reading_ids() > 0;
             committed.end_ingest(position, complete)?;
             self.install_ingested(run, of_checkpoint, committed)
         })?;
@@ -234,6 +279,7 @@ impl DiskStore {
             }
             if committed.reading_ids() > 0 {
                 next.allow(GroupKind::Readings);
+                next.has_extended |= committed.has_extended;
             }
         })?;
         self.check_dir()?;

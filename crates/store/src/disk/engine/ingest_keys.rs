@@ -170,10 +170,14 @@ impl IngestKeys {
     }
 
     /// Drops the runs, which removes their files, and their part of the statistics.
-    pub(crate) fn forget(self, shared: &Shared) {
+    pub(crate) fn remove_files(self, shared: &Shared) {
         let bytes = self.runs.iter().map(|run| run.disk_bytes()).sum();
         shared.remove_ingest_bytes(bytes);
-        drop(self);
+    }
+
+    /// The same for the open ingest, for whose end a purge may wait.
+    pub(crate) fn forget(self, shared: &Shared) {
+        self.remove_files(shared);
         purge::note_ingest_ended(shared);
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod count_cache;
 pub(crate) mod disk_space;
 pub(crate) mod epoch_spill;
 pub(crate) mod first_ledger;
+pub(crate) mod first_lines;
 pub(crate) mod flush;
 pub(crate) mod ingest;
 pub(crate) mod ingest_keys;

@@ -194,7 +194,7 @@ impl StoreReader for DiskReader {
         let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
         match committed.reading_ids() {
             0 => return Reading::Known(Scan::Done(Metered::default())),
-            _ if shared.lacks_ledger => return self.lacks_ledger(),
+            _ if shared.lacks_lines => return self.lacks_ledger(),
             _ => {}
         }
         let erased = Arc::clone(committed.erased());

@@ -1,24 +1,26 @@
 //! Readings in the writer and in readers: staging, ingests, and the commit of a question.
 //!
-//! Invariant: what a reading changes is decided against all places of the store, by
-//! [`StagedReadings`] alone.
+//! Invariant: what a reading changes is decided against all memtables and runs of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::shared::{Shared, Version};
 use crate::disk::DiskStore;
-use crate::disk::memtable::meters::Fact;
+use crate::disk::memtable::Memtable;
 use crate::disk::meters::answer::Begun;
-use crate::disk::meters::records::{Record, Records};
-use crate::disk::meters::spill::{Room, Spill};
-use crate::disk::meters::staged::{Outcome, Places, StagedReadings, facts_of};
+use crate::disk::meters::facts::Facts;
+use crate::disk::meters::lookup::RecordLookup;
+use crate::disk::meters::record::{Change, Record};
+use crate::disk::meters::records::{IdRecord, Records};
+use crate::disk::meters::spill::{Spill, SpillConfig};
+use crate::disk::meters::staged::Outcome;
 use crate::usage::Scan;
 use crate::{Key, StoreError};
-use headcount_model::{ErasedTenants, GroupName, ItemHash, Metered, TenantItems};
+use headcount_model::{ErasedTenants, GroupName, ItemHash, Metered, TenantItems, TenantName};
 use headcount_telemetry as telemetry;
 
-/// The most rows that a question reads without waiting for a turn: about a quarter of a second.
+/// The most rows that a question reads without waiting for a turn: up to a quarter of a second.
 const SHORT_ROWS_MAX: u64 = 2_000_000;
 
 /// The most ingested readings that wait for their look-up.
@@ -27,33 +29,14 @@ const ARRIVED_MAX: usize = 4_096;
 impl Version {
     /// All records, as of now. Those in runs include the ones that `erased` hides.
     pub(crate) fn records(&self, erased: &ErasedTenants) -> Records {
-        let excerpts = self
-            .memtables()
-            .map(|it| it.read().meters.excerpt(erased, false));
+        let excerpts = self.memtables().map(|it| it.read().meters.excerpt(erased));
         Records::new(self.runs.clone(), excerpts.collect())
     }
 
-    /// Stages readings. `is_new` tells whether the key of an id is staged.
-    pub(super) fn stage_readings(
-        &self,
-        staged: &mut StagedReadings,
-        facts: Vec<Fact>,
-        is_new: &dyn Fn(&GroupName, &ItemHash) -> bool,
-    ) -> Result<Outcome, StoreError> {
-        let (memtable, frozen) = (
-            self.memtable.read(),
-            self.frozen.as_ref().map(|it| it.read()),
-        );
-        let memtables = &Vec::from_iter([&*memtable].into_iter().chain(frozen.as_deref()));
-        let runs = &self.runs;
-        staged.add(
-            facts,
-            &Places {
-                is_new,
-                memtables,
-                runs,
-            },
-        )
+    /// Lends its memtables, the newest first. Only the writer may, or it would hold up commits.
+    fn with_memtables<T>(&self, work: impl FnOnce(&[&Memtable]) -> T) -> T {
+        let guards = Vec::from_iter(self.memtables().map(|it| it.read()));
+        work(&Vec::from_iter(guards.iter().map(|it| &**it)))
     }
 }
 
@@ -66,30 +49,41 @@ impl DiskStore {
         let kept = groups
             .iter()
             .filter(|it| !self.staged.drops(erased, &it.tenant));
-        let facts = kept
-            .flat_map(|it| facts_of(&it.tenant, &it.hashes))
-            .collect();
-        let version = self.shared.version();
-        let is_new = |ids: &GroupName, hash: &ItemHash| {
-            // No writer waits for this lock: it is this thread.
-            let number = self
-                .staged
-                .number(ids.as_str(), &version.memtable.read().tenants);
-            number.is_some_and(|it| self.staged_keys.contains(&Key::new(it, hash)))
-        };
-        let before = self.staged_readings.facts().len();
-        let outcome = version.stage_readings(&mut self.staged_readings, facts, &is_new)?;
-        for fact in self.staged_readings.facts().skip(before) {
-            let group = GroupName::of_readings(fact.tenant.tenant(), &fact.version);
-            self.staged.add_reading(group, fact.hash);
+        let facts =
+            Facts::new(kept.flat_map(|it| it.hashes.iter().map(|hash| (&it.tenant, *hash))));
+        let (version, mut outcome) = (self.shared.version(), Outcome::default());
+        let mut lookup = RecordLookup::new(&version.runs);
+        self.staged_readings.reserve(groups.len());
+        version.with_memtables(|memtables| {
+            let mut present = None;
+            for facts in facts.by_id() {
+                present.take_if(|(tenant, _)| *tenant != facts.tenant);
+                let (_, number) = *present.get_or_insert_with(|| {
+                    let ids = GroupName::of_reading_ids(facts.tenant.tenant());
+                    let number = self.staged.number(ids.as_str(), &memtables[0].tenants);
+                    (facts.tenant, number)
+                });
+                // An id whose key is staged is new, and has no record yet.
+                let key = number.map(|it| Key::new(it, &facts.hash));
+                let look_up = || match key.is_some_and(|it| self.staged_keys.contains(&it)) {
+                    true => Ok(Record::default()),
+                    false => facts.look_up(&mut lookup, memtables),
+                };
+                self.staged_readings.add(facts, look_up, &mut outcome)?;
+                (self.staged_readings).limit(self.shared.options.displaced_bytes_max());
+            }
+            Ok::<_, StoreError>(())
+        })?;
+        for fact in &outcome.changing {
+            self.staged.add_reading(fact.group.clone(), fact.hash);
         }
-        self.shared.note_conflicts(&outcome);
-        Ok(outcome.changes)
+        self.shared.note_conflicts(&outcome.conflicts);
+        Ok(outcome.changing.len() as u64)
     }
 }
 
 impl Shared {
-    fn note_conflicts(&self, Outcome { conflicts, .. }: &Outcome) {
+    fn note_conflicts(&self, conflicts: &[&TenantName]) {
         let (Some(tenant), count) = (conflicts.first(), conflicts.len() as u64) else {
             return;
         };
@@ -106,8 +100,9 @@ impl Shared {
         }
     }
 
-    fn with_room<T>(&self, work: impl FnOnce(&Room<'_>) -> T) -> T {
-        work(&Room {
+    /// Writes what a spill has in memory as a run, if that is too much.
+    fn make_room_in(&self, spill: &mut Spill) -> Result<(), StoreError> {
+        spill.make_room(&SpillConfig {
             files: &self.files,
             take_number: &|| self.take_number(),
             bytes_max: self.options.meters_bytes_max() / 2,
@@ -140,9 +135,11 @@ impl Shared {
 /// The readings of an open ingest.
 #[derive(Default)]
 pub(crate) struct IngestReadings {
-    arrived: Vec<Fact>,
+    arrived: Vec<(GroupName, ItemHash)>,
     /// Those that changed something when they arrived. The others need no space on disk.
     kept: Spill,
+    /// Whether any [is extended](GroupName::is_extended).
+    pub(super) has_extended: bool,
 }
 
 impl IngestReadings {
@@ -152,8 +149,9 @@ impl IngestReadings {
         group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
-        for fact in facts_of(group, hashes) {
-            self.arrived.push(fact);
+        self.has_extended = self.has_extended || group.is_extended();
+        for hash in hashes {
+            self.arrived.push((group.clone(), *hash));
             if self.arrived.len() >= ARRIVED_MAX {
                 self.look_up(shared)?;
             }
@@ -162,15 +160,20 @@ impl IngestReadings {
     }
 
     fn look_up(&mut self, shared: &Shared) -> Result<(), StoreError> {
-        let (mut staged, facts) = (StagedReadings::default(), std::mem::take(&mut self.arrived));
-        shared
-            .version()
-            .stage_readings(&mut staged, facts, &|_, _| false)?;
-        staged.facts().for_each(|fact| self.kept.memory.keep(fact));
-        shared.with_room(|room| self.kept.make_room(room))
+        let (arrived, version) = (std::mem::take(&mut self.arrived), shared.version());
+        let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
+        let mut lookup = RecordLookup::new(&version.runs);
+        for facts in facts.by_id() {
+            let stored = version.with_memtables(|it| facts.look_up(&mut lookup, it))?;
+            if let Some(change) = facts.applied_to(stored) {
+                self.kept.memory.keep(&change);
+                shared.make_room_in(&mut self.kept)?;
+            }
+        }
+        Ok(())
     }
 
-    /// The rows that they add to the store as it is now.
+    /// The rows that they add to the store as it is now. Its memtables must be flushed.
     pub(super) fn changes(
         mut self,
         shared: &Shared,
@@ -178,16 +181,23 @@ impl IngestReadings {
     ) -> Result<Spill, StoreError> {
         self.look_up(shared)?;
         let (version, mut changes) = (shared.version(), Spill::default());
+        let mut lookup = RecordLookup::new(&version.runs);
         for records in self.kept.into_records() {
-            let (records, mut staged) = (records?, StagedReadings::default());
-            let shown = records.iter().filter(|it| !erased.hides(&it.tenant));
-            version.stage_readings(
-                &mut staged,
-                shown.flat_map(Record::facts).collect(),
-                &|_, _| false,
-            )?;
-            staged.apply_to(&mut changes.memory);
-            shared.with_room(|room| changes.make_room(room))?;
+            for arrived in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
+                let IdRecord { tenant, hash, .. } = &arrived;
+                let before = lookup.find(&[], tenant, *hash, |_| true)?;
+                let mut after = before.clone();
+                after.absorb(&arrived.record);
+                if after != before {
+                    changes.memory.apply(&Change {
+                        tenant: arrived.tenant,
+                        hash: arrived.hash,
+                        before,
+                        after,
+                    });
+                    shared.make_room_in(&mut changes)?;
+                }
+            }
         }
         Ok(changes)
     }

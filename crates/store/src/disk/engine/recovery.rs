@@ -5,29 +5,30 @@
 //! repaired.
 
 use std::path::{Path, PathBuf};
-use std::slice;
 use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
+use smallvec::SmallVec;
 
 use super::shared::{Flush, Version};
-use super::{first_ledger, migrate};
+use super::{first_ledger, first_lines, migrate};
 use crate::disk::DiskOptions;
 use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
 use crate::disk::files::generation;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
-use crate::disk::memtable::meters::Fact;
-use crate::disk::meters::staged::{Places, StagedReadings, facts_of};
+use crate::disk::meters::facts::Facts;
+use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::{Run, kinds};
 use crate::fs::dir_lock::DirLock;
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
+use crate::state::key_totals::KeyTotals;
 use crate::{CommittedState, Key, StoreError, StoreShape};
-use headcount_model::ErasedTenants;
+use headcount_model::{GroupName, ItemHash};
 
 /// The state of an opened store: all that its manifest and its journal contain.
 pub(crate) struct Recovered {
@@ -99,9 +100,9 @@ pub(crate) fn recover(
     let (mut recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
     // Damage in it must be found before anything is removed.
     generation::read(&**files)?;
-    if manifest.lacks_ledger() {
-        first_ledger::check_space(&**files, &[recovered.committed.totals])?;
-    }
+    let mut needed = SpaceToConvert::default();
+    needed.add(&recovered)?;
+    needed.check(&**files)?;
     // Reading may have taken long.
     DirLock::look_if_held(hold)?;
     remove_leftovers(&**files, &recovered.manifest)?;
@@ -110,34 +111,68 @@ pub(crate) fn recover(
     if manifest.lacks_ledger() {
         first_ledger::derive(files, hold, options, (&mut recovered, commit))?;
     }
+    first_lines::derive(files, hold, options, &mut recovered, commit)?;
     Ok((recovered, journal, commit))
+}
+
+/// What the conversions of some stores need, which share a disk and take turns.
+#[derive(Default)]
+struct SpaceToConvert {
+    lacking_ledger: Vec<KeyTotals>,
+    /// The most that one needs for its lines. It frees more than that when it ends.
+    lines_bytes: u64,
+}
+
+impl SpaceToConvert {
+    fn add(&mut self, store: &Recovered) -> Result<(), StoreError> {
+        let totals = store
+            .manifest
+            .lacks_ledger()
+            .then_some(store.committed.totals);
+        self.lacking_ledger.extend(totals);
+        self.lines_bytes = self.lines_bytes.max(first_lines::needed_bytes(store)?);
+        Ok(())
+    }
+
+    fn check(&self, files: &dyn Files) -> Result<(), StoreError> {
+        let ledgers_bytes = first_ledger::needed_bytes(&self.lacking_ledger);
+        match self.lines_bytes {
+            0 if self.lacking_ledger.is_empty() => Ok(()),
+            0 => first_ledger::check_space(files, &self.lacking_ledger),
+            bytes => first_lines::check_space(files, bytes + ledgers_bytes),
+        }
+    }
+}
+
+/// The files and the manifest of the store in `dir`, if an opening converts it.
+fn to_convert(dir: &Path) -> Option<(Arc<dyn Files>, Manifest)> {
+    let files: Arc<dyn Files> = Arc::new(OpenDir::open(dir, Access::ReadOnly).ok()?);
+    let manifest = Manifest::read(&*files).ok()?;
+    let is_due =
+        manifest.is_former || manifest.lacks_ledger() || first_lines::is_due(&files, &manifest);
+    is_due.then_some((files, manifest))
 }
 
 /// Whether an opening converts the store in `dir`, which takes time in proportion to its size.
 #[must_use]
 pub fn is_converted_at_start(dir: &Path) -> bool {
-    let manifest = OpenDir::open(dir, Access::ReadOnly).map(|dir| Manifest::read(&dir));
-    matches!(manifest, Ok(Ok(it)) if it.is_former || it.lacks_ledger())
+    to_convert(dir).is_some()
 }
 
-/// Checks that there is space for the totals of all stores in `dirs`, which share a disk, before
+/// Checks that there is space to convert all stores in `dirs`, which share a disk, before
 /// the first is changed: an earlier release could start on none of them afterwards.
 ///
 /// # Errors
 /// There is not. Any other fault is left to the opening of its store.
 pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result<(), StoreError> {
-    let lacking = dirs.iter().filter_map(|dir| {
-        let files: Arc<dyn Files> = Arc::new(OpenDir::open(dir, Access::ReadOnly).ok()?);
-        let manifest = Manifest::read(&*files)
-            .ok()
-            .filter(Manifest::lacks_ledger)?;
-        let partitioning = manifest.partitioning;
-        let (store, _) = read(&files, StoreShape { partitioning }, options, 0).ok()?;
-        Some((files, store.committed.totals))
-    });
-    let (files, totals): (Vec<_>, Vec<_>) = lacking.unzip();
-    let check = |files: &Arc<dyn Files>| first_ledger::check_space(&**files, &totals);
-    files.first().map_or(Ok(()), check)
+    let (mut needed, mut disk) = (SpaceToConvert::default(), None);
+    for (files, Manifest { partitioning, .. }) in dirs.iter().filter_map(|dir| to_convert(dir)) {
+        let store = read(&files, StoreShape { partitioning }, options, 0);
+        if store.and_then(|(store, _)| needed.add(&store)).is_ok() {
+            disk = Some(files);
+        }
+    }
+    disk.map_or(Ok(()), |files| needed.check(&*files))
 }
 
 /// Recovers the state that opening the store would show, without changing anything: the remains of
@@ -183,7 +218,7 @@ fn read(
     let erased_in_runs = committed.erased().len();
     let mut replay = Replay::new(&manifest, (committed, &runs), options);
     let (reader, flush) = replay.segments(&**files)?;
-    if manifest.derived >= Some(reader.next_commit()) {
+    if manifest.last_derived() >= reader.next_commit() {
         return Err(reader.bad_end("commits are missing: the runs have totals of later ones"));
     }
     let Replay {
@@ -291,6 +326,7 @@ fn read_committed_state(
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         checkpoint::read(files, number, commit, partitioning)?
     };
+    committed.has_extended = manifest.has_extended;
     if manifest.epochs != 0 {
         committed.position.open_cold(files, manifest.epochs)?;
     }
@@ -328,8 +364,9 @@ struct Replay<'r> {
     memtable_keys_max: usize,
     first_segment: u64,
     base: u64,
-    /// The last commit whose rows are not replayed.
+    /// The last commit whose rows of the ledger are not replayed, and the same for lines.
     derived: u64,
+    lines_derived: u64,
 }
 
 impl<'r> Replay<'r> {
@@ -348,6 +385,7 @@ impl<'r> Replay<'r> {
             first_segment: manifest.first_segment,
             base: manifest.commit.saturating_add(1),
             derived: manifest.derived.unwrap_or(u64::MAX),
+            lines_derived: manifest.lines_derived.unwrap_or(u64::MAX),
         }
     }
 
@@ -394,15 +432,11 @@ impl<'r> Replay<'r> {
             if !self.insert(&keys) {
                 return Err(reader.bad_record("a commit adds a key that exists already"));
             }
-            let readings = commit.readings.iter();
-            let readings =
-                readings.flat_map(|(group, hash)| facts_of(group, slice::from_ref(hash)));
-            if reader.next_commit().saturating_sub(1) > self.derived {
+            let number = reader.next_commit().saturating_sub(1);
+            if number > self.derived {
                 self.memtable.derive(&keys, &commit.older);
-                self.apply_readings(readings.collect())?;
-            } else {
-                readings.for_each(|fact| self.memtable.meters.keep(&fact));
             }
+            self.apply_readings(&commit.readings, number > self.lines_derived)?;
             let position = &mut self.committed.position;
             for (id, _) in staged.records() {
                 if let Some(part) = position.get((id.partition, id.epoch))? {
@@ -418,15 +452,25 @@ impl<'r> Replay<'r> {
 
     /// Decides again what readings change. What they displace may be far longer than they are, so
     /// the journal lacks it. Only corrections of flushed ids read runs.
-    fn apply_readings(&mut self, facts: Vec<Fact>) -> Result<(), StoreError> {
-        let mut staged = StagedReadings::default();
-        let places = Places {
-            is_new: &|_, _| false,
-            memtables: &Vec::from_iter([&self.memtable].into_iter().chain(&self.frozen)),
-            runs: self.runs,
-        };
-        staged.add(facts, &places)?;
-        staged.apply_to(&mut self.memtable.meters);
+    fn apply_readings(
+        &mut self,
+        readings: &[(GroupName, ItemHash)],
+        with_lines: bool,
+    ) -> Result<(), StoreError> {
+        // Without lines, a record here need not be compared with older ones.
+        let mut lookup = RecordLookup::new(if with_lines { self.runs } else { &[] });
+        for facts in Facts::new(readings.iter().map(|(group, hash)| (group, *hash))).by_id() {
+            let older = self.frozen.iter().filter(|_| with_lines);
+            let memtables =
+                SmallVec::<[_; 2]>::from_iter([&self.memtable].into_iter().chain(older));
+            let stored = facts.look_up(&mut lookup, &memtables)?;
+            drop(memtables);
+            match facts.applied_to(stored) {
+                Some(change) if with_lines => self.memtable.meters.apply(&change),
+                Some(change) => self.memtable.meters.keep(&change),
+                None => {}
+            }
+        }
         Ok(())
     }
 
@@ -461,9 +505,7 @@ impl<'r> Replay<'r> {
             return;
         };
         frozen.ledger.absorb(&full.ledger);
-        frozen
-            .meters
-            .absorb(&full.meters, &ErasedTenants::default());
+        frozen.meters.absorb(&full.meters);
         for (tenant, hashes) in full.sorted().groups() {
             for hash in hashes {
                 frozen.insert(tenant, hash);

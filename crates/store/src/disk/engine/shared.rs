@@ -128,8 +128,9 @@ pub(crate) struct Shared {
     pub(crate) hold: Weak<DirLock>,
     pub(crate) options: DiskOptions,
     pub(crate) partitioning: Partitioning,
-    /// Only a store that is opened for reading can lack it.
+    /// Only a store that is opened for reading can lack these.
     pub(crate) lacks_ledger: bool,
+    pub(crate) lacks_lines: bool,
     pub(crate) background: Background,
     pub(crate) committed: RwLock<CommittedState>,
     pub(crate) version: RwLock<Arc<Version>>,
@@ -187,6 +188,7 @@ impl Shared {
             number => files.open_file(&checkpoint::name(number))?.len()?,
         };
         let epochs = recovered.committed.position.file.as_ref();
+        let lacks_lines = manifest.may_lack_lines() && recovered.committed.reading_ids() > 0;
         let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
         Ok(Self {
             conflicts: AtomicU64::new(0),
@@ -195,6 +197,7 @@ impl Shared {
             options,
             partitioning: manifest.partitioning,
             lacks_ledger: manifest.lacks_ledger(),
+            lacks_lines,
             background,
             committed: RwLock::new(recovered.committed),
             version: RwLock::new(Arc::new(recovered.version)),

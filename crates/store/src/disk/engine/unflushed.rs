@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::shared::Shared;
+use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::ledger::Ledger;
-use crate::disk::memtable::meters::Meters;
 use crate::disk::memtable::view::MemtableView;
+use crate::disk::meters::write::Inputs;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::merge_iter::{MergeIter, Source};
@@ -30,7 +31,7 @@ pub(crate) struct Unflushed {
     pub(crate) image: Image,
     memtables: Vec<MemtableView>,
     ledger: Ledger,
-    meters: Meters,
+    meters: Vec<Excerpt>,
     /// The number of keys that no mark hides.
     pub(crate) keys: u64,
     /// About the most bytes that the names of these keys, their rows and the checkpoint take.
@@ -45,12 +46,14 @@ impl Unflushed {
         let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
         let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
         let mut other_bytes = checkpoint + sample + FLUSH_BYTES;
-        let (mut keys, mut ledger, mut meters) = (0, Ledger::default(), Meters::default());
+        let (mut keys, mut ledger, mut meters) = (0, Ledger::default(), Vec::new());
         for memtable in version.memtables() {
             let memtable = memtable.read();
             let tenants = &memtable.tenants;
             ledger.absorb(&memtable.ledger);
-            meters.absorb(&memtable.meters, committed.erased());
+            let readings = memtable.meters.excerpt(committed.erased());
+            other_bytes += readings.run_bytes() as u64;
+            meters.push(readings);
             for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
                 if !committed.erased().hides(name) {
                     keys += tenants.counts_of(number).iter().sum::<u64>();
@@ -61,7 +64,7 @@ impl Unflushed {
         let rows = ledger
             .rows()
             .filter(|(tenant, _)| !committed.erased().hides(tenant));
-        other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX + meters.run_bytes() as u64;
+        other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX;
         Self {
             ledger,
             meters,
@@ -79,7 +82,7 @@ impl Unflushed {
         number: u64,
         filters: &Filters,
     ) -> Result<Option<Run>, StoreError> {
-        if self.keys == 0 && self.meters.is_empty() {
+        if self.keys == 0 && self.meters.iter().all(Excerpt::is_empty) {
             return Ok(None);
         }
         let sorted = |it: &MemtableView| Source::memory(it.sorted());
@@ -93,9 +96,12 @@ impl Unflushed {
         }
         self.ledger
             .write(&mut writer, self.image.committed.erased())?;
-        self.meters
-            .excerpt(self.image.committed.erased(), true)
-            .write(&mut writer)?;
+        let readings = Inputs {
+            runs: &[],
+            memory: &self.meters,
+            erased: self.image.committed.erased(),
+        };
+        readings.write(&mut writer)?;
         writer.finish().map(Some)
     }
 }

@@ -6,8 +6,9 @@
 //! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
-//! on the file of epochs (u64; in version 3 not 0), in version 6 whether there may be voids,
-//! marks or readings (u8) and the last commit that needs no replay for the ledger (u64), CRC-32
+//! on the file of epochs (u64; in version 3 not 0), from version 6 on whether there may be
+//! voids, marks or readings (u8) and the last commit that needs no replay for the ledger (u64), in
+//! version 7 the same commit for lines (u64) and whether readings may be extended (u8), CRC-32
 //! (u32) of all preceding bytes.
 
 use crate::StoreError;
@@ -43,6 +44,11 @@ const WITH_DELETIONS: Format = Format {
 /// Version 6: runs have the ledger, and records what it needs.
 const WITH_LEDGER: Format = Format {
     version: 6,
+    ..FORMAT
+};
+/// Version 7: readings are in chunks, and have lines.
+const WITH_LINES: Format = Format {
+    version: 7,
     ..FORMAT
 };
 /// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
@@ -84,6 +90,11 @@ pub(crate) struct Manifest {
     /// The last commit whose rows were derived [at once](crate::disk::engine::first_ledger), or 0;
     /// `None` if the store has no ledger. It implies `is_dated`.
     pub(crate) derived: Option<u64>,
+    /// The same for [lines](crate::disk::engine::first_lines); `None` if the store has none.
+    pub(crate) lines_derived: Option<u64>,
+    /// Whether readings may be [extended](headcount_model::GroupName::is_extended). It is set
+    /// before the first one is written, and needs `lines_derived`.
+    pub(crate) has_extended: bool,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -106,6 +117,8 @@ impl Manifest {
             is_dated: false,
             has_deletions: false,
             derived: None,
+            lines_derived: None,
+            has_extended: false,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -135,14 +148,28 @@ impl Manifest {
         self.is_dated && self.derived.is_none()
     }
 
+    /// Whether any readings that it has must get their lines before it is changed.
+    pub(crate) fn may_lack_lines(&self) -> bool {
+        self.has_deletions && self.lines_derived.is_none()
+    }
+
+    /// The last commit of which runs may have rows although only the journal has its keys.
+    pub(crate) fn last_derived(&self) -> u64 {
+        self.derived.max(self.lines_derived).unwrap_or(0)
+    }
+
     /// Raises the version to one that allows keys of this kind.
     pub(crate) fn allow(&mut self, kind: GroupKind) {
         if !self.is_dated && kind != GroupKind::Ids {
             self.derived = Some(0);
         }
         match kind {
-            GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds | GroupKind::Readings => {
+            GroupKind::Mark | GroupKind::Voids => {
                 (self.is_dated, self.has_deletions) = (true, true)
+            }
+            GroupKind::ReadingIds | GroupKind::Readings => {
+                (self.is_dated, self.has_deletions) = (true, true);
+                self.lines_derived.get_or_insert(0);
             }
             GroupKind::Sightings => self.is_dated = true,
             GroupKind::Ids => {}
@@ -181,8 +208,11 @@ impl Manifest {
             Err(StoreError::Version { found, .. }) if found == WITH_DELETIONS.version => {
                 file.read_small(&WITH_DELETIONS, BYTES_MAX, Self::decode)
             }
-            Err(StoreError::Version { found, .. }) if found >= WITH_LEDGER.version => {
+            Err(StoreError::Version { found, .. }) if found == WITH_LEDGER.version => {
                 file.read_small(&WITH_LEDGER, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_LINES.version => {
+                file.read_small(&WITH_LINES, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -204,6 +234,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.derived.and(self.lines_derived).is_some() => WITH_LINES,
             (false, _) if self.derived.is_some() => WITH_LEDGER,
             (false, _) if self.has_deletions => WITH_DELETIONS,
             (false, _) if self.is_dated => WITH_SIGHTINGS,
@@ -227,6 +258,10 @@ impl Manifest {
             out.push(self.has_deletions.into());
             out.extend_from_slice(&derived.to_le_bytes());
         }
+        if let Some(derived) = self.derived.and(self.lines_derived) {
+            out.extend_from_slice(&derived.to_le_bytes());
+            out.push(self.has_extended.into());
+        }
         append_checksum(&mut out);
         out
     }
@@ -238,6 +273,7 @@ impl Manifest {
             WITH_SIGHTINGS,
             WITH_DELETIONS,
             WITH_LEDGER,
+            WITH_LINES,
             FORMER,
         ]
         .into_iter();
@@ -247,6 +283,8 @@ impl Manifest {
             is_dated: version >= WITH_SIGHTINGS.version,
             has_deletions: version == WITH_DELETIONS.version,
             derived: None,
+            lines_derived: None,
+            has_extended: false,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -263,8 +301,11 @@ impl Manifest {
         } else if manifest.is_dated {
             manifest.epochs = cursor.u64()?;
         }
-        if version == WITH_LEDGER.version {
+        if version >= WITH_LEDGER.version {
             (manifest.has_deletions, manifest.derived) = (cursor.bool()?, Some(cursor.u64()?));
+        }
+        if version == WITH_LINES.version {
+            (manifest.lines_derived, manifest.has_extended) = (Some(cursor.u64()?), cursor.bool()?);
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -282,7 +323,7 @@ mod tests {
             numbers: [u64; 4],
             (is_former, is_dated, has_deletions) in any::<(bool, bool, bool)>(),
             epochs in 0_u64..3,
-            derived: Option<u64>,
+            (derived, lines) in any::<(Option<u64>, Option<(u64, bool)>)>(),
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
             flip in 1_u8..=255,
@@ -291,7 +332,9 @@ mod tests {
             let runs = runs.into_iter().map(|(number, keys)| RunEntry { number, keys }).collect();
             let partitioning = Partitioning::SINGLE;
             let epochs = if is_former { 0 } else { epochs };
+            let lines = lines.filter(|_| derived.is_some() && is_dated && !is_former);
             let manifest = Manifest {
+                lines_derived: lines.map(|it| it.0), has_extended: lines.is_some_and(|it| it.1),
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,

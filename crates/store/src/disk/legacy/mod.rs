@@ -1,8 +1,10 @@
-//! Readers of the format before names of tenants were in runs.
+//! Readers of earlier formats: that before names of tenants were in runs, and the `records` of
+//! release 0.4.
 //!
-//! Invariant: nothing here writes; `engine::migrate` converts what it reads.
+//! Invariant: nothing here writes; `engine::migrate` and `engine::first_lines` convert what it reads.
 
 pub(crate) mod checkpoint;
+pub(crate) mod records;
 pub(crate) mod run;
 
 use crate::Key;

@@ -1,89 +1,77 @@
-//! The readings of a memtable, and what they add to meters and take off them.
+//! The readings of a memtable: their records, lines and shapes.
 //!
-//! Invariant: the versions of an id are the union of its record here and those of older places. The
-//! tallies are what its commits have changed.
+//! Invariant: the record of an id is the union of its rows here and in older memtables and runs.
+//! Lines and shapes are what this memtable's commits have changed.
 //!
-//! Shapes and totals are kept added up, so that a quota check walks nothing. Groups and points are
-//! made of a log of shares when they are read or flushed, without any lock.
+//! Rows are appended to chunks, which readers share. A full chunk of lines is sorted and
+//! summarized, so that a quota check does not walk a busy tenant's lines.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::ops::Bound;
+use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
-use crate::StoreError;
-use crate::disk::run::meter_row::{Section, Share, Tally, past, put_record_key, put_versions};
-use crate::disk::run::row::put_quarter;
-use crate::disk::run::row_merge::{RowBuffer, RowMerge};
-use crate::disk::run::writer::RunWriter;
-use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, Version, Versions};
+use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
+use crate::disk::chunk::{Chunk, ChunkRow};
+use crate::disk::meters::record::{Change, Record};
+use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName};
 
-/// Memory of a tenant, a record, a share and a sum, each without its text. Tables count as half
-/// full. All but the first include their rows during a flush.
-const TENANT_BYTES: usize = 450;
-const RECORD_BYTES: usize = 120;
-const SHARE_BYTES: usize = 130;
-const SUM_BYTES: usize = 170;
-/// What a second version adds to a record, which then has a tree of its meters.
-const TREE_BYTES: usize = 400;
-/// What a row takes in a run besides the texts in it.
-const ROW_BYTES: usize = 24;
+/// The memory of a tenant without its name and rows, with its share of an excerpt.
+const TENANT_BYTES: usize = 1_000;
+/// The memory of a record besides its row: its slot in an index that is half full.
+const INDEXED_BYTES: usize = 12;
 
-/// A version that begins or stops to count in the meter with this place among its own.
-#[derive(Clone)]
-pub(crate) struct Logged {
-    version: Version,
-    meter: u8,
-    sign: i8,
+#[derive(Default)]
+struct OfTenant {
+    chunks: TenantChunks,
+    /// By the hash of their id, the numbers of the rows of records that may still count.
+    index: HashTable<u32>,
 }
 
-impl Logged {
-    pub(crate) fn new(meter: &str, version: &Version, sign: i8) -> Self {
-        let place = version.meters().position(|it| it == meter);
-        Self {
-            version: version.clone(),
-            meter: place.unwrap_or_default() as u8,
-            sign,
+fn record_row(records: &[Arc<Chunk>], number: u32) -> ChunkRow<'_> {
+    records[number as usize / CHUNK_ROWS].row(number as usize % CHUNK_ROWS)
+}
+
+impl OfTenant {
+    fn push_record(&mut self, row: &ChunkRow<'_>, hasher: &DefaultHashBuilder) {
+        let number = self.chunks.push_record(row);
+        let records = &self.chunks.records;
+        let rehash = |it: &u32| hasher.hash_one(record_row(records, *it).hash);
+        (self.index).insert_unique(hasher.hash_one(row.hash), number, rehash);
+    }
+
+    fn record_rows(
+        &self,
+        hash: ItemHash,
+        digest: u64,
+    ) -> impl Iterator<Item = (u32, ChunkRow<'_>)> {
+        let numbers = self.index.iter_hash(digest).copied();
+        let rows = numbers.map(|it| (it, record_row(&self.chunks.records, it)));
+        rows.filter(move |(_, row)| row.hash == hash)
+    }
+
+    /// Takes superseded versions out of the index, or each correction of an id would read all
+    /// earlier ones.
+    fn forget_superseded(&mut self, change: &Change, digest: u64) {
+        let rows = self.record_rows(change.hash, digest);
+        let superseded = rows.filter(|(_, row)| !change.after.versions.has(&row.version()));
+        for number in Vec::from_iter(superseded.map(|(number, _)| number)) {
+            if let Ok(entry) = self.index.find_entry(digest, |it| *it == number) {
+                entry.remove();
+            }
         }
     }
-
-    fn meter(&self) -> &str {
-        self.version
-            .meters()
-            .nth(self.meter.into())
-            .unwrap_or_default()
-    }
-}
-
-#[derive(Clone, Default)]
-struct OfTenant {
-    records: HashMap<ItemHash, Versions>,
-    shares: Vec<Logged>,
 }
 
 /// See the module documentation.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Meters {
     tenants: BTreeMap<TenantName, OfTenant>,
-    /// The rows of shapes and totals.
-    sums: BTreeMap<Box<[u8]>, Tally>,
+    hasher: DefaultHashBuilder,
     bytes: usize,
-    run_bytes: usize,
-    key: Vec<u8>,
-}
-
-/// A version of an id.
-#[derive(Debug, Clone)]
-pub(crate) struct Fact {
-    pub(crate) tenant: TenantName,
-    pub(crate) hash: ItemHash,
-    pub(crate) version: Version,
-}
-
-impl Fact {
-    pub(crate) fn id(&self) -> (&TenantName, ItemHash) {
-        (&self.tenant, self.hash)
-    }
+    buffer: Vec<u8>,
 }
 
 impl Meters {
@@ -98,218 +86,115 @@ impl Meters {
 
     /// About the most bytes that it takes in a run.
     pub(crate) fn run_bytes(&self) -> usize {
-        self.run_bytes
+        let each = self.tenants.iter();
+        each.map(|(tenant, own)| own.chunks.run_bytes(tenant)).sum()
     }
 
-    pub(crate) fn record(&self, tenant: &str, hash: &ItemHash) -> Option<&Versions> {
-        self.tenants.get(tenant)?.records.get(hash)
+    /// Adds what it has of an id to `record`.
+    pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
+        if let Some(own) = self.tenants.get(tenant) {
+            let rows = own.record_rows(hash, self.hasher.hash_one(hash));
+            rows.for_each(|(_, row)| record.add_row(&row));
+        }
     }
 
-    fn of(&mut self, tenant: &TenantName) -> &mut OfTenant {
-        self.tenants.entry(tenant.clone()).or_insert_with(|| {
-            self.bytes += TENANT_BYTES + tenant.as_str().len();
-            OfTenant::default()
-        })
+    /// Adds a change to records, lines and shapes.
+    pub(crate) fn apply(&mut self, change: &Change) {
+        self.add(change, true);
     }
 
-    /// Adds a fact to its record, and nothing to meters.
-    pub(crate) fn keep(
+    /// Adds a change to the records alone.
+    pub(crate) fn keep(&mut self, change: &Change) {
+        self.add(change, false);
+    }
+
+    fn add(&mut self, change: &Change, with_lines: bool) {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        self.update(&change.tenant, |own, hasher| {
+            let Change { hash, after, .. } = change;
+            let is_new = change.before.versions.is_empty();
+            if !is_new {
+                own.forget_superseded(change, hasher.hash_one(hash));
+            }
+            let new = change.new_versions();
+            // Nearly always, the only line is the same row as the only record.
+            let is_own_line = with_lines && is_new && new.len() == 1;
+            for version in new {
+                let row = ChunkRow::new(*hash, after.id(), version, &mut buffer);
+                own.push_record(&row, hasher);
+                if is_own_line && !version.is_void() {
+                    own.chunks.push_line(&row);
+                }
+            }
+            if with_lines && !is_own_line {
+                change.each_line(|entry, id, count| {
+                    let row = ChunkRow::new(*hash, id, entry, &mut buffer);
+                    own.chunks.push_line(&ChunkRow { count, ..row });
+                });
+            }
+        });
+        self.buffer = buffer;
+    }
+
+    /// Changes a tenant, and keeps account of its size.
+    #[inline]
+    fn update(
         &mut self,
-        Fact {
-            tenant,
-            hash,
-            version,
-        }: &Fact,
+        tenant: &TenantName,
+        change: impl FnOnce(&mut OfTenant, &DefaultHashBuilder),
     ) {
-        let record = self.of(tenant).records.entry(*hash).or_default();
-        let tree = if record.is_empty() { 0 } else { TREE_BYTES };
-        record.extend([version.clone()]);
-        self.bytes += RECORD_BYTES + tree + tenant.as_str().len() + 2 * version.as_str().len();
-        self.run_bytes += ROW_BYTES + tenant.as_str().len() + version.as_str().len();
+        let own = self.tenants.entry(tenant.clone()).or_insert_with(|| {
+            self.bytes += TENANT_BYTES + 2 * tenant.as_str().len();
+            OfTenant::default()
+        });
+        let bytes = |own: &OfTenant| own.chunks.size.memory_bytes + own.index.len() * INDEXED_BYTES;
+        let before = bytes(own);
+        change(own, &self.hasher);
+        self.bytes = self.bytes + bytes(own) - before;
     }
 
-    pub(crate) fn count_logged(&mut self, tenant: &TenantName, share: &Logged) {
-        self.count(tenant, share.meter(), &share.version, share.sign);
-    }
-
-    /// Adds a version to a meter, or takes it off.
-    pub(crate) fn count(&mut self, tenant: &TenantName, meter: &str, version: &Version, sign: i8) {
-        let share = Share::new(tenant.as_str(), meter, version, sign);
-        for section in [Section::Shape, Section::Total] {
-            let tally = share.row(section, &mut self.key);
-            match self.sums.get_mut(&self.key[..]) {
-                Some(sum) => sum.add(tally),
-                None => {
-                    self.bytes += SUM_BYTES + 2 * self.key.len();
-                    self.run_bytes += ROW_BYTES + self.key.len();
-                    self.sums.insert(self.key[..].into(), tally);
-                }
-            }
-        }
-        // Its group and its point.
-        let rows_bytes = 2 * (tenant.as_str().len() + version.as_str().len());
-        self.bytes += SHARE_BYTES + rows_bytes;
-        self.run_bytes += rows_bytes;
-        let logged = Logged::new(meter, version, sign);
-        self.of(tenant).shares.push(logged);
-    }
-
-    /// Adds those of another memtable that `erased` does not hide.
-    pub(crate) fn absorb(&mut self, other: &Self, erased: &ErasedTenants) {
-        for (tenant, own) in other.tenants.iter().filter(|(it, _)| !erased.hides(it)) {
-            for (hash, versions) in &own.records {
-                for version in versions.all().into_iter().cloned() {
-                    self.keep(&Fact {
-                        tenant: tenant.clone(),
-                        hash: *hash,
-                        version,
-                    });
-                }
-            }
-            for share in &own.shares {
-                self.count_logged(tenant, share);
-            }
+    /// Adds all of a later memtable.
+    pub(crate) fn absorb(&mut self, other: &Self) {
+        for (tenant, OfTenant { chunks, .. }) in &other.tenants {
+            self.update(tenant, |own, hasher| {
+                let records = chunks.records.iter().flat_map(|it| it.rows());
+                records.for_each(|row| own.push_record(&row, hasher));
+                let lines = chunks.lines.iter().flat_map(|it| it.lines.rows());
+                lines.for_each(|row| own.chunks.push_line(&row));
+            });
         }
     }
 
-    /// Copies the rows of the tenants that `erased` does not hide: the records, or everything.
-    pub(crate) fn excerpt(&self, erased: &ErasedTenants, with_tallies: bool) -> Excerpt {
-        let mut excerpt = Excerpt::default();
-        let tenants = || self.tenants.iter().filter(|(it, _)| !erased.hides(it));
-        for (tenant, OfTenant { records, .. }) in tenants() {
-            let records = records.iter().map(|(hash, it)| (*hash, it.clone()));
-            excerpt.records.push((tenant.clone(), records.collect()));
-        }
-        if with_tallies {
-            for section in [Section::Shape, Section::Total] {
-                for (tenant, _) in tenants() {
-                    self.copy_sums(section.prefix(&[tenant.as_str()]), None, &mut excerpt);
-                }
-            }
-            excerpt.sections = &[Section::Group, Section::Point];
-            excerpt
-                .shares
-                .extend(tenants().map(|(it, own)| (it.clone(), own.shares.clone())));
-        }
-        excerpt
+    /// The tenants that `erased` does not hide.
+    pub(crate) fn excerpt(&self, erased: &ErasedTenants) -> Excerpt {
+        let shown = self.tenants.iter().filter(|(it, _)| !erased.hides(it));
+        Excerpt::of(shown.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
-    /// Copies the shapes of a tenant.
-    pub(crate) fn shapes(&self, tenant: &TenantName) -> Excerpt {
-        let mut excerpt = Excerpt::default();
-        self.copy_sums(
-            Section::Shape.prefix(&[tenant.as_str()]),
-            None,
-            &mut excerpt,
-        );
-        excerpt
+    /// One tenant.
+    pub(crate) fn excerpt_of(&self, tenant: &TenantName) -> Excerpt {
+        let found = self.tenants.get_key_value(tenant).into_iter();
+        Excerpt::of_lines(found.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
-    /// Copies what a page needs, whose buckets are read from `section`. It stops at a tenant beyond
-    /// the page's limit, and then returns that one too.
-    pub(crate) fn for_page(
+    /// The tenants that a page needs. It stops at one beyond the page's limit, and then returns
+    /// that one too.
+    pub(crate) fn excerpt_for(
         &self,
         asked: &PageOf,
-        section: Section,
         erased: &ErasedTenants,
     ) -> (Excerpt, Option<TenantName>) {
-        let (mut excerpt, mut found) = (Excerpt::default(), Vec::new());
         let of_spans = asked.tenants.iter().flat_map(|span| {
             let from = (Bound::Included(asked.start_in(span)), Bound::Unbounded);
-            self.tenants
-                .range::<str, _>(from)
-                .take_while(|(it, _)| span.has(it.as_str()))
+            let tenants = self.tenants.range::<str, _>(from);
+            tenants.take_while(|(it, _)| span.has(it.as_str()))
         });
-        for (tenant, own) in of_spans.filter(|(it, _)| !erased.hides(it)) {
-            let prefix = Section::Shape.prefix(&[tenant.as_str(), &asked.meter]);
-            if self.copy_sums(prefix, None, &mut excerpt) {
-                found.push((tenant, own));
-            }
-            if found.len() > asked.limits().0 {
-                break;
-            }
-        }
-        for (tenant, own) in &found {
-            if section == Section::Total {
-                let prefix = section.prefix(&[tenant.as_str(), &asked.meter]);
-                self.copy_sums(prefix, Some(asked), &mut excerpt);
-            } else {
-                let shares = own.shares.iter().filter(|it| it.meter() == asked.meter);
-                excerpt
-                    .shares
-                    .push(((*tenant).clone(), shares.cloned().collect()));
-            }
-        }
-        excerpt.sections = match section {
-            Section::Point => &[Section::Point],
-            _ => &[Section::Group],
-        };
-        let last = found.get(asked.limits().0).map(|(it, _)| (*it).clone());
-        (excerpt, last)
-    }
-
-    /// Copies the sums whose keys begin with `prefix`, and then have a time in the period that is
-    /// `asked` for. Returns whether there are any.
-    fn copy_sums(&self, mut prefix: Vec<u8>, asked: Option<&PageOf>, to: &mut Excerpt) -> bool {
-        let mut end = prefix.clone();
-        match asked.map(|it| it.period.quarters()) {
-            Some(quarters) => {
-                put_quarter(&mut prefix, quarters.start);
-                put_quarter(&mut end, quarters.end);
-            }
-            None => end = past(end),
-        }
-        let before = to.sums.len();
-        let range = (Bound::Included(&prefix[..]), Bound::Excluded(&end[..]));
-        for (key, tally) in self.sums.range::<[u8], _>(range) {
-            to.sums.push(key, |value| tally.put(value));
-        }
-        to.sums.len() > before
-    }
-}
-
-/// A copy of a part of [`Meters`], by ascending tenants. It is quick to make; its rows are not.
-#[derive(Default)]
-pub(crate) struct Excerpt {
-    records: Vec<(TenantName, Vec<(ItemHash, Versions)>)>,
-    sums: RowBuffer,
-    shares: Vec<(TenantName, Vec<Logged>)>,
-    /// The sections in which the shares are wanted.
-    sections: &'static [Section],
-}
-
-impl Excerpt {
-    /// Whether it has no records.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty()
-    }
-
-    /// Its rows, in parts that each ascend.
-    pub(crate) fn into_rows(self) -> [RowBuffer; 2] {
-        let (mut rows, mut key) = (RowBuffer::default(), Vec::new());
-        for (tenant, mut records) in self.records {
-            records.sort_unstable_by_key(|(hash, _)| *hash);
-            for (hash, versions) in records {
-                put_record_key(tenant.as_str(), &hash, &mut key);
-                rows.push(&key, |value| put_versions(&versions, value));
-            }
-        }
-        for section in self.sections {
-            for (tenant, shares) in &self.shares {
-                let first = rows.len();
-                for it in shares {
-                    let share = Share::new(tenant.as_str(), it.meter(), &it.version, it.sign);
-                    let tally = share.row(*section, &mut key);
-                    rows.push(&key, |value| tally.put(value));
-                }
-                rows.sort_from(first);
-            }
-        }
-        [rows, self.sums]
-    }
-
-    /// Appends its rows to a run.
-    pub(crate) fn write(self, run: &mut RunWriter) -> Result<(), StoreError> {
-        RowMerge::from(&[], &[], &self.into_rows())?.write(run)
+        let (tenants_max, _) = asked.limits();
+        let found = of_spans
+            .map(|(tenant, own)| (tenant, &own.chunks))
+            .filter(|(tenant, chunks)| !erased.hides(tenant) && chunks.has_meter(&asked.meter));
+        let found = Vec::from_iter(found.take(tenants_max + 1));
+        let last = found.get(tenants_max).map(|(it, _)| (*it).clone());
+        (Excerpt::of_lines(found.into_iter()), last)
     }
 }

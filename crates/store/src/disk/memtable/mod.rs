@@ -3,6 +3,7 @@
 //! Invariant: within its capacity a set of keys never grows, so no insertion pauses to move
 //! existing keys.
 
+pub(crate) mod excerpt;
 pub(crate) mod ledger;
 pub(crate) mod meters;
 pub(crate) mod sorting;

@@ -1,13 +1,33 @@
 //! Readings, and the meters that are derived from them (docs/adr/0028-readings.md).
 //!
-//! Invariant: the tallies of all places add up to the shares of the versions that count. Records
-//! and tallies change in one commit, and only records leave the store.
+//! Invariant: the signed lines of all memtables and runs add up to the entries of the records, and
+//! so do their shapes. All three change in one commit, and only records leave the store.
 //!
-//! An id of a reading is a key like any other. Its versions are a record, and like tallies that is
-//! a row (`run::meter_row`), which several places may have. `staged` finds what a reading changes,
-//! `spill` collects many such changes, `records` reads all versions, and `answer` reads tallies.
+//! | what | sorted by | content | combined by |
+//! |---|---|---|---|
+//! | key | tenant, hash | nothing: the id exists | it is in one place |
+//! | record | tenant, hash | the id and its whole versions | union |
+//! | line | tenant, time, hash | an entry of the list, with a sign | opposite signs cancel |
+//! | summary | tenant, time | counts and sums of a stretch of lines | made anew |
+//! | shape | tenant, meter, names of dimensions | a signed count | addition |
+//!
+//! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its `facts`,
+//! finds their `record`s (`lookup`), and applies the `staged` changes to the memtable; an ingest
+//! uses a `spill`. Flushes and compactions `merge` and `write`. An `answer` either adds up `sums`
+//! without merging, or merges a `list`.
 
 pub(crate) mod answer;
+pub(crate) mod chunk_writer;
+pub(crate) mod facts;
+mod groups;
+mod list;
+pub(crate) mod lookup;
+pub(crate) mod merge;
+pub(crate) mod record;
 pub(crate) mod records;
 pub(crate) mod spill;
 pub(crate) mod staged;
+pub(crate) mod summary;
+mod sums;
+pub(crate) mod work;
+pub(crate) mod write;

@@ -1,106 +1,106 @@
-//! Reads all records of some places.
+//! Reads all records of some runs and memtables.
 //!
 //! Invariant: each id comes once, ascending by tenant and hash, with the versions that count. So
 //! two stores with the same readings give the same, in whichever order they got them.
 
 use std::sync::Arc;
 
-use crate::disk::memtable::meters::{Excerpt, Fact};
+use super::merge::{ChunkMerge, MergedRow};
+use super::record::Record;
+use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use crate::disk::run::meter_row::{Section, add_versions, record_id};
-use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::{AllItems, StoreError};
-use headcount_model::{GroupName, ItemHash, TenantItems, TenantName, Versions};
+use headcount_model::{ItemHash, Order, TenantName};
 
 /// About the most bytes of records that are read at once.
 const BYTES_AT_ONCE: usize = 1 << 20;
+/// The number of blocks that a whole merge reads of a run at once.
+pub(crate) const BLOCKS_AHEAD: u64 = 16;
 
-/// The versions of an id.
-pub(crate) struct Record {
+/// A record with its id.
+pub(crate) struct IdRecord {
     pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
-    pub(crate) versions: Versions,
+    pub(crate) record: Record,
 }
 
-impl Record {
-    /// `None` if the row is none.
-    pub(crate) fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
-        let ((tenant, hash), mut versions) = (record_id(key)?, Versions::default());
-        add_versions(value, &mut versions).map(|()| Self {
-            tenant,
-            hash,
-            versions,
-        })
-    }
-
-    pub(crate) fn facts(&self) -> impl Iterator<Item = Fact> {
-        self.versions.all().into_iter().map(|version| Fact {
-            tenant: self.tenant.clone(),
-            hash: self.hash,
-            version: version.clone(),
-        })
-    }
+/// The union of the rows of one id.
+pub(crate) fn union(rows: &[MergedRow]) -> Record {
+    let mut record = Record::default();
+    rows.iter().for_each(|it| record.add_row(&it.row()));
+    record
 }
 
 /// The records, some at a time. An error ends them.
 pub(crate) struct Records {
     runs: Vec<Arc<Run>>,
-    /// They become `memory` when the first records are read.
-    excerpts: Vec<Excerpt>,
-    memory: Vec<RowBuffer>,
-    /// The key of the next record.
-    next: Option<Vec<u8>>,
+    memory: Vec<Excerpt>,
+    /// The next record; `None` before the first.
+    next: Option<(TenantName, SortKey)>,
+    has_ended: bool,
 }
 
 impl Records {
-    pub(crate) fn new(runs: Vec<Arc<Run>>, excerpts: Vec<Excerpt>) -> Self {
+    pub(crate) fn new(runs: Vec<Arc<Run>>, memory: Vec<Excerpt>) -> Self {
         Self {
             runs,
-            excerpts,
-            memory: Vec::new(),
-            next: Some(Section::Record.prefix(&[])),
+            memory,
+            next: None,
+            has_ended: false,
         }
     }
 
     /// A group for each version.
     pub(crate) fn into_groups(self) -> AllItems {
-        let group = |fact: Fact| TenantItems {
-            tenant: GroupName::of_readings(fact.tenant.tenant(), &fact.version),
-            hashes: [fact.hash].into(),
-        };
-        Box::new(self.flat_map(move |records| match records {
+        Box::new(self.flat_map(|records| match records {
             Ok(records) => {
-                Vec::from_iter(records.iter().flat_map(Record::facts).map(group).map(Ok))
+                let groups = records
+                    .iter()
+                    .map(|it| it.record.groups(&it.tenant, it.hash));
+                Vec::from_iter(groups.flatten().map(Ok))
             }
             Err(error) => vec![Err(error)],
         }))
     }
 
-    fn read(&mut self, from: &[u8]) -> Result<Vec<Record>, StoreError> {
-        self.memory
-            .extend(self.excerpts.drain(..).flat_map(Excerpt::into_rows));
-        let mut rows = RowMerge::from(from, &self.runs, &self.memory)?;
+    fn read(&mut self) -> Result<Vec<IdRecord>, StoreError> {
+        self.has_ended = true;
+        if self.next.is_none() {
+            self.memory.iter_mut().for_each(Excerpt::sort_records);
+        }
+        let mut merge = ChunkMerge::new(Kind::Record, &self.runs, &self.memory, BLOCKS_AHEAD);
+        let first_of = |tenant: Option<TenantName>| tenant.map(|it| (it, SortKey::MIN));
+        let mut next = match self.next.take() {
+            Some(next) => Some(next),
+            None => first_of(merge.tenant_after(None)?),
+        };
         let (mut records, mut bytes) = (Vec::new(), 0);
-        while let Some((key, value)) = rows
-            .row()
-            .filter(|it| Section::of(it.0) == Some(Section::Record))
-        {
-            if bytes >= BYTES_AT_ONCE {
-                self.next = Some(key.to_vec());
-                break;
+        while let Some((tenant, first)) = next {
+            merge.seek(&tenant, first, Order::Asc)?;
+            while let Some((key, rows)) = merge.next()? {
+                if bytes >= BYTES_AT_ONCE {
+                    (self.next, self.has_ended) = (Some((tenant, key)), false);
+                    return Ok(records);
+                }
+                let record = union(rows);
+                bytes += size_of::<IdRecord>() + record.bytes();
+                records.push(IdRecord {
+                    tenant: tenant.clone(),
+                    hash: key.hash,
+                    record,
+                });
             }
-            bytes += size_of::<Record>() + key.len() + value.len();
-            records.push(Record::decode(key, value).ok_or_else(|| rows.bad_row())?);
-            rows.advance()?;
+            next = first_of(merge.tenant_after(Some(&tenant))?);
         }
         Ok(records)
     }
 }
 
 impl Iterator for Records {
-    type Item = Result<Vec<Record>, StoreError>;
+    type Item = Result<Vec<IdRecord>, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next.take().map(|from| self.read(&from))
+        (!self.has_ended).then(|| self.read())
     }
 }

@@ -1,15 +1,15 @@
-//! More readings than fit into memory, on their way into one run: those of an ingest, or the
-//! tallies of a salvaged store.
+//! More readings than fit into memory, on their way into one run: those of an ingest, or
+//! of a store that gets its lines.
 //!
 //! Invariant: no manifest contains its runs, so nothing of them remains after a crash or a drop.
 
 use std::sync::Arc;
 
 use super::records::Records;
+use super::write::Inputs;
 use crate::StoreError;
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::filters::RunFilter;
-use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
 use crate::fs::vfs::Files;
@@ -19,7 +19,7 @@ use headcount_model::ErasedTenants;
 pub(crate) const RUNS_MAX: usize = 16;
 
 /// Where and when a spill writes runs.
-pub(crate) struct Room<'r> {
+pub(crate) struct SpillConfig<'r> {
     pub(crate) files: &'r Arc<dyn Files>,
     pub(crate) take_number: &'r dyn Fn() -> Result<u64, StoreError>,
     pub(crate) bytes_max: usize,
@@ -38,8 +38,8 @@ impl Spill {
     }
 
     /// Writes what it has in memory as a run, if that is too much.
-    pub(crate) fn make_room(&mut self, room: &Room<'_>) -> Result<(), StoreError> {
-        if self.memory.bytes() < room.bytes_max {
+    pub(crate) fn make_room(&mut self, config: &SpillConfig<'_>) -> Result<(), StoreError> {
+        if self.memory.bytes() < config.bytes_max {
             return Ok(());
         }
         let mut part = Self {
@@ -58,11 +58,11 @@ impl Spill {
                 part.runs.push(run);
             }
         }
-        let number = (room.take_number)()?;
-        let writer = RunWriter::create(Arc::clone(room.files), number, RunFilter::new(0));
+        let number = (config.take_number)()?;
+        let writer = RunWriter::create(Arc::clone(config.files), number, RunFilter::new(0));
         let written = writer.and_then(|mut it| part.write(&mut it).and_then(|()| it.finish()));
         if written.as_ref().is_err_and(StoreError::is_full) {
-            room.files.remove_if_there(&run::name(number))?;
+            config.files.remove_if_there(&run::name(number))?;
         }
         let run = written?;
         run.retire();
@@ -72,17 +72,17 @@ impl Spill {
 
     /// Appends all its rows to a run.
     pub(crate) fn write(self, output: &mut RunWriter) -> Result<(), StoreError> {
-        let memory = self
-            .memory
-            .excerpt(&ErasedTenants::default(), true)
-            .into_rows();
-        RowMerge::from(&[], &self.runs, &memory)?.write(output)
+        let erased = &ErasedTenants::default();
+        let inputs = Inputs {
+            runs: &self.runs,
+            memory: &[self.memory.excerpt(erased)],
+            erased,
+        };
+        inputs.write(output)
     }
 
     pub(crate) fn into_records(self) -> Records {
-        Records::new(
-            self.runs,
-            vec![self.memory.excerpt(&ErasedTenants::default(), false)],
-        )
+        let memory = self.memory.excerpt(&ErasedTenants::default());
+        Records::new(self.runs, vec![memory])
     }
 }

@@ -184,10 +184,11 @@ impl Examination {
     }
 
     fn examine_run(&mut self, run: &Run, part_bytes: u64, intact: &mut Intact) {
-        let mut block = Vec::new();
+        let (mut block, records) = (Vec::new(), run.rows.blocks_of(run.records_section()));
+        let has_readings = run.has_readings().unwrap_or(true);
         for number in run.blocks()..run.blocks() + run.rows.blocks() {
             if let Err(error) = run.read_blocks(number, 1, &mut block) {
-                let what = match run.rows.may_have_records(number - run.blocks()) {
+                let what = match records.contains(&(number - run.blocks())) && has_readings {
                     true => "readings",
                     false => "only totals, which salvage derives again",
                 };

@@ -1,27 +1,23 @@
-//! Compares the ledger of a store with its keys, and its meters with its readings.
+//! Compares the ledger of a store with its keys.
 //!
 //! Invariant: it writes nothing into the store's directory. Both sides are sums of a random hash of
 //! each row, so they depend neither on the order of rows nor on how a total is divided among runs.
 
-use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::meters_check::are_meters_right;
 use crate::StoreError;
 use crate::disk::DiskReader;
 use crate::disk::ledger::derive::{ALL_HASHES, Facts};
 use crate::disk::memtable::ledger::Ledger;
-use crate::disk::memtable::meters::Excerpt;
 use crate::disk::memtable::view::MemtableView;
-use crate::disk::meters::records::Record;
-use crate::disk::run::Run;
-use crate::disk::run::meter_row::{Section, Share, Tally, tenant_of};
 use crate::disk::run::row::Row;
 use crate::disk::run::row_merge::RowMerge;
+use crate::disk::run::section::is_of_readings;
 use crate::disk::sorter::{Scratch, Sorter};
 use crate::state::earliest::Earliest;
 use crate::util::hash::{fold, name_hash, random};
-use headcount_model::{DECIMALS, ErasedTenants};
 
 /// A sum of rows.
 #[derive(Clone, Copy)]
@@ -96,7 +92,7 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         let views = Vec::from_iter(version.memtables().map(MemtableView::of));
         let meters = version
             .memtables()
-            .map(|it| it.read().meters.excerpt(committed.erased(), true));
+            .map(|it| it.read().meters.excerpt(committed.erased()));
         let meters = Vec::from_iter(meters);
         (version, views, meters, Arc::clone(committed.erased()))
     };
@@ -110,7 +106,7 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     let sorter = || Sorter::new(Scratch::of_system(), shared.options.memtable_keys_max());
     derived.add_facts(&facts, &ALL_HASHES, &sorter)?;
     let mut merged = RowMerge::from(&[], &version.runs, &[])?;
-    while let Some((key, value)) = merged.row().filter(|(key, _)| Section::of(key).is_none()) {
+    while let Some((key, value)) = merged.row().filter(|(key, _)| !is_of_readings(key)) {
         let (tenant, row) = Row::decode(key, value).ok_or_else(|| merged.bad_row())?;
         let tenant = &*String::from_utf8_lossy(tenant);
         let later = match row {
@@ -125,45 +121,7 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     for (tenant, row) in recent.rows().filter(|(tenant, _)| !erased.hides(tenant)) {
         stored.add(tenant.as_str(), row);
     }
-    Ok(derived.sum == stored.sum && are_meters_right(&version.runs, meters, &erased)?)
-}
-
-/// Whether the shares of all records, less all tallies, are nothing.
-fn are_meters_right(
-    runs: &[Arc<Run>],
-    memtables: Vec<Excerpt>,
-    erased: &ErasedTenants,
-) -> Result<bool, StoreError> {
-    let (hasher, factors) = (RandomState::new(), (random() | 1, random() | 1));
-    // Linear in the tally, so a sum weighs as much as its parts.
-    let weight = |key: &[u8], Tally { count, sum }| {
-        let (whole, fraction) = sum.parts();
-        let units = (whole as u64)
-            .wrapping_mul(10_u64.pow(DECIMALS as u32))
-            .wrapping_add(fraction);
-        let tally = units
-            .wrapping_mul(factors.0)
-            .wrapping_add(count.cast_unsigned().wrapping_mul(factors.1));
-        (hasher.hash_one(key) | 1).wrapping_mul(tally)
-    };
-    let memory = Vec::from_iter(memtables.into_iter().flat_map(Excerpt::into_rows));
-    let mut rows = RowMerge::from(&Section::Record.prefix(&[]), runs, &memory)?;
-    let (mut balance, mut derived) = (0_u64, Vec::new());
-    while let Some((key, value)) = rows.row() {
-        if erased.contains(&String::from_utf8_lossy(tenant_of(key))) {
-        } else if let Some(record) = Record::decode(key, value) {
-            for (meter, version) in record.versions.counting() {
-                let share = Share::new(record.tenant.as_str(), meter, version, 1);
-                for section in &Section::ALL[1..] {
-                    let tally = share.row(*section, &mut derived);
-                    balance = balance.wrapping_add(weight(&derived, tally));
-                }
-            }
-        } else {
-            let tally = Tally::decode(value).ok_or_else(|| rows.bad_row())?;
-            balance = balance.wrapping_sub(weight(key, tally));
-        }
-        rows.advance()?;
-    }
-    Ok(balance == 0)
+    let lacks_lines = shared.manifest.lock().lines_derived.is_none();
+    Ok(derived.sum == stored.sum
+        && (lacks_lines || are_meters_right(&version.runs, meters, &erased)?))
 }

@@ -6,6 +6,7 @@ pub(crate) mod examine;
 mod intact_records;
 pub(crate) mod ledger_check;
 mod loss;
+mod meters_check;
 pub(crate) mod orphans;
 mod restored_ids;
 pub(crate) mod salvage;

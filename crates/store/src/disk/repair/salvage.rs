@@ -136,8 +136,9 @@ pub(crate) fn salvage_files(
             .runs
             .iter()
             .all(|it| intact_records::has_all(from, it));
-    // Totals are not copied. The first opening derives them from what is left.
-    manifest.derived = None;
+    // Totals and lines are not copied: with some of them lost, the signed ones would revive or
+    // negate amounts. The first opening derives them from what is left.
+    (manifest.derived, manifest.lines_derived) = (None, None);
     let has_taken_back = manifest.has_deletions;
     manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
     let position_lost = finish(&**from, &**to, manifest, committed, &journaled.position)?;

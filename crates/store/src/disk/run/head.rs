@@ -6,8 +6,8 @@
 //! would read blocks. So only small runs have them there. Large runs are old, and a present event
 //! is later than all of their sightings: only a late one costs a block of each.
 //!
-//! Layout, little-endian: magic `HCRN`, version (u32), run (u64), CRC-32 of these; in version 4
-//! and 5 also the latest quarter-hour of its sightings (u32; all ones if the filter has them), and
+//! Layout, little-endian: magic `HCRN`, version (u32), run (u64), CRC-32 of these; from version 4
+//! on also the latest quarter-hour of its sightings (u32; all ones if the filter has them), and
 //! CRC-32 of all preceding bytes.
 
 use crate::StoreError;
@@ -34,6 +34,32 @@ const WITH_ROWS: Format = Format {
     ..FORMAT
 };
 
+/// Version 6: it has chunks of readings.
+const WITH_CHUNKS: Format = Format {
+    version: 6,
+    ..FORMAT
+};
+
+/// Which rows a run has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rows {
+    None,
+    /// Those of events, shapes, or the readings of release 0.4.
+    Plain,
+    /// Also chunks of readings.
+    Chunks,
+}
+
+impl Rows {
+    fn format(self) -> Format {
+        match self {
+            Self::None => IDS_ONLY,
+            Self::Plain => WITH_ROWS,
+            Self::Chunks => WITH_CHUNKS,
+        }
+    }
+}
+
 /// Which keys the filter of a run has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filtered {
@@ -47,14 +73,14 @@ pub(crate) enum Filtered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) filtered: Filtered,
-    pub(crate) has_rows: bool,
+    pub(crate) rows: Rows,
 }
 
 impl Head {
     /// That of version 3.
     pub(crate) const PLAIN: Self = Self {
         filtered: Filtered::All,
-        has_rows: false,
+        rows: Rows::None,
     };
 
     /// Encodes the header of the run `number`.
@@ -62,7 +88,7 @@ impl Head {
         if self == Self::PLAIN {
             return FORMAT.numbered_head(number);
         }
-        let mut head = if self.has_rows { WITH_ROWS } else { IDS_ONLY }.numbered_head(number);
+        let mut head = self.rows.format().numbered_head(number);
         let latest = match self.filtered {
             Filtered::Ids(latest) => latest.number(),
             Filtered::All => u32::MAX,
@@ -74,15 +100,15 @@ impl Head {
 
     /// Reads the header of the run `number`.
     pub(crate) fn read(file: &DiskFile, number: u64) -> Result<Self, StoreError> {
-        let has_rows = match file.check_numbered_head(&FORMAT, number) {
-            Err(StoreError::Version { found, .. }) if found >= IDS_ONLY.version => {
-                found > IDS_ONLY.version
-            }
+        let rows = match file.check_numbered_head(&FORMAT, number) {
+            Err(StoreError::Version { found, .. }) if found == IDS_ONLY.version => Rows::None,
+            Err(StoreError::Version { found, .. }) if found == WITH_ROWS.version => Rows::Plain,
+            Err(StoreError::Version { found, .. }) if found > WITH_ROWS.version => Rows::Chunks,
             checked => return checked.map(|()| Self::PLAIN),
         };
-        file.check_numbered_head(if has_rows { &WITH_ROWS } else { &IDS_ONLY }, number)?;
+        file.check_numbered_head(&rows.format(), number)?;
         let mut head = Self {
-            has_rows: true,
+            rows: Rows::Plain,
             ..Self::PLAIN
         }
         .encode(number);
@@ -91,7 +117,7 @@ impl Head {
         let latest = latest.and_then(|bytes| Quarter::new(u32::from_le_bytes(bytes)));
         let read = Self {
             filtered: latest.map_or(Filtered::All, Filtered::Ids),
-            has_rows,
+            rows,
         };
         match read.encode(number) == head {
             true => Ok(read),

@@ -12,6 +12,8 @@
 
 pub(crate) mod block;
 pub(crate) mod budget;
+pub(crate) mod chunk_reader;
+pub(crate) mod chunk_rows;
 pub(crate) mod counts;
 pub(crate) mod filter;
 pub(crate) mod filters;
@@ -20,7 +22,6 @@ pub(crate) mod index;
 pub(crate) mod kinds;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
-pub(crate) mod meter_row;
 pub(crate) mod name_heads;
 pub(crate) mod row;
 pub(crate) mod row_block;
@@ -28,8 +29,10 @@ pub(crate) mod row_index;
 pub(crate) mod row_merge;
 pub(crate) mod row_reader;
 pub(crate) mod search;
+pub(crate) mod section;
 pub(crate) mod writer;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -40,8 +43,8 @@ use block::BLOCK_BYTES;
 use budget::Share;
 use filter::Filter;
 use filters::RunFilter;
-use head::{Filtered, Head};
-use headcount_model::GroupKind;
+use head::{Filtered, Head, Rows};
+use headcount_model::{GroupKind, Quarter};
 use index::Index;
 use row_index::RowIndex;
 
@@ -70,6 +73,8 @@ pub(crate) struct Run {
     pub(crate) rows: RowIndex,
     pub(crate) filter: Arc<RunFilter>,
     pub(crate) filtered: Filtered,
+    /// Whether it has chunks of readings. Its filter then has the ids of their records too.
+    pub(crate) has_chunks: bool,
     files: Arc<dyn Files>,
     obsolete: AtomicBool,
 }
@@ -127,7 +132,8 @@ impl Run {
         file: DiskFile,
         foot: Foot,
         (index, rows): (Index, RowIndex),
-        (filter, filtered): (Arc<RunFilter>, Filtered),
+        filter: Arc<RunFilter>,
+        head: Head,
     ) -> Self {
         Self {
             number: foot.run,
@@ -137,7 +143,8 @@ impl Run {
             index,
             rows,
             filter,
-            filtered,
+            filtered: head.filtered,
+            has_chunks: head.rows == Rows::Chunks,
             files,
             obsolete: AtomicBool::new(false),
         }
@@ -150,7 +157,7 @@ impl Run {
         if len < BLOCK_BYTES as u64 + FOOT_BYTES {
             return Err(file.damaged(len, "the file is shorter than any run"));
         }
-        let Head { filtered, has_rows } = Head::read(&file, number)?;
+        let head = Head::read(&file, number)?;
         let foot_at = len - FOOT_BYTES;
         let mut bytes = [0; FOOT_BYTES as usize];
         file.read_at(&mut bytes, foot_at)?;
@@ -170,22 +177,16 @@ impl Run {
         }
         let (index, rows) = Index::decode(&index)
             .and_then(|(index, rest)| Some((index, RowIndex::decode(rest)?)))
-            .filter(|(_, rows)| has_rows == (rows.blocks() > 0))
+            .filter(|(_, rows)| (head.rows == Rows::None) == (rows.blocks() == 0))
             .filter(|(index, rows)| {
                 (index.blocks() + rows.blocks(), index.keys()) == (foot.blocks, foot.keys)
             })
             .ok_or_else(|| file.damaged(index_at, "the index has an invalid field"))?;
-        let filter = RunFilter::new(match filtered {
+        let filter = RunFilter::new(match head.filtered {
             Filtered::All => keys,
             Filtered::Ids(_) => keys - sightings_min(&index),
         });
-        Ok(Self::new(
-            files,
-            file,
-            foot,
-            (index, rows),
-            (filter, filtered),
-        ))
+        Ok(Self::new(files, file, foot, (index, rows), filter, head))
     }
 
     /// The share of the filter with the size that it has in the file.
@@ -291,6 +292,13 @@ impl Run {
 
     pub(crate) fn has_rows(&self) -> bool {
         self.rows.blocks() > 0
+    }
+
+    /// Whether it may have lines in a range of Unix milliseconds.
+    pub(crate) fn may_have_lines(&self, times_ms: &Range<u64>) -> bool {
+        let [first, last] = [times_ms.start, times_ms.end.saturating_sub(1)].map(Quarter::of_ms);
+        let end = Quarter::new(last.number() + 1).unwrap_or(last);
+        self.has_chunks && self.rows.may_have_totals(&(first..end))
     }
 
     /// The number of its blocks of keys. Those of rows follow them.

@@ -10,7 +10,7 @@
 //!
 //! A quarter-hour is its number in three bytes, big-endian so that it sorts.
 
-use super::meter_row::{self, Section, Tally};
+use super::section::{self, Section};
 use crate::state::earliest::Earliest;
 use crate::util::bytes::{Cursor, put_signed};
 use headcount_model::{ItemHash, Quarter};
@@ -96,11 +96,11 @@ impl Row {
     }
 }
 
-/// Makes `value` stand for itself and another one of a row of any kind; `None` if one is invalid.
+/// Combines another value of a shape or a row of events into `value`; `None` if one is invalid.
 #[inline]
 pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<()> {
-    if let Some(section) = Section::of(key) {
-        return meter_row::combine(section, value, other);
+    if Section::Shapes.has(key) {
+        return section::add_shapes(value, other);
     }
     let both = Row::decode(key, value)?
         .1
@@ -110,20 +110,19 @@ pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<(
     Some(())
 }
 
-/// Whether a row of any kind says nothing, and need not be kept: a total or a tally of 0. No other
-/// row has that value.
+/// Whether such a row says nothing, and need not be kept: a total or a shape of 0. No other has that
+/// value.
 #[inline]
 pub(crate) fn is_blank(value: &[u8]) -> bool {
-    value == Tally::BLANK
+    value == [0]
 }
 
-/// The quarter-hour of a total or a tally.
+/// The quarter-hour of a total.
 #[inline]
 pub(crate) fn quarter_of(key: &[u8]) -> Option<Quarter> {
-    match (Section::of(key), split(key).1) {
-        (Some(_), _) => meter_row::quarter_of(key),
-        (None, [SEPARATOR, TOTAL, time @ ..]) => quarter(time),
-        (None, _) => None,
+    match split(key).1 {
+        [SEPARATOR, TOTAL, time @ ..] if !section::is_of_readings(key) => quarter(time),
+        _ => None,
     }
 }
 

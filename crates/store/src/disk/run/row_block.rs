@@ -9,9 +9,6 @@
 //! for the value. The other bytes are those of the row before. Any other row is a zero byte, and
 //! for its key and then its value: the number of bytes that it shares with the one before, the
 //! number of its other bytes (LEB128 each), and these. So an id takes about 13 bytes.
-//!
-//! A value of [`VALUE_BYTES_MAX`] continues in the next row, which has the key of a
-//! [piece](piece_key).
 
 use super::block::{BLOCK_BYTES, checksum, common};
 use crate::util::bytes::{Cursor, put_varint};
@@ -22,13 +19,8 @@ const ROWS_AT: usize = 6;
 /// The most bytes of a key or a value that the short form has.
 const SHORT_BYTES_MAX: usize = 15;
 
-/// The most bytes of a value in one row.
-pub(crate) const VALUE_BYTES_MAX: usize = BLOCK_BYTES / 2;
-
-/// The key of a later piece of a value: that of the first, and the number of the piece.
-pub(crate) fn piece_key(key: &[u8], piece: u32) -> Vec<u8> {
-    [key, &piece.to_be_bytes()].concat()
-}
+/// The most bytes of a row in the long form besides its key and value.
+const LENGTHS_BYTES_MAX: usize = 9;
 
 /// Builds a block from ascending rows.
 #[derive(Default)]
@@ -47,6 +39,15 @@ impl RowBlockBuilder {
 
     pub(crate) fn last_key(&self) -> &[u8] {
         &self.key
+    }
+
+    /// The bytes of a value with this key for which the block certainly has room.
+    pub(crate) fn room(&self, key: &[u8]) -> usize {
+        let (used, shared) = match self.is_empty() {
+            true => (HEAD_BYTES, 0),
+            false => (self.bytes.len(), common(&self.key, key)),
+        };
+        BLOCK_BYTES.saturating_sub(used + LENGTHS_BYTES_MAX + key.len() - shared)
     }
 
     /// Appends the next row, unless it has no room. A row has room in an empty block.

@@ -4,15 +4,15 @@
 //! after the last row before it, and a tenant's name is kept once.
 //!
 //! Layout in the file, little-endian, after the [index of the keys](super::index), and only if
-//! there are rows: [`MARK`], the first and the last quarter-hour of its totals (u32 each), and for
-//! each block the length of the beginning's tenant (u16; 0 if it is that of the block before), the
-//! tenant, the length of its rest (u16), and that.
+//! there are rows: [`MARK`], the first and the last quarter-hour of its totals and lines (u32
+//! each), and for each block the length of the beginning's tenant (u16; 0 if it is that of the
+//! block before), the tenant, the length of its rest (u16), and that.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use super::block::common;
-use super::meter_row::Section;
 use super::row::split;
+use super::section::Section;
 use crate::util::bytes::Cursor;
 use headcount_model::Quarter;
 
@@ -80,15 +80,9 @@ impl RowIndex {
         begun.saturating_sub(1) as u64
     }
 
-    /// Whether a block may have records of readings.
-    pub(crate) fn may_have_records(&self, block: u64) -> bool {
-        let [first, last] =
-            [Section::Record, Section::Shape].map(|it| self.block_of(&it.prefix(&[])));
-        let has_readings = self
-            .tenants
-            .last()
-            .is_some_and(|it| Section::of(it).is_some());
-        has_readings && (first..=last).contains(&block)
+    /// The blocks that may have rows of a section. Any run with rows has at least one.
+    pub(crate) fn blocks_of(&self, section: Section) -> RangeInclusive<u64> {
+        self.block_of(&[section as u8])..=self.block_of(&[section as u8 + 1])
     }
 
     /// Memory that the index takes, in bytes.

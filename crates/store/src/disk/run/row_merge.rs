@@ -1,4 +1,4 @@
-//! Merges the rows of runs and of memory.
+//! Merges the rows of events and the shapes of runs and of memory.
 //!
 //! Invariant: it has each key once, ascending, with all its values combined, or ends with an error.
 //! Rows that say nothing are left out.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::Run;
 use super::row;
 use super::row_reader::{BAD_ROW, RowReader};
-use super::writer::RunWriter;
+use super::section::{Section, is_of_readings};
 use crate::StoreError;
 
 /// Number of blocks that a whole merge reads of a run at once.
@@ -61,7 +61,9 @@ impl Source<'_> {
     #[inline]
     fn row(&self) -> Option<(&[u8], &[u8])> {
         match self {
-            Self::Run(reader) => reader.bytes(),
+            Self::Run(reader) => {
+                (reader.bytes()).filter(|(key, _)| !is_of_readings(key) || Section::Shapes.has(key))
+            }
             Self::Memory(rows, at) => rows.get(*at),
         }
     }
@@ -209,15 +211,6 @@ impl<'r> RowMerge<'r> {
         let passed = self.order[1..].iter().take_while(is_less).count();
         if passed > 0 {
             self.order[..=passed].rotate_left(1);
-        }
-        Ok(())
-    }
-
-    /// Appends the present row and all later ones to a run.
-    pub(crate) fn write(mut self, output: &mut RunWriter) -> Result<(), StoreError> {
-        while let Some((key, value)) = self.row() {
-            output.push_bytes(key, value)?;
-            self.advance()?;
         }
         Ok(())
     }

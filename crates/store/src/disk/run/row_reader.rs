@@ -1,14 +1,14 @@
 //! Reads the rows of a run in their order.
 //!
-//! Invariant: the pieces of a long value are one row.
+//! Invariant: it moves only forward, unless it is rewound.
 
 use std::ops::Range;
 
 use super::Run;
 use super::block::BLOCK_BYTES;
-use super::meter_row::{Section, past};
 use super::row::{Row, SEPARATOR};
-use super::row_block::{RowCursor, VALUE_BYTES_MAX};
+use super::row_block::RowCursor;
+use super::section::{Section, is_of_readings, past};
 use crate::StoreError;
 use headcount_model::ErasedTenants;
 
@@ -24,8 +24,6 @@ pub(crate) struct RowReader<'r> {
     /// The block of the present row; `None` before the first seek.
     block: Option<u64>,
     cursor: RowCursor,
-    /// The key and the value of the present row, if it has several pieces.
-    joined: Option<(Vec<u8>, Vec<u8>)>,
     is_at_end: bool,
 }
 
@@ -39,7 +37,6 @@ impl<'r> RowReader<'r> {
             bytes: Vec::new(),
             block: None,
             cursor: RowCursor::default(),
-            joined: None,
             is_at_end: true,
         }
     }
@@ -53,7 +50,6 @@ impl<'r> RowReader<'r> {
         let block = self.run.rows.block_of(key);
         if self.block < Some(block) {
             self.enter(block)?;
-            self.join()?;
         }
         while self.bytes().is_some_and(|(present, _)| present < key) {
             self.advance()?;
@@ -61,58 +57,32 @@ impl<'r> RowReader<'r> {
         Ok(())
     }
 
-    #[inline]
-    pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
-        self.next_piece()?;
-        self.join()
+    /// Lets the next seek go anywhere.
+    pub(crate) fn rewind(&mut self) {
+        (self.block, self.is_at_end) = (None, true);
     }
 
     /// The key and the value of the present row; `None` at the end.
     #[inline]
     pub(crate) fn bytes(&self) -> Option<(&[u8], &[u8])> {
-        match &self.joined {
-            Some((key, value)) => Some((key, value)),
-            None => (!self.is_at_end).then_some((&self.cursor.key, &self.cursor.value)),
-        }
+        (!self.is_at_end).then_some((&self.cursor.key, &self.cursor.value))
     }
 
     /// The present row with its tenant; `None` after the last one of events.
     #[inline]
     pub(crate) fn row(&self) -> Result<Option<(&[u8], Row)>, StoreError> {
-        let bytes = self.bytes().filter(|(key, _)| Section::of(key).is_none());
+        let bytes = self.bytes().filter(|(key, _)| !is_of_readings(key));
         let decode = |(key, value)| Row::decode(key, value).ok_or_else(|| self.bad_row());
         bytes.map(decode).transpose()
     }
 
     #[inline]
-    fn next_piece(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
         let block = self.block.unwrap_or_default();
         match self.is_at_end || self.step(block)? {
             true => Ok(()),
             false => self.enter(block + 1),
         }
-    }
-
-    /// Reads the other pieces of the present row.
-    #[inline]
-    fn join(&mut self) -> Result<(), StoreError> {
-        match self.joined.is_none() && self.cursor.value.len() < VALUE_BYTES_MAX {
-            true => Ok(()),
-            false => self.join_pieces(),
-        }
-    }
-
-    #[cold]
-    fn join_pieces(&mut self) -> Result<(), StoreError> {
-        let mut joined = None;
-        while !self.is_at_end && self.cursor.value.len() == VALUE_BYTES_MAX {
-            let first = || (self.cursor.key.clone(), self.cursor.value.clone());
-            let (_, value) = joined.get_or_insert_with(first);
-            self.next_piece()?;
-            value.extend_from_slice(&self.cursor.value);
-        }
-        self.joined = joined;
-        Ok(())
     }
 
     /// Moves to the first row of a block.
@@ -151,6 +121,21 @@ impl<'r> RowReader<'r> {
 }
 
 impl Run {
+    /// Where it has its records, if it has any.
+    pub(crate) fn records_section(&self) -> Section {
+        match self.has_chunks {
+            true => Section::Records,
+            false => Section::LegacyRecords,
+        }
+    }
+
+    /// Whether it has rows of readings, in any format.
+    pub(crate) fn has_readings(&self) -> Result<bool, StoreError> {
+        let mut reader = RowReader::new(self, 1);
+        reader.seek(&Section::LegacyRecords.prefix(&[]))?;
+        Ok(reader.bytes().is_some())
+    }
+
     /// `None` if `erased` hides none of its rows; otherwise the bytes of the blocks that have only
     /// such rows.
     pub(crate) fn hidden_rows(&self, erased: &ErasedTenants) -> Result<Option<u64>, StoreError> {
@@ -241,32 +226,6 @@ mod tests {
                 merged.advance().expect("read");
             }
             prop_assert_eq!(merged.row(), None);
-        }
-    }
-
-    #[test]
-    fn a_value_of_any_length_is_one_row_from_wherever_it_is_sought() {
-        let lengths = [0, 1, 2_047, 2_048, 2_049, 4_096, 30_000, 5, 2_048];
-        let row = |at: usize| {
-            (
-                [0xf8, b't', 0, at as u8],
-                Vec::from_iter((0..lengths[at]).map(|it| (it * (at + 2)) as u8 | 1)),
-            )
-        };
-        let files: Arc<dyn Files> = Arc::new(SimFiles::new());
-        let mut writer = RunWriter::create(files, 1, RunFilter::new(0)).expect("created");
-        for (key, value) in (0..lengths.len()).map(row) {
-            writer.push_bytes(&key, &value).expect("written");
-        }
-        let run = writer.finish().expect("written");
-        for first in 0..lengths.len() {
-            let mut reader = RowReader::new(&run, 1);
-            reader.seek(&row(first).0).expect("read");
-            for (key, value) in (first..lengths.len()).map(row) {
-                assert_eq!(reader.bytes(), Some((&key[..], &value[..])));
-                reader.advance().expect("read");
-            }
-            assert_eq!(reader.bytes(), None);
         }
     }
 }

@@ -6,21 +6,25 @@
 use std::sync::Arc;
 
 use super::block::{BLOCK_BYTES, BlockBuilder};
+use super::chunk_rows::StoredChunk;
 use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
-use super::head::{Filtered, Head};
+use super::head::{Filtered, Head, Rows};
 use super::index::{Index, between};
 use super::row::{self, Row};
-use super::row_block::{RowBlockBuilder, VALUE_BYTES_MAX, piece_key};
+use super::row_block::RowBlockBuilder;
 use super::row_index::RowIndex;
 use super::{Foot, Run, name};
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{GroupName, ItemHash, Quarter};
 
 /// Size in bytes of the write buffer.
 const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
+
+/// The least room in a block for which a piece of a chunk is begun there.
+const PIECE_BYTES_MIN: usize = 32;
 
 /// Number of keys that are added to the filter at once.
 const FINGERPRINTS_AT_ONCE: usize = 256;
@@ -44,6 +48,7 @@ pub(crate) struct RunWriter {
     fingerprints: Vec<Fingerprint>,
     row_block: RowBlockBuilder,
     rows: RowIndex,
+    has_chunks: bool,
     /// The key and the value of the present row.
     row: (Vec<u8>, Vec<u8>),
 }
@@ -83,6 +88,7 @@ impl RunWriter {
             fingerprints: Vec::with_capacity(FINGERPRINTS_AT_ONCE),
             row_block: RowBlockBuilder::default(),
             rows: RowIndex::default(),
+            has_chunks: false,
             row: Default::default(),
         })
     }
@@ -123,25 +129,43 @@ impl RunWriter {
         pushed
     }
 
-    /// Appends the next row of any kind, unless it is blank. No keys may follow.
+    /// Appends the next row of events or the next shape, unless it is blank. No keys may follow.
     pub(crate) fn push_bytes(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         if row::is_blank(value) {
             return Ok(());
         }
-        if !self.block.is_empty() {
-            self.end_block()?;
+        row::quarter_of(key).inspect(|it| self.add_time(*it));
+        self.push_piece(key, value)
+    }
+
+    /// Notes that the run has a total or a line in this quarter-hour.
+    pub(crate) fn add_time(&mut self, quarter: Quarter) {
+        self.rows.add_total(quarter);
+    }
+
+    /// Appends the next chunk, in pieces that fill their blocks.
+    pub(crate) fn push_chunk(&mut self, chunk: &StoredChunk) -> Result<(), StoreError> {
+        self.has_chunks = true;
+        let (mut key, mut rest) = (chunk.key.clone(), &chunk.value[..]);
+        for next in 1.. {
+            if self.row_block.room(&key) < PIECE_BYTES_MIN.min(rest.len()) {
+                self.end_row_block()?;
+            }
+            let piece;
+            (piece, rest) = rest.split_at(self.row_block.room(&key).min(rest.len()));
+            self.push_piece(&key, piece)?;
+            if rest.is_empty() {
+                break;
+            }
+            key = StoredChunk::piece_key(&chunk.key, next);
         }
-        row::quarter_of(key)
-            .into_iter()
-            .for_each(|it| self.rows.add_total(it));
-        let piece =
-            |at: usize| &value[at * VALUE_BYTES_MAX..value.len().min((at + 1) * VALUE_BYTES_MAX)];
-        self.push_piece(key, piece(0))?;
-        let mut later = 1..=value.len() / VALUE_BYTES_MAX;
-        later.try_for_each(|at| self.push_piece(&piece_key(key, at as u32), piece(at)))
+        Ok(())
     }
 
     fn push_piece(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if !self.block.is_empty() {
+            self.end_block()?;
+        }
         if self.row_block.is_empty() || !self.row_block.push(key, value) {
             self.end_row_block()?;
             self.rows.push_between(self.row_block.last_key(), key);
@@ -191,7 +215,11 @@ impl RunWriter {
         debug_assert_eq!(Some(self.written), foot.file_bytes());
         let head = Head {
             filtered: self.filtered,
-            has_rows: self.rows.blocks() > 0,
+            rows: match self.rows.blocks() {
+                0 => Rows::None,
+                _ if self.has_chunks => Rows::Chunks,
+                _ => Rows::Plain,
+            },
         };
         if head != Head::PLAIN {
             self.file.write_at(&head.encode(self.number), 0)?;
@@ -204,7 +232,8 @@ impl RunWriter {
             self.file,
             foot,
             (self.index, self.rows),
-            (self.filter, self.filtered),
+            self.filter,
+            head,
         ))
     }
 
@@ -223,7 +252,8 @@ impl RunWriter {
         Ok(written)
     }
 
-    fn push_to_filter(&mut self, group: &GroupName, hashes: &[ItemHash]) {
+    /// Lets the filter pass these keys, whether the run has them or not.
+    pub(crate) fn push_to_filter(&mut self, group: &GroupName, hashes: &[ItemHash]) {
         let of_tenant = name_hash(group.as_str(), STORED_SEEDS);
         for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {
             let fingerprints = hashes.iter().map(|hash| Fingerprint::of(of_tenant, hash));

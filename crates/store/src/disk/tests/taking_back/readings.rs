@@ -1,7 +1,7 @@
 //! Readings, their corrections and their voids, against a naive model.
 //!
 //! Invariant: the model keeps every version as numbers and texts, and applies the rule when it is
-//! asked. It shares no code with records or tallies.
+//! asked. It shares no code with records, lines or summaries.
 
 use std::cmp::Reverse;
 
@@ -9,20 +9,34 @@ use proptest::prelude::*;
 
 use super::histories::{Subject, ingest_snapshot};
 use super::*;
+use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::is_ledger_right;
+use crate::disk::meters::summary::Summary;
+use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::filters::RunFilter;
-use crate::disk::run::meter_row::{Section, Share};
+use crate::disk::run::section::shape_key;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::sim_disk::{Fault, Random};
 use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
-    Aggregate, Decimal, MeterQuestion, Metered, PageOf, Period, TenantSpan, Version,
+    Aggregate, Decimal, Entry, ListOf, MeterQuestion, Metered, Order, PageOf, Period, TenantSpan,
+    Version,
 };
 
 const QUARTER_MS: u64 = 900_000;
-const BOUNDARIES: [u32; 3] = [1, 2, 4];
+/// Periods of two buckets: on quarter-hours, and between them.
+const BOUNDARIES_MS: [[u64; 3]; 3] = [
+    [QUARTER_MS, 2 * QUARTER_MS, 4 * QUARTER_MS],
+    [449_999, QUARTER_MS + 450_000, 4 * QUARTER_MS + 1],
+    [0, 3 * QUARTER_MS - 2, 9 * QUARTER_MS],
+];
+
+fn hash(id: u32) -> ItemHash {
+    ItemHash::of_id(&id.to_string())
+}
 
 /// Its fields are in the order of the rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +46,8 @@ struct Reading {
     /// In quarters of a unit.
     values: Vec<(String, i64)>,
     dimensions: Vec<(String, String)>,
+    /// Whether its post brings the text of the id.
+    has_id: bool,
 }
 
 /// The place of a tenant, ids, and their version; `None` voids them.
@@ -62,19 +78,43 @@ fn reading(revision: u64, values: &[(&str, i64)]) -> Option<Reading> {
             .map(|(name, it)| ((*name).to_owned(), *it))
             .collect(),
         dimensions: vec![("d".to_owned(), "x".repeat(revision as usize + 1))],
+        has_id: true,
     })
 }
 
-/// The groups of posts: each version after its ids.
+/// The groups of posts: each version after its id.
 fn groups(posts: &[Post]) -> Vec<TenantItems> {
-    let of_post = |(at, ids, reading): &Post| {
-        let group = GroupName::of_readings(tenant(*at).tenant(), &version(reading.as_ref()));
-        [group.ids(), group].map(|tenant| TenantItems {
-            tenant,
-            hashes: ids.clone().map(hash).collect(),
-        })
-    };
-    posts.iter().flat_map(of_post).collect()
+    let mut groups = Vec::new();
+    for (at, ids, reading) in posts {
+        let (version, has_id) = (
+            version(reading.as_ref()),
+            reading.iter().any(|it| it.has_id),
+        );
+        for id in ids.clone() {
+            let text = has_id.then(|| id.to_string());
+            let group = GroupName::of_reading(tenant(*at).tenant(), &version, text.as_deref());
+            groups.extend([group.ids(), group].map(|tenant| TenantItems {
+                tenant,
+                hashes: [hash(id)].into(),
+            }));
+        }
+    }
+    groups
+}
+
+fn passes(reading: &Reading, filter: &BTreeMap<String, BTreeSet<String>>) -> bool {
+    (filter.iter()).all(|(name, wanted)| wanted.contains(&dimension(reading, name)))
+}
+
+fn dimension(reading: &Reading, name: &String) -> String {
+    let found = reading.dimensions.iter().find(|it| it.0 == *name);
+    found.map(|it| it.1.clone()).unwrap_or_default()
+}
+
+fn filter(turn: usize) -> BTreeMap<String, BTreeSet<String>> {
+    let wanted = [&[][..], &["", "x"], &["xx"]][turn % 3];
+    let wanted = BTreeSet::from_iter(wanted.iter().map(|it| (*it).to_owned()));
+    BTreeMap::from_iter(Some(("d".to_owned(), wanted)).filter(|it| !it.1.is_empty()))
 }
 
 #[derive(Default, Clone)]
@@ -123,19 +163,11 @@ impl Known {
     fn table(&self, asked: &PageOf) -> Table {
         let mut all = BTreeMap::<_, [Vec<(u64, i64)>; 2]>::new();
         for (at, _, reading, value) in self.counting(&asked.meter) {
-            let text = |name: &String| {
-                let found = reading.dimensions.iter().find(|it| it.0 == *name);
-                found.map(|it| it.1.clone()).unwrap_or_default()
-            };
+            let text = |name| dimension(reading, name);
             all.entry((tenant(at), None)).or_default();
-            let quarter = (reading.time_ms / QUARTER_MS) as u32;
-            let bucket = BOUNDARIES
-                .windows(2)
-                .position(|it| (it[0]..it[1]).contains(&quarter));
-            let passes = asked
-                .filter
-                .iter()
-                .all(|(name, wanted)| wanted.contains(&text(name)));
+            let mut buckets = asked.instants_ms.windows(2);
+            let bucket = buckets.position(|it| (it[0]..it[1]).contains(&reading.time_ms));
+            let passes = passes(reading, &asked.filter);
             let group = (!asked.by.is_empty()).then(|| asked.by.iter().map(text).collect());
             for group in BTreeSet::from([None, group]) {
                 if let Some(bucket) = bucket.filter(|_| passes) {
@@ -156,12 +188,72 @@ impl Known {
         each.collect()
     }
 
+    /// The least limit of a page that a test has time for.
+    fn page_min(&self) -> usize {
+        1 + self.ids.len() / 100
+    }
+
+    fn list(&self, asked: &ListOf) -> Vec<Entry> {
+        let mut entries = BTreeMap::<_, Vec<_>>::new();
+        let is_asked = |it: &&str| asked.meters.is_empty() || asked.meters.contains(*it);
+        for meter in ["a", "ab", "b"].into_iter().filter(is_asked) {
+            for (at, id, reading, value) in self.counting(meter) {
+                if tenant(at) == asked.tenant
+                    && asked.times_ms.contains(&reading.time_ms)
+                    && passes(reading, &asked.filter)
+                {
+                    let values = entries.entry((at, id, reading)).or_default();
+                    values.push((meter.to_owned(), value));
+                }
+            }
+        }
+        let mut entries = Vec::from_iter(entries);
+        entries.sort_by_cached_key(|((_, id, it), values)| (it.time_ms, hash(*id), values.clone()));
+        if asked.order == Order::Desc {
+            entries.reverse();
+        }
+        let entry = |((at, id, reading), values): ((usize, u32, &Reading), _)| Entry {
+            hash: hash(id),
+            id: (self.ids[&(at, id)].iter().flatten().any(|it| it.has_id))
+                .then(|| id.to_string().into()),
+            version: version(Some(&Reading {
+                values,
+                ..reading.clone()
+            })),
+        };
+        entries.into_iter().map(entry).collect()
+    }
+
+    fn check_lists(&self, stores: &[impl StoreReader], turn: usize) {
+        for (at, turn) in (0..TENANTS.len()).zip(turn..) {
+            let [from, _, to] = BOUNDARIES_MS[turn / 2 % 3];
+            let meters = [&[][..], &[], &["a"], &["ab", "b"]][turn / 3 % 4];
+            let mut asked = ListOf {
+                tenant: tenant(at),
+                times_ms: from..to,
+                meters: meters.iter().map(|it| (*it).to_owned()).collect(),
+                filter: filter(turn / 5),
+                order: [Order::Asc, Order::Desc][turn % 2],
+                after: None,
+                limit: [1, 7, 500][turn % 3] * self.page_min(),
+                bytes_max: usize::MAX,
+            };
+            let (expected, mut listed) = (self.list(&asked), Vec::new());
+            while listed.is_empty() || asked.after.is_some() {
+                let mut page = ask(stores, &MeterQuestion::List(Box::new(asked.clone()))).list;
+                page.truncate(asked.limit);
+                assert!(page.end.is_none() || page.entries.len() == asked.limit);
+                listed.push(page.entries);
+                asked.after = page.end;
+            }
+            assert_eq!(listed.concat(), expected, "{asked:?}");
+        }
+    }
+
     fn check(&self, stores: &[impl StoreReader], turn: usize) {
         let names = |text: &str| Vec::from_iter(text.split_terminator(',').map(str::to_owned));
         for (at, aggregate) in (turn..).zip(Aggregate::ALL) {
-            let wanted = [&[][..], &["", "x"], &["xx"]][at / 2 % 3]
-                .iter()
-                .map(|it| (*it).to_owned());
+            let boundaries = BOUNDARIES_MS[(at + turn / 4) % 3];
             let asked = PageOf {
                 tenants: vec![
                     TenantSpan::One(tenant(0)),
@@ -169,14 +261,12 @@ impl Known {
                 ],
                 meter: ["a", "ab"][turn % 2].to_owned(),
                 aggregate: *aggregate,
-                period: Period::new(BOUNDARIES.map(quarter).into()).expect("valid"),
+                period: Period::new(boundaries.map(Quarter::of_ms).into()).expect("valid"),
+                instants_ms: boundaries.into(),
                 by: names(["", "d", "e,d"][at % 3]),
-                filter: BTreeMap::from_iter(
-                    Some(("d".to_owned(), wanted.collect::<BTreeSet<_>>()))
-                        .filter(|it| !it.1.is_empty()),
-                ),
+                filter: filter(at / 2),
                 after: None,
-                limits: [(1, 1), (2, 3), (9, 99)][at / 3 % 3],
+                limits: [(1, self.page_min()), (2, 3 * self.page_min()), (9, 99)][at / 3 % 3],
             };
             assert_eq!(
                 pages(stores, asked.clone()),
@@ -184,6 +274,7 @@ impl Known {
                 "{asked:?}"
             );
         }
+        self.check_lists(stores, turn);
         for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
             let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id))).versions;
             let counts = found.counting().find(|(meter, _)| *meter == "a");
@@ -238,7 +329,7 @@ fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
 fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
     let mut table = Table::new();
     loop {
-        let page = ask(stores, &MeterQuestion::Page(Box::new(asked.clone()))).page;
+        let page = ask(stores, &asked.clone().into()).page;
         let groups = page
             .tenants
             .values()
@@ -274,11 +365,12 @@ fn posts() -> impl Strategy<Value = Vec<Post>> {
     let values = prop::collection::btree_map("a|ab|b", -3..6_i64, 1..3);
     let dimensions = prop::collection::btree_map("[de]", "x|xx|é", 0..3);
     let time = (0..5_u64, 0..3_u64).prop_map(|(quarter, ms)| quarter * QUARTER_MS + ms * 449_999);
-    let reading = (0..3_u64, time, values, dimensions).prop_map(|it| Reading {
+    let reading = (0..3_u64, time, values, dimensions, any::<bool>()).prop_map(|it| Reading {
         revision: Reverse(it.0),
         time_ms: it.1,
         values: it.2.into_iter().collect(),
         dimensions: it.3.into_iter().collect(),
+        has_id: it.4,
     });
     let ids = (0..40_u32, 1..25_u32).prop_map(|(id, count)| id..id + count);
     prop::collection::vec(
@@ -388,18 +480,30 @@ proptest! {
 
 #[test]
 fn a_fault_at_every_operation_of_a_correction_leaves_it_whole_or_undone() {
+    // With less memory, what it displaces does not fit, and it is committed as an ingest.
+    for (memory_kib, journaled) in [(512, 1), (8, 0)] {
+        correct_with_faults(memory_kib << 10, journaled);
+    }
+}
+
+fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
     let (first, later) = (
         [(1, 0..9, reading(0, &[("a", 7), ("b", 1)]))],
         [(1, 3..20, reading(1, &[("a", 5)])), (1, 0..1, None)],
     );
+    let options = DiskOptions {
+        memory_bytes_max,
+        ..sample::options()
+    };
     let attempt = |fault| {
         let (files, mut known) = (SimFiles::new(), Known::default());
-        let mut store = open(&files);
+        let mut store = open_with(&files, options);
         known.commit(&mut store, &first);
         let began = files.operations();
         files.inject(fault);
         let inserted = store.insert_all(Partition(0), &groups(&later), None);
         let committed = inserted.and_then(|_| store.commit());
+        assert!(committed.is_err() || store.commit == 1 + journaled);
         if committed.as_ref().is_err_and(|it| it.is_full()) {
             known.check_one(&store, 0);
         }
@@ -449,7 +553,11 @@ fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     let mut store = open(&SimFiles::new());
     let mut changes = |post: Post| {
         let changes = store
-            .insert_all(Partition(0), &groups(&[post])[1..], None)
+            .insert_all(
+                Partition(0),
+                &Vec::from_iter(groups(&[post]).into_iter().skip(1).step_by(2)),
+                None,
+            )
             .expect("inserted");
         store.commit().expect("committed");
         (changes, store.reader().stats().conflicts)
@@ -459,37 +567,111 @@ fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     assert_eq!(found, [(2, 0), (0, 0), (0, 2), (2, 4), (2, 4)]);
 }
 
+/// Readings over six quarter-hours. Those of tenant 2 have dimensions that rarely repeat.
+fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
+    let post = |id: u32| {
+        let mixed = u64::from(id + 1) * 2_654_435_761 * (revision + 1);
+        let mut made = reading(revision, &[("a", (mixed % 97) as i64 - 9), ("ab", 1)])?;
+        // A third share their millisecond with many others.
+        made.time_ms = mixed / 7 % (6 * QUARTER_MS) / [1, 1, QUARTER_MS][id as usize % 3];
+        made.values.truncate(1 + id as usize % 2);
+        made.dimensions[0].1 = match at {
+            2 => (mixed % 700).to_string(),
+            _ => "x".repeat(1 + id as usize % 2),
+        };
+        made.has_id = !id.is_multiple_of(5);
+        Some(made)
+    };
+    ids.map(|id| (at, id..id + 1, post(id))).collect()
+}
+
 #[test]
-fn a_wrong_tally_of_any_section_is_found() {
-    for section in &Section::ALL[1..] {
+fn summaries_and_many_chunks_answer_as_the_model_does() {
+    let (files, mut known) = (SimFiles::new(), Known::default());
+    let options = DiskOptions {
+        memory_bytes_max: 16 << 20,
+        segment_bytes_max: 8 << 20,
+        ..sample::options()
+    };
+    let mut store = open_with(&files, options);
+    let rounds = [
+        [many(1, 0..2_500, 0), many(2, 0..1_200, 0)].concat(),
+        [many(1, 2_000..3_000, 1), vec![(2, 0..700, None)]].concat(),
+        many(2, 600..1_500, 2),
+        vec![(1, 100..400, None)],
+    ];
+    for (round, posts) in rounds.iter().enumerate() {
+        known.commit(&mut store, posts);
+        known.check_one(&store, 4 * round);
+        store.checkpoint().expect("frozen");
+        store.rest();
+        known.check_one(&store, 4 * round + 1);
+    }
+    assert_eq!(store.shared.version().runs.len(), 1, "compacted");
+    (0..6).for_each(|turn| known.check_one(&store, turn));
+}
+
+#[test]
+fn a_wrong_shape_line_or_summary_is_found() {
+    let (version, mut buffer) = (version(reading(0, &[("a", 7)]).as_ref()), Vec::new());
+    let line = ChunkRow::new(hash(0), "0", &version, &mut buffer);
+    let stored = |kind, rows: &[ChunkRow<'_>]| {
+        let (mut chunk, mut summary) = (Chunk::default(), Summary::default());
+        rows.iter().for_each(|row| chunk.push(row));
+        if kind == Kind::Summary {
+            summary.add(&std::mem::take(&mut chunk));
+            summary.write_to(&mut chunk);
+        }
+        StoredChunk::encode(
+            TENANTS[1],
+            kind,
+            &chunk,
+            Bounds::default(),
+            &mut Encoder::default(),
+        )
+    };
+    let pair = || stored(Kind::Line, &[line, ChunkRow { count: -1, ..line }]);
+    for (shape, chunks, is_right) in [
+        (0, vec![pair()], true),
+        (2, vec![], false),
+        (0, vec![stored(Kind::Line, &[line])], false),
+        (0, vec![pair(), stored(Kind::Summary, &[line; 8])], false),
+    ] {
         let mut store = open(&SimFiles::new());
         Known::default().commit(&mut store, &[(1, 0..9, reading(0, &[("a", 7)]))]);
-        let (mut key, mut value, version) = (
-            Vec::new(),
-            Vec::new(),
-            version(reading(0, &[("a", 7)]).as_ref()),
-        );
-        Share::new(TENANTS[1], "a", &version, 1)
-            .row(*section, &mut key)
-            .put(&mut value);
         let files = Arc::clone(&store.shared.files);
         let mut run = RunWriter::create(files, 99, RunFilter::new(0)).expect("made");
-        run.push_bytes(&key, &value).expect("written");
+        run.push_bytes(&shape_key(TENANTS[1], "a", "d"), &[shape])
+            .expect("written");
+        run.add_time(quarter(1));
+        chunks
+            .iter()
+            .for_each(|it| run.push_chunk(it).expect("written"));
         let run = Arc::new(run.finish().expect("written"));
-        assert!(is_ledger_right(&store.reader()).expect("read"));
         store.shared.change_version(|next| next.runs.push(run));
-        assert!(
-            !is_ledger_right(&store.reader()).expect("read"),
-            "{section:?}"
-        );
+        assert_eq!(is_ledger_right(&store.reader()).expect("read"), is_right);
     }
+}
+
+#[test]
+fn the_text_of_another_id_is_not_kept() {
+    let mut store = open(&SimFiles::new());
+    let mut items = groups(&[(1, 0..1, reading(0, &[("a", 7)]))]);
+    items.iter_mut().for_each(|it| it.hashes = [hash(1)].into());
+    store
+        .insert_all(Partition(0), &items, None)
+        .expect("inserted");
+    store.commit().expect("committed");
+    let mut snapshot = store.reader().snapshot().expect("taken").readings;
+    let kept = snapshot.next().expect("a reading").expect("read");
+    assert_eq!(kept.tenant.reading().map(|it| it.1), Some(None));
 }
 
 #[test]
 fn after_the_loss_of_any_block_posting_again_gives_the_right_sums() {
     let posts = [
-        (1, 0..300, reading(0, &[("a", 7)])),
-        (2, 0..300, reading(1, &[("a", 1)])),
+        (1, 0..600, reading(0, &[("a", 7)])),
+        (2, 0..600, reading(1, &[("a", 1)])),
     ];
     let mut warned = 0;
     for block in 1.. {

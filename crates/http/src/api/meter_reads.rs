@@ -1,0 +1,186 @@
+//! Asks a question about readings, within the limits on reads and on their memory.
+//!
+//! Invariant: a read that may build more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that memory
+//! until its answer is written.
+//!
+//! Each partition builds a whole page, so a page shrinks with their number. Most pages are far
+//! smaller than their limits, and should not wait for large ones. So a first page is tried small.
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::counts::read_with;
+use super::usage::key_name;
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::usage_reads::{Lane, SHARE_BYTES_MAX};
+use headcount_coordinator::{Consistency, Read, ReadOptions};
+use headcount_model::{
+    Cell, DIMENSION_BYTES_MAX, ListOf, MeterQuestion, Metered, PageOf, VERSION_BYTES_MAX,
+};
+use headcount_rpc::MeterQuery;
+
+/// A read that builds no more needs no permit for it.
+const UNWEIGHED_BYTES_MAX: usize = 2 << 20;
+/// The memory of a tenant, a group or an entry besides its cells and texts.
+const ROW_BYTES: usize = 160;
+/// Besides the pages of the partitions, a read holds a copy of one, and the answer as JSON.
+const FURTHER_COPIES: usize = 3;
+
+/// An answer, with the permit for its memory.
+pub(super) struct Held {
+    pub(super) read: Read<Metered>,
+    _memory: Option<[OwnedSemaphorePermit; 2]>,
+}
+
+/// Who reads.
+#[derive(Clone, Copy)]
+pub(super) struct MeterReads<'a> {
+    pub(super) app: &'a App,
+    pub(super) caller: &'a Caller,
+    pub(super) grant: &'a Grant,
+}
+
+/// The most memory of a page in all of so many partitions, in bytes.
+fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
+    let (tenants, groups) = asked.limits();
+    let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
+    let group = row + asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
+    let groups = if asked.by.is_empty() { 0 } else { groups };
+    (tenants * row + groups * group) * (partitions + FURTHER_COPIES)
+}
+
+/// The same page with limits that fit into so many bytes, if any do.
+fn shrunk(asked: &PageOf, partitions: usize, bytes_max: usize) -> PageOf {
+    let bytes = page_bytes(asked, partitions).max(bytes_max);
+    let [tenants, groups] = <[_; 2]>::from(asked.limits()).map(|it| it * bytes_max / bytes);
+    PageOf {
+        limits: (tenants.max(1), groups.max(1)),
+        ..asked.clone()
+    }
+}
+
+/// Why lists and periods between any instants are refused, and what happens meanwhile.
+pub(super) fn older_format(app: &App) -> Option<String> {
+    let awaited = app.coordinator.awaited_for_lists()?;
+    let remedy = match awaited.is_empty() {
+        true => "That takes a few more seconds.".to_owned(),
+        false => format!(
+            "Upgrade and start these nodes, or remove counters that are gone: {}.",
+            awaited.join(", ")
+        ),
+    };
+    Some(format!(
+        "Until all nodes have agreed on the new format, readings are kept without their ids, and \
+         lists and periods that are not on quarter-hours are refused. {remedy}"
+    ))
+}
+
+impl MeterReads<'_> {
+    fn partitions(self) -> usize {
+        self.app.coordinator.partitioning().count().into()
+    }
+
+    /// Reads a page of a meter.
+    pub(super) async fn page(self, asked: &PageOf, options: ReadOptions) -> Result<Held, Problem> {
+        let partitions = self.partitions();
+        let [small, large] =
+            [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX].map(|it| shrunk(asked, partitions, it));
+        let bytes = page_bytes(&large, partitions);
+        let is_unweighed = page_bytes(&small, partitions) <= UNWEIGHED_BYTES_MAX;
+        if bytes > UNWEIGHED_BYTES_MAX && is_unweighed && asked.after.is_none() {
+            let held = self.weighed(small.into(), 0, options.clone()).await?;
+            // One that is not exact has used up its time.
+            let is_late = !held.read.exact && options.consistency != Consistency::Eventual;
+            if held.read.value.page.end.is_none() || is_late {
+                return Ok(held);
+            }
+        }
+        self.weighed(large.into(), bytes, options).await
+    }
+
+    /// Reads a page of a list.
+    pub(super) async fn list(self, asked: &ListOf, options: ReadOptions) -> Result<Held, Problem> {
+        let each = asked.for_each_of(self.partitions());
+        let texts = each.bytes_max.min(each.limit * VERSION_BYTES_MAX);
+        let bytes = (texts + each.limit * ROW_BYTES) * self.partitions() * FURTHER_COPIES;
+        let question = MeterQuestion::List(Box::new(each));
+        let mut held = self.weighed(question, bytes, options).await?;
+        held.read.value.list.truncate(asked.limit);
+        Ok(held)
+    }
+
+    /// Asks a question whose answer is small.
+    pub(super) async fn ask(
+        self,
+        question: MeterQuestion,
+        options: ReadOptions,
+    ) -> Result<Read<Metered>, Problem> {
+        Ok(self.weighed(question, 0, options).await?.read)
+    }
+
+    /// Asks a question that may build so many bytes, once its share has room for it.
+    async fn weighed(
+        self,
+        question: MeterQuestion,
+        bytes: usize,
+        mut options: ReadOptions,
+    ) -> Result<Held, Problem> {
+        let Self { app, caller, grant } = self;
+        if question.is_extended()
+            && let Some(why) = older_format(app)
+        {
+            return Err(Problem::older_counter(why));
+        }
+        let scans =
+            |it: &PageOf| !it.aggregate.adds() || !it.by.is_empty() || !it.filter.is_empty();
+        let is_scan =
+            matches!(question, MeterQuestion::List(_)) || question.page().is_some_and(scans);
+        let query = MeterQuery {
+            question,
+            key: key_name(grant),
+        };
+        let admitted = async {
+            let lane = if is_scan { Lane::Scans } else { Lane::Totals };
+            let turn = (app.usage_reads.admit((query.share(), lane), &mut options)).await?;
+            let memory = match bytes > UNWEIGHED_BYTES_MAX {
+                true => Some(
+                    app.usage_reads
+                        .reserve(query.share(), bytes, &mut options)
+                        .await?,
+                ),
+                false => None,
+            };
+            Ok::<_, Problem>((turn, memory))
+        };
+        let (_turn, _memory) = caller.unless_gone(admitted).await??;
+        let read = read_with(app, caller, &query, options).await?;
+        Ok(Held { read, _memory })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_model::{Aggregate, Period, Quarter};
+
+    #[test]
+    fn a_page_shrinks_only_as_far_as_its_memory_needs() {
+        let asked = PageOf {
+            tenants: Vec::new(),
+            meter: "m".to_owned(),
+            aggregate: Aggregate::Sum,
+            period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid"),
+            instants_ms: Vec::new(),
+            by: vec!["user".to_owned()],
+            filter: Default::default(),
+            after: None,
+            limits: (1_000, 10_000),
+        };
+        assert_eq!(shrunk(&asked, 4, SHARE_BYTES_MAX), asked);
+        let bytes = page_bytes(&shrunk(&asked, 64, SHARE_BYTES_MAX), 64);
+        assert!((SHARE_BYTES_MAX / 100 * 99..=SHARE_BYTES_MAX).contains(&bytes));
+        assert_eq!(shrunk(&asked, 64, 1).limits, (1, 1));
+    }
+}

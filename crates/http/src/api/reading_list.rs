@@ -1,0 +1,244 @@
+//! `GET /items/{tenant}/readings`: the readings behind a total.
+//!
+//! Invariant: an entry has the form of a post, and only the values that count. So a list adds up to
+//! the meter's sum and count, and posting it elsewhere gives the same.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use axum::extract::State;
+use jiff::Timestamp;
+use serde::{Serialize, Serializer};
+use utoipa::{IntoParams, ToSchema};
+
+use super::meter_reads::{Held, MeterReads};
+use super::usage::schedule_from;
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::meter_query::{self, NameText};
+use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
+use crate::response::Whole;
+use headcount_calendar::Resolution;
+use headcount_model::{
+    ENTRIES_BYTES_MAX, ENTRIES_MAX, Entry, EntryKey, ListOf, Order, Partition, Quarter, TenantName,
+    VersionParts,
+};
+
+/// The entries of a page without `limit`.
+const LIMIT_DEFAULT: usize = 1_000;
+/// The most parameters `meter`.
+const METERS_MAX: usize = 256;
+/// Before every reading, in every zone.
+const BEGINNING: &str = "1969-01-01";
+
+/// What a list selects.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(super) struct ListParams {
+    /// The beginning: a date in `tz`, or an instant. Without it, the list has no lower bound.
+    #[param(nullable = false, example = "2025-05-01")]
+    from: Option<String>,
+    /// The end, which is excluded. With `from`, it is by default that of the present quarter-hour,
+    /// as for a meter. Without either, the list has all readings.
+    #[param(nullable = false, example = "2025-06-01")]
+    to: Option<String>,
+    /// The IANA time zone of `from` and `to`. The times of entries are in UTC.
+    #[param(nullable = false, example = "Europe/Berlin")]
+    tz: Option<String>,
+    /// Only readings with a value in this meter, and only that value. Repeat it for several.
+    #[param(inline, nullable = false, max_items = 256)]
+    meter: Option<Vec<NameText>>,
+    /// `name:value`, as for a meter.
+    #[param(rename = "where", nullable = false, max_items = 256)]
+    filter: Option<Vec<String>>,
+    /// `asc` (default) gives the oldest first, `desc` the newest.
+    #[param(inline, nullable = false)]
+    order: Option<OrderParam>,
+    /// The most entries of the page, by default 1,000. A page may have fewer, or none, although
+    /// more follow: only the last one has no `next_cursor`.
+    #[param(nullable = false, minimum = 1, maximum = 10_000)]
+    limit: Option<u64>,
+    /// The `next_cursor` of the previous page.
+    #[param(nullable = false)]
+    cursor: Option<String>,
+}
+
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+enum OrderParam {
+    Asc,
+    Desc,
+}
+
+/// Unix milliseconds, which are written in RFC 3339.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UtcTime(pub(super) u64);
+
+impl Serialize for UtcTime {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let time = Timestamp::from_millisecond(self.0.cast_signed()).unwrap_or_default();
+        let digits = if self.0.is_multiple_of(1_000) { 0 } else { 3 };
+        to.collect_str(&format_args!("{time:.digits$}"))
+    }
+}
+
+fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.value_texts())
+}
+
+fn dimensions<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.dimensions())
+}
+
+fn entries<S: Serializer>(all: &&[Entry], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(all.iter().map(|entry| {
+        let parts = entry.version.parts();
+        ListedReading {
+            id: entry.id.as_deref(),
+            time: UtcTime(parts.time_ms),
+            revision: parts.revision,
+            values: parts,
+            dimensions: parts,
+        }
+    }))
+}
+
+/// A version that counts. An id whose meters came in different versions has an entry for each.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ListedReading<'a> {
+    /// Its id; null if only the hash of that is kept.
+    #[schema(required)]
+    id: Option<&'a str>,
+    /// Its time, in UTC.
+    #[schema(value_type = String, format = DateTime)]
+    time: UtcTime,
+    /// Its revision.
+    revision: u64,
+    /// By meter, the values that count, as decimal numbers without an exponent.
+    #[serde(serialize_with = "values")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    values: VersionParts<'a>,
+    /// Its dimensions.
+    #[serde(serialize_with = "dimensions")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    dimensions: VersionParts<'a>,
+}
+
+/// A page of a tenant's readings.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ReadingsAnswer<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
+    /// By time. Those of one millisecond have a fixed order.
+    #[serde(serialize_with = "entries")]
+    #[schema(value_type = Vec<ListedReading>)]
+    readings: &'a [Entry],
+    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    next_cursor: Option<String>,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+    /// Only with several partitions: those whose readings are not included, because none of the
+    /// counters that hold them answered in time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(required = false, value_type = Vec<u16>)]
+    missing_partitions: BTreeSet<Partition>,
+    /// Why the period may not be the one that was meant; absent if there is no such doubt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<&'a str>,
+}
+
+/// The period in Unix milliseconds, and any doubt about it.
+fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
+    let (from, to) = (params.one("from")?, params.one("to")?);
+    if from.or(to).is_none() {
+        return params.zone().map(|_| (0..Quarter::LAST.start_ms(), None));
+    }
+    let schedule = schedule_from(from.unwrap_or(BEGINNING), Resolution::Millisecond, params)?;
+    let boundaries = schedule.boundaries_ms();
+    Ok((boundaries[0]..boundaries[1], schedule.warning()))
+}
+
+fn list_of(
+    tenant: TenantName,
+    times_ms: Range<u64>,
+    params: &QueryParams,
+) -> Result<ListOf, Problem> {
+    let order = match params.one("order")? {
+        None | Some("asc") => Order::Asc,
+        Some("desc") => Order::Desc,
+        Some(_) => return Err(Problem::invalid_parameter("order must be asc or desc.")),
+    };
+    if params.all("meter").count() > METERS_MAX {
+        let detail = format!("meter may be given {METERS_MAX} times.");
+        return Err(Problem::invalid_parameter(detail));
+    }
+    let meter = |it| meter_query::name("A meter", it).map(str::to_owned);
+    let after = |it| EntryKey::of_cursor(it, order).ok_or_else(meter_query::wrong_cursor);
+    let limit = params.number("limit", 1, ENTRIES_MAX as u64)?;
+    Ok(ListOf {
+        tenant,
+        times_ms,
+        meters: params.all("meter").map(meter).collect::<Result<_, _>>()?,
+        filter: meter_query::filter(params)?,
+        order,
+        after: params.one("cursor")?.map(after).transpose()?,
+        limit: limit.map_or(LIMIT_DEFAULT, |it| it as usize),
+        bytes_max: ENTRIES_BYTES_MAX,
+    })
+}
+
+/// Lists the readings behind a total, in pages.
+///
+/// While nothing changes, the list adds up to a meter's sum and count for the same period and
+/// `where`. Each page is as of its own moment, and an entry that does not change is in exactly one.
+#[utoipa::path(
+    get,
+    path = "/items/{tenant}/readings",
+    tag = "meters",
+    params(super::TenantParam, ListParams, super::ReadParams),
+    responses(
+        (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_readings(
+    State(app): State<Arc<App>>,
+    (caller, grant): (Caller, Grant),
+    PathParams(name): PathParams<String>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(LIST_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let (tenant, (times_ms, warning)) = (grant.tenant(&name)?, period(&params)?);
+    let asked = list_of(tenant, times_ms, &params)?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let Held { read, .. } = &reads.list(&asked, options).await?;
+    let page = &read.value.list;
+    let answer = ReadingsAnswer {
+        tenant: &name,
+        erased: page.is_blank() && app.is_erased(&name).await,
+        readings: &page.entries,
+        next_cursor: page.end.as_ref().map(|it| it.cursor(asked.order)),
+        exact: read.exact,
+        missing_partitions: read.missing.iter().copied().collect(),
+        warnings: Vec::from_iter(warning),
+    };
+    app.large_answer(&grant, &answer)
+}

@@ -1,0 +1,89 @@
+//! The amounts of a row as bytes, one after the other.
+//!
+//! Invariant: an amount has one encoding, so rows are compared and copied without being decoded.
+//!
+//! An amount is a zigzag LEB128 of twice its floor, plus 1 if it has a fraction. The fraction
+//! follows as a LEB128 of 16 times its digits plus the number of its trailing zeros.
+
+use crate::util::bytes::{Cursor, put_signed, put_varint};
+use headcount_model::Decimal;
+
+#[inline]
+pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
+    let ((whole, mut digits), mut zeros) = (amount.parts(), 0);
+    put_signed(out, whole << 1 | i128::from(digits != 0));
+    if digits != 0 {
+        while digits % 10 == 0 {
+            (digits, zeros) = (digits / 10, zeros + 1);
+        }
+        put_varint(out, digits << 4 | zeros);
+    }
+}
+
+#[inline]
+fn take(cursor: &mut Cursor<'_>) -> Option<Decimal> {
+    let doubled = cursor.signed()?;
+    let packed = match doubled & 1 {
+        0 => 0,
+        _ => cursor.varint()?,
+    };
+    let fraction = (packed >> 4).checked_mul(10_u64.pow(packed as u32 & 0xf))?;
+    Decimal::from_parts(doubled >> 1, fraction)
+}
+
+/// The length of the first `count` amounts; `None` if there are fewer.
+#[inline]
+pub(crate) fn length(bytes: &[u8], count: usize) -> Option<usize> {
+    let after_varint =
+        |at: usize| Some(at + 1 + bytes.get(at..)?.iter().position(|it| *it < 0x80)?);
+    let mut at = 0;
+    for _ in 0..count {
+        // Zigzag keeps the sign in bit 0, and inverts the other bits of a negative number.
+        let first = *bytes.get(at)?;
+        at = after_varint(at)?;
+        if (first ^ first >> 1) & 1 == 1 {
+            at = after_varint(at)?;
+        }
+    }
+    Some(at)
+}
+
+/// The amount with this index; 0 if the bytes are damaged.
+#[inline]
+pub(crate) fn nth(bytes: &[u8], index: usize) -> Decimal {
+    let found = length(bytes, index).and_then(|at| take(&mut Cursor::new(&bytes[at..])));
+    found.unwrap_or_default()
+}
+
+#[inline]
+pub(crate) fn all(bytes: &[u8]) -> impl Iterator<Item = Decimal> {
+    let mut cursor = Cursor::new(bytes);
+    std::iter::from_fn(move || take(&mut cursor))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn decimal() -> impl Strategy<Value = Decimal> {
+        let whole = prop_oneof![-2..2_i128, -10_i128.pow(37)..10_i128.pow(37)];
+        let fraction = (0..1_000_u64, 0..10_u32).prop_map(|(it, zeros)| it * 10_u64.pow(zeros));
+        (whole, fraction).prop_map(|(whole, it)| Decimal::from_parts(whole, it).expect("valid"))
+    }
+
+    proptest! {
+        #[test]
+        fn amounts_survive_the_round_trip(amounts in prop::collection::vec(decimal(), 0..5)) {
+            let mut bytes = Vec::new();
+            amounts.iter().for_each(|it| put(&mut bytes, *it));
+            prop_assert_eq!(&Vec::from_iter(all(&bytes)), &amounts);
+            prop_assert_eq!(length(&bytes, amounts.len()), Some(bytes.len()));
+            prop_assert_eq!(length(&bytes, amounts.len() + 1), None);
+            for (index, amount) in amounts.iter().enumerate() {
+                prop_assert_eq!(nth(&bytes, index), *amount);
+            }
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! A chunk: some hundred readings of one tenant, in columns. Records, lines and summaries are all
+//! kept in chunks, in memtables as in runs.
+//!
+//! Invariant: each row has an amount for each meter of its labels, and equal labels are stored once.
+
+pub(crate) mod amounts;
+pub(crate) mod codec;
+
+use std::ops::Range;
+
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use headcount_model::{ItemHash, Version};
+
+/// The hash of rows that have none, or whose hash was not decoded.
+pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
+
+/// What the rows of a chunk are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Versions, sorted by the hash of their id.
+    Record,
+    /// Entries with a sign, sorted by time and hash.
+    Line,
+    /// [Sums of lines](super::meters::summary), sorted by time.
+    Summary,
+}
+
+/// The sort key of a row. That of a record has no time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SortKey {
+    pub(crate) time_ms: u64,
+    pub(crate) hash: ItemHash,
+}
+
+impl SortKey {
+    pub(crate) const MIN: Self = Self::first_at(0);
+
+    pub(crate) const fn first_at(time_ms: u64) -> Self {
+        Self {
+            time_ms,
+            hash: NO_HASH,
+        }
+    }
+
+    pub(crate) const fn last_at(time_ms: u64) -> Self {
+        Self {
+            time_ms,
+            hash: ItemHash([u8::MAX; _]),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn of(kind: Kind, time_ms: u64, hash: ItemHash) -> Self {
+        let time_ms = if kind == Kind::Record { 0 } else { time_ms };
+        Self { time_ms, hash }
+    }
+}
+
+/// A row of a chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ChunkRow<'c> {
+    pub(crate) hash: ItemHash,
+    /// Empty if only the hash is known.
+    pub(crate) id: &'c str,
+    /// The text of its [`headcount_model::Labels`]; empty for a void.
+    pub(crate) labels: &'c str,
+    pub(crate) revision: u64,
+    pub(crate) time_ms: u64,
+    /// Its packed [`amounts`].
+    pub(crate) amounts: &'c [u8],
+    /// 1, or -1 for a line that cancels another; in a summary, the sum of these.
+    pub(crate) count: i64,
+}
+
+impl<'c> ChunkRow<'c> {
+    /// The row of a version, whose amounts replace the content of `buffer`.
+    #[inline]
+    pub(crate) fn new(
+        hash: ItemHash,
+        id: &'c str,
+        version: &'c Version,
+        buffer: &'c mut Vec<u8>,
+    ) -> Self {
+        let parts = version.parts();
+        buffer.clear();
+        for (_, value) in parts.values() {
+            amounts::put(buffer, value);
+        }
+        Self {
+            hash,
+            id,
+            labels: parts.labels,
+            revision: parts.revision,
+            time_ms: parts.time_ms,
+            amounts: buffer,
+            count: 1,
+        }
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        let values = amounts::all(self.amounts);
+        Version::from_parts(self.labels, self.revision, self.time_ms, values)
+    }
+}
+
+/// A row whose texts and amounts are ranges in its chunk.
+#[derive(Debug, Clone)]
+struct Slot {
+    hash: ItemHash,
+    /// An index of the chunk's dictionary.
+    labels: u32,
+    time_ms: u64,
+    revision: u64,
+    count: i64,
+    amounts: Range<u32>,
+    id: Range<u32>,
+}
+
+/// See the module documentation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Chunk {
+    slots: Vec<Slot>,
+    /// The distinct labels, as ranges of `texts`, after a digest that speeds up the search for one.
+    dictionary: Vec<(u32, Range<u32>)>,
+    /// Labels and ids.
+    texts: String,
+    amounts: Vec<u8>,
+}
+
+#[inline]
+fn wide(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
+}
+
+impl Chunk {
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// The bytes of its texts and amounts.
+    #[inline]
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.texts.len() + self.amounts.len()
+    }
+
+    /// The bytes that it has allocated.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.slots.capacity() * size_of::<Slot>()
+            + self.dictionary.capacity() * size_of::<(u32, Range<u32>)>()
+            + self.texts.capacity()
+            + self.amounts.capacity()
+    }
+
+    #[inline]
+    pub(crate) fn row(&self, at: usize) -> ChunkRow<'_> {
+        let slot = &self.slots[at];
+        ChunkRow {
+            hash: slot.hash,
+            id: &self.texts[wide(&slot.id)],
+            labels: self.labels(slot.labels as usize),
+            revision: slot.revision,
+            time_ms: slot.time_ms,
+            amounts: &self.amounts[wide(&slot.amounts)],
+            count: slot.count,
+        }
+    }
+
+    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = ChunkRow<'_>> {
+        (0..self.len()).map(|at| self.row(at))
+    }
+
+    #[inline]
+    pub(crate) fn key(&self, kind: Kind, at: usize) -> SortKey {
+        SortKey::of(kind, self.slots[at].time_ms, self.slots[at].hash)
+    }
+
+    #[inline]
+    pub(crate) fn time_ms(&self, at: usize) -> u64 {
+        self.slots[at].time_ms
+    }
+
+    /// The number of its distinct labels.
+    pub(crate) fn labels_len(&self) -> usize {
+        self.dictionary.len()
+    }
+
+    #[inline]
+    pub(crate) fn labels(&self, index: usize) -> &str {
+        &self.texts[wide(&self.dictionary[index].1)]
+    }
+
+    /// What a sum needs of a row: the index of its labels, its count and its amounts.
+    #[inline]
+    pub(crate) fn addend(&self, at: usize) -> (usize, i64, &[u8]) {
+        let slot = &self.slots[at];
+        let amounts = &self.amounts[wide(&slot.amounts)];
+        (slot.labels as usize, slot.count, amounts)
+    }
+
+    /// The number of rows at its beginning whose keys are `is_before`. It must be sorted.
+    pub(crate) fn partition_point(&self, kind: Kind, is_before: impl Fn(SortKey) -> bool) -> usize {
+        let key = |slot: &Slot| SortKey::of(kind, slot.time_ms, slot.hash);
+        self.slots.partition_point(|slot| is_before(key(slot)))
+    }
+
+    /// The rows with a hash, in a sorted chunk of records. It hashes only the ids that it probes,
+    /// so the chunk needs no hashes of ids.
+    pub(crate) fn rows_of(&self, hash: ItemHash) -> impl Iterator<Item = ChunkRow<'_>> {
+        let hash_of = |slot: &Slot| match slot.id.is_empty() {
+            true => slot.hash,
+            false => ItemHash::of_id(&self.texts[wide(&slot.id)]),
+        };
+        let first = self.slots.partition_point(|slot| hash_of(slot) < hash);
+        let found = (first..self.len()).take_while(move |at| hash_of(&self.slots[*at]) == hash);
+        found.map(move |at| ChunkRow {
+            hash,
+            ..self.row(at)
+        })
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, row: &ChunkRow<'_>) {
+        let (labels, id) = (self.index_of(row.labels), self.push_text(row.id));
+        let start = self.amounts.len() as u32;
+        self.amounts.extend_from_slice(row.amounts);
+        self.slots.push(Slot {
+            hash: row.hash,
+            labels,
+            time_ms: row.time_ms,
+            revision: row.revision,
+            count: row.count,
+            amounts: start..self.amounts.len() as u32,
+            id,
+        });
+    }
+
+    #[inline]
+    fn push_text(&mut self, text: &str) -> Range<u32> {
+        let start = self.texts.len() as u32;
+        self.texts.push_str(text);
+        start..self.texts.len() as u32
+    }
+
+    /// Finds or adds labels. A chunk is too small for a hash table to pay.
+    #[inline]
+    fn index_of(&mut self, labels: &str) -> u32 {
+        let digest = name_hash(labels, STORED_SEEDS) as u32;
+        let mut known = self.dictionary.iter();
+        let found = known.position(|(its, at)| *its == digest && self.texts[wide(at)] == *labels);
+        found.unwrap_or_else(|| {
+            let text = self.push_text(labels);
+            self.dictionary.push((digest, text));
+            self.dictionary.len() - 1
+        }) as u32
+    }
+
+    pub(crate) fn is_sorted(&self, kind: Kind) -> bool {
+        (self.slots).is_sorted_by_key(|slot| SortKey::of(kind, slot.time_ms, slot.hash))
+    }
+
+    pub(crate) fn sort(&mut self, kind: Kind) {
+        (self.slots).sort_unstable_by_key(|slot| SortKey::of(kind, slot.time_ms, slot.hash));
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.slots.shrink_to_fit();
+        self.dictionary.shrink_to_fit();
+        self.texts.shrink_to_fit();
+        self.amounts.shrink_to_fit();
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.slots.clear();
+        self.dictionary.clear();
+        self.texts.clear();
+        self.amounts.clear();
+    }
+}

@@ -1,0 +1,201 @@
+//! Converts the readings of a store that has no lines: one of release 0.4, or a salvaged one.
+//!
+//! Invariant: the store is the former one until the manifest with the new runs is in place, and a
+//! conversion that is interrupted begins again.
+//!
+//! One new run gets all records, also those of the commits in the journal, with their lines. The
+//! manifest names the last of these commits, so that no replay adds their lines again. Each run that
+//! had readings is copied without them.
+
+use std::cell::Cell;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use super::first_ledger::{PROGRESS_EVERY, no_space};
+use super::ingest_keys::copy;
+use super::recovery::Recovered;
+use crate::StoreError;
+use crate::disk::files::manifest::{Manifest, RunEntry};
+use crate::disk::meters::record::{Change, Record};
+use crate::disk::meters::spill::{Spill, SpillConfig};
+use crate::disk::run::block::BLOCK_BYTES;
+use crate::disk::run::filters::RunFilter;
+use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::row_merge::RowMerge;
+use crate::disk::run::section::is_of_readings;
+use crate::disk::run::writer::RunWriter;
+use crate::disk::run::{self, Run};
+use crate::disk::{DiskOptions, FLUSH_BYTES};
+use crate::fs::dir_lock::DirLock;
+use crate::fs::vfs::Files;
+
+const ACTION: &str = "convert the readings in";
+
+/// Whether runs of a store have readings to convert. Those of the journal alone take no time.
+pub(super) fn is_due(files: &Arc<dyn Files>, manifest: &Manifest) -> bool {
+    let has_readings =
+        |it: &RunEntry| Run::open(Arc::clone(files), it.number, it.keys)?.has_readings();
+    manifest.may_lack_lines() && (manifest.runs.iter()).any(|it| has_readings(it).unwrap_or(false))
+}
+
+/// The runs that must be copied without their readings; `None` if there is nothing to convert.
+fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
+    if !store.manifest.may_lack_lines() {
+        return Ok(None);
+    }
+    let mut former = Vec::new();
+    for run in &store.version.runs {
+        former.extend(run.has_readings()?.then(|| Arc::clone(run)));
+    }
+    let mut memtables = store.version.memtables();
+    let has_more =
+        store.committed.reading_ids() > 0 || memtables.any(|it| !it.read().meters.is_empty());
+    Ok((has_more || !former.is_empty()).then_some(former))
+}
+
+/// About the free space that it needs: the copies, and records and lines in a spill and then in
+/// their run. Each is about as large as the former records.
+pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
+    let of_run = |run: &Arc<Run>| {
+        let records = run.rows.blocks_of(run.records_section());
+        let dropped = (run.rows.blocks() - records.start()) * BLOCK_BYTES as u64;
+        let records = (records.count() * BLOCK_BYTES) as u64;
+        run.disk_bytes() - dropped + 4 * records + FLUSH_BYTES
+    };
+    let in_memory = store
+        .version
+        .memtables()
+        .map(|it| it.read().meters.run_bytes() as u64);
+    let in_memory = 2 * in_memory.sum::<u64>() + FLUSH_BYTES;
+    let former = former_runs(store)?;
+    Ok(former.map_or(0, |runs| runs.iter().map(of_run).sum::<u64>() + in_memory))
+}
+
+/// Refuses to begin without so much space.
+pub(super) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreError> {
+    match files.free_space()? {
+        Some(free) if free < needed => Err(no_space(files, ACTION, needed, free)),
+        _ => Ok(()),
+    }
+}
+
+/// Gives a store its lines, if it lacks them. Its last commit is `commit`, and durable.
+pub(super) fn derive(
+    files: &Arc<dyn Files>,
+    hold: &Weak<DirLock>,
+    options: &DiskOptions,
+    store: &mut Recovered,
+    commit: u64,
+) -> Result<(), StoreError> {
+    let Some(former) = former_runs(store)? else {
+        return Ok(());
+    };
+    let next_number = Cell::new(store.manifest.next_number);
+    let config = SpillConfig {
+        files,
+        take_number: &|| Ok(next_number.replace(next_number.get() + 1)),
+        bytes_max: options.meters_bytes_max(),
+    };
+    let written = write_runs(&config, store, &former).and_then(|(runs, has_extended)| {
+        let manifest = Manifest {
+            lines_derived: Some(commit),
+            has_extended,
+            next_number: next_number.get(),
+            runs: runs.iter().map(|it| RunEntry::from(&**it)).collect(),
+            ..store.manifest.clone()
+        };
+        // It may have taken long.
+        DirLock::look_if_held(hold)?;
+        manifest.write(&**files).map(|()| (runs, manifest))
+    });
+    if written.as_ref().is_err_and(StoreError::is_full) {
+        for number in store.manifest.next_number..next_number.get() {
+            files.remove_if_there(&run::name(number))?;
+        }
+        let (free, needed) = (
+            files.free_space()?.unwrap_or_default(),
+            needed_bytes(store)?,
+        );
+        // A quota, or dimensions that the former records shared.
+        let needed = needed.max(free.saturating_add(needed / 2));
+        return Err(no_space(&**files, ACTION, needed, free));
+    }
+    (store.version.runs, store.manifest) = written?;
+    store.committed.has_extended = store.manifest.has_extended;
+    former.iter().for_each(|run| run.retire());
+    tracing::info!("readings converted");
+    Ok(())
+}
+
+/// Returns all runs of the converted store, and whether its readings are extended.
+fn write_runs(
+    config: &SpillConfig<'_>,
+    store: &Recovered,
+    former: &[Arc<Run>],
+) -> Result<(Vec<Arc<Run>>, bool), StoreError> {
+    let (files, ids) = (config.files, store.committed.reading_ids());
+    tracing::info!(readings = ids, "converting the readings, once");
+    let (readings, has_extended) = derive_lines(config, store)?;
+    let mut writer = RunWriter::create(
+        Arc::clone(files),
+        (config.take_number)()?,
+        RunFilter::new(0),
+    )?;
+    readings.write(&mut writer)?;
+    let mut written = vec![writer.finish()?];
+    for run in former {
+        let filter = store.filters.make_for(run.keys, run.sightings_min());
+        let mut writer =
+            RunWriter::create_with(Arc::clone(files), (config.take_number)()?, filter)?;
+        copy_without_readings(run, &mut writer)?;
+        written.push(writer.finish()?);
+    }
+    let mut runs = store.version.runs.clone();
+    runs.retain(|run| !former.iter().any(|it| it.number == run.number));
+    for run in written {
+        match run.keys > 0 || run.has_rows() {
+            true => runs.push(Arc::new(run)),
+            false => run.retire(),
+        }
+    }
+    Ok((runs, has_extended))
+}
+
+/// All records with their lines, and whether any is extended.
+fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, bool), StoreError> {
+    let (erased, readings) = (store.committed.erased(), store.committed.reading_ids());
+    let (mut spill, mut has_extended) = (Spill::default(), false);
+    let (mut read, mut told) = (0, Instant::now());
+    for records in store.version.records(erased) {
+        for found in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
+            read += 1;
+            has_extended = has_extended || found.record.is_extended();
+            spill.memory.apply(&Change {
+                tenant: found.tenant,
+                hash: found.hash,
+                before: Record::default(),
+                after: found.record,
+            });
+        }
+        spill.make_room(config)?;
+        if told.elapsed() >= PROGRESS_EVERY {
+            told = Instant::now();
+            let percent = (100 * read / readings.max(1)).min(100);
+            tracing::info!(percent, readings, "still converting the readings");
+        }
+    }
+    Ok((spill, has_extended))
+}
+
+fn copy_without_readings(run: &Arc<Run>, output: &mut RunWriter) -> Result<(), StoreError> {
+    copy(
+        &mut MergeIter::new(vec![Source::run(Arc::clone(run))])?,
+        output,
+    )?;
+    let mut rows = RowMerge::from(&[], std::slice::from_ref(run), &[])?;
+    while let Some((key, value)) = rows.row().filter(|(key, _)| !is_of_readings(key)) {
+        output.push_bytes(key, value)?;
+        rows.advance()?;
+    }
+    Ok(())
+}

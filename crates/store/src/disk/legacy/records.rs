@@ -1,0 +1,52 @@
+//! The records of readings as release 0.4 stored them. A start converts them, but backups and
+//! stopped stores are read in place.
+//!
+//! Invariant: a record is passed on whole or not at all.
+//!
+//! A record is a row. Its key is 0xF8, the tenant, a zero byte and the hash of the id. Its value has
+//! the texts of its versions, with zero bytes between them. A value of [`PIECE_BYTES`] continues in
+//! the next row, whose key ends with the number of the piece, a big-endian u32.
+
+use crate::StoreError;
+use crate::disk::chunk::{Chunk, ChunkRow, SortKey};
+use crate::disk::run::chunk_rows::Bounds;
+use crate::disk::run::row_reader::RowReader;
+use headcount_model::{ItemHash, Version};
+
+pub(crate) const PIECE_BYTES: usize = 2_048;
+/// The number of rows at which a chunk of them ends.
+const CHUNK_ROWS: usize = 128;
+
+/// Appends a record to a chunk. `hash` is the rest of its key. `None` if it is invalid.
+pub(crate) fn push(hash: &[u8], value: &[u8], chunk: &mut Chunk) -> Option<ItemHash> {
+    let (hash, mut buffer) = (ItemHash(hash.try_into().ok()?), Vec::new());
+    for text in str::from_utf8(value).ok()?.split('\0') {
+        let version = Version::trusted(text);
+        chunk.push(&ChunkRow::new(hash, "", &version, &mut buffer));
+    }
+    Some(hash)
+}
+
+/// Reads some of the records whose keys begin with `prefix`. The present row is the first of them.
+pub(crate) fn read_chunk(
+    rows: &mut RowReader<'_>,
+    prefix: &[u8],
+) -> Result<(Chunk, Bounds), StoreError> {
+    let (mut chunk, mut bounds) = (Chunk::default(), Bounds::default());
+    while chunk.len() < CHUNK_ROWS
+        && let Some((key, piece)) = rows.bytes().filter(|(key, _)| key.starts_with(prefix))
+    {
+        let (key, mut value, mut last_bytes) = (key.to_vec(), piece.to_vec(), piece.len());
+        while last_bytes == PIECE_BYTES {
+            rows.advance()?;
+            let piece = rows.bytes().filter(|(its, _)| its.starts_with(&key));
+            let (_, piece) = piece.ok_or_else(|| rows.bad_row())?;
+            value.extend_from_slice(piece);
+            last_bytes = piece.len();
+        }
+        let hash = push(&key[prefix.len()..], &value, &mut chunk).ok_or_else(|| rows.bad_row())?;
+        bounds.last = Some(SortKey { time_ms: 0, hash });
+        rows.advance()?;
+    }
+    Ok((chunk, bounds))
+}

@@ -1,0 +1,231 @@
+//! The chunks of a memtable's tenants, and an excerpt of them that is read without its lock.
+//!
+//! Invariant: an excerpt shows nothing of a later commit. It shares the chunks, and a writer copies
+//! the last one of a tenant before it appends to a shared one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::disk::chunk::{Chunk, ChunkRow, Kind};
+use crate::disk::meters::summary::Summary;
+use crate::disk::run::row_merge::RowBuffer;
+use crate::disk::run::section::{Section, shape_key};
+use crate::util::bytes::put_signed;
+use headcount_model::{Labels, TenantName, names_in};
+
+/// The rows of a full chunk.
+pub(crate) const CHUNK_ROWS: usize = 256;
+/// The memory of a chunk that has no rows, or of a shape, besides its text.
+const OVERHEAD_BYTES: usize = 200;
+/// What a shape adds to a flush for each of its meters, besides its text and the tenant's name.
+const SHAPE_ROW_BYTES: usize = 64;
+
+/// About the most that a row or a key takes in a run, besides texts and amounts.
+const ROW_BYTES: usize = 32;
+
+/// Some lines, and their summary once they are a full, sorted chunk.
+#[derive(Clone, Default)]
+pub(crate) struct LineChunk {
+    pub(crate) lines: Arc<Chunk>,
+    pub(crate) summary: Option<Arc<Chunk>>,
+}
+
+/// The size of a tenant's chunks.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Size {
+    rows: usize,
+    content_bytes: usize,
+    /// Records count twice, because they are copied to be sorted.
+    pub(super) memory_bytes: usize,
+}
+
+impl Size {
+    /// Appends a row to a chunk that counts so many times.
+    #[inline]
+    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, times: usize) {
+        let (memory, content) = (chunk.memory_bytes(), chunk.content_bytes());
+        let chunk = Arc::make_mut(chunk);
+        chunk.push(row);
+        if chunk.len() == CHUNK_ROWS {
+            chunk.shrink_to_fit();
+        }
+        self.rows += 1;
+        self.content_bytes += chunk.content_bytes() - content;
+        self.memory_bytes = self.memory_bytes + times * chunk.memory_bytes() - times * memory;
+    }
+}
+
+/// The readings of one tenant, in their order of arrival.
+#[derive(Clone, Default)]
+pub(crate) struct TenantChunks {
+    pub(super) records: Vec<Arc<Chunk>>,
+    pub(crate) lines: Vec<LineChunk>,
+    /// By `meters/names`, the signed number of lines. An entry stays at 0.
+    shapes: Arc<BTreeMap<Box<str>, i64>>,
+    pub(super) size: Size,
+}
+
+impl TenantChunks {
+    /// Returns the number of the row.
+    #[inline]
+    pub(super) fn push_record(&mut self, row: &ChunkRow<'_>) -> u32 {
+        if self.records.last().is_none_or(|it| it.len() == CHUNK_ROWS) {
+            self.records.push(Arc::default());
+            self.size.memory_bytes += 2 * OVERHEAD_BYTES;
+        }
+        let last = self.records.len() - 1;
+        self.size.push(&mut self.records[last], row, 2);
+        (last * CHUNK_ROWS + self.records[last].len() - 1) as u32
+    }
+
+    #[inline]
+    pub(super) fn push_line(&mut self, row: &ChunkRow<'_>) {
+        if self.lines.last().is_none_or(|it| it.summary.is_some()) {
+            self.lines.push(LineChunk::default());
+            self.size.memory_bytes += OVERHEAD_BYTES;
+        }
+        let last = self.lines.len() - 1;
+        let LineChunk { lines, summary } = &mut self.lines[last];
+        self.size.push(lines, row, 1);
+        if lines.len() == CHUNK_ROWS {
+            Arc::make_mut(lines).sort(Kind::Line);
+            let (mut sums, mut rows) = (Summary::default(), Chunk::default());
+            sums.add(lines);
+            sums.write_to(&mut rows);
+            self.size.memory_bytes += OVERHEAD_BYTES + rows.memory_bytes();
+            *summary = Some(Arc::new(rows));
+        }
+        self.count_shape(row);
+    }
+
+    #[inline]
+    fn count_shape(&mut self, row: &ChunkRow<'_>) {
+        let Labels { meters, names, .. } = Labels::of(row.labels);
+        let shape = row.labels.get(..meters.len() + 1 + names.len());
+        let (shape, shapes) = (shape.unwrap_or_default(), Arc::make_mut(&mut self.shapes));
+        if let Some(count) = shapes.get_mut(shape) {
+            *count += row.count;
+            return;
+        }
+        shapes.insert(shape.into(), row.count);
+        let rows_bytes = names_in(meters).count() * (SHAPE_ROW_BYTES + shape.len());
+        self.size.memory_bytes += OVERHEAD_BYTES + rows_bytes;
+        self.size.content_bytes += rows_bytes;
+    }
+
+    /// Each meter of each shape, with the names of its dimensions and its count.
+    fn shapes(&self) -> impl Iterator<Item = (&str, &str, i64)> {
+        self.shapes.iter().flat_map(|(shape, count)| {
+            let (meters, names) = shape.split_once('/').unwrap_or_default();
+            names_in(meters).map(move |meter| (meter, names, *count))
+        })
+    }
+
+    /// About the most bytes that it takes in a run.
+    pub(super) fn run_bytes(&self, tenant: &TenantName) -> usize {
+        let keys = Section::ALL.len() * (ROW_BYTES + tenant.as_str().len());
+        keys + self.size.content_bytes + self.size.rows * ROW_BYTES
+    }
+
+    /// Whether any of its lines has a meter.
+    pub(super) fn has_meter(&self, meter: &str) -> bool {
+        self.shapes().any(|(its, ..)| its == meter)
+    }
+}
+
+/// Some tenants of a memtable, ascending.
+#[derive(Default)]
+pub(crate) struct Excerpt(Vec<(TenantName, TenantChunks)>);
+
+impl Excerpt {
+    pub(super) fn of<'t>(
+        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
+    ) -> Self {
+        Self(tenants.map(|(it, own)| (it.clone(), own.clone())).collect())
+    }
+
+    /// The same without the records.
+    pub(super) fn of_lines<'t>(
+        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
+    ) -> Self {
+        let lines_of = |own: &TenantChunks| TenantChunks {
+            lines: own.lines.clone(),
+            shapes: Arc::clone(&own.shapes),
+            ..TenantChunks::default()
+        };
+        Self(
+            tenants
+                .map(|(it, own)| (it.clone(), lines_of(own)))
+                .collect(),
+        )
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// About the most bytes that it takes in a run.
+    pub(crate) fn run_bytes(&self) -> usize {
+        self.0
+            .iter()
+            .map(|(tenant, own)| own.run_bytes(tenant))
+            .sum()
+    }
+
+    pub(crate) fn get(&self, tenant: &TenantName) -> Option<&TenantChunks> {
+        let found = self.0.binary_search_by(|(it, _)| it.cmp(tenant));
+        found.ok().map(|at| &self.0[at].1)
+    }
+
+    /// The first tenant after this one, or the first of all.
+    pub(crate) fn tenant_after(&self, tenant: Option<&TenantName>) -> Option<&TenantName> {
+        let passed = self.0.partition_point(|(it, _)| Some(it) <= tenant);
+        self.0.get(passed).map(|(it, _)| it)
+    }
+
+    /// A tenant's chunks of records or of lines, each sorted.
+    pub(crate) fn sorted(&self, tenant: &TenantName, kind: Kind) -> Vec<Arc<Chunk>> {
+        let Some(own) = self.get(tenant) else {
+            return Vec::new();
+        };
+        let lines = own.lines.iter().map(|it| match it.summary {
+            Some(_) => Arc::clone(&it.lines),
+            None => sorted(&it.lines, kind),
+        });
+        match kind {
+            Kind::Record => own.records.iter().map(|it| sorted(it, kind)).collect(),
+            Kind::Line | Kind::Summary => lines.collect(),
+        }
+    }
+
+    /// Sorts the chunks of records once, for a reader that returns to them.
+    pub(crate) fn sort_records(&mut self) {
+        for chunk in self.0.iter_mut().flat_map(|(_, own)| &mut own.records) {
+            *chunk = sorted(chunk, Kind::Record);
+        }
+    }
+
+    /// The rows of the shapes of one meter, or of all.
+    pub(crate) fn shape_rows(&self, meter: Option<&str>) -> RowBuffer {
+        let mut rows = RowBuffer::default();
+        for (tenant, own) in &self.0 {
+            let first = rows.len();
+            for (its, names, count) in own.shapes() {
+                if meter.is_none_or(|meter| meter == its) {
+                    let key = shape_key(tenant.as_str(), its, names);
+                    rows.push(&key, |value| put_signed(value, count.into()));
+                }
+            }
+            rows.sort_from(first);
+        }
+        rows
+    }
+}
+
+fn sorted(chunk: &Arc<Chunk>, kind: Kind) -> Arc<Chunk> {
+    let mut sorted = Arc::clone(chunk);
+    if !chunk.is_sorted(kind) {
+        Arc::make_mut(&mut sorted).sort(kind);
+    }
+    sorted
+}

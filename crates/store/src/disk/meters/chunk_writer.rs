@@ -1,0 +1,159 @@
+//! Cuts sorted records or lines into chunks, summarizes the lines, and appends all that to a run.
+//!
+//! Invariant: if a tenant has summaries in a run, each of its lines there is in exactly one.
+//!
+//! A stretch ends at the first quarter-hour boundary after [`STRETCH_LINES_MIN`] lines. So a busy
+//! tenant has a summary for each quarter-hour, and a period in any zone needs none of its lines. A
+//! tenant with fewer lines has no summary.
+
+use super::summary::Summary;
+use crate::StoreError;
+use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
+use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
+use crate::disk::run::writer::RunWriter;
+use headcount_model::{GroupName, ItemHash, Quarter, TenantName};
+
+/// The rows at which a chunk of records ends. A lookup decodes all of them.
+const RECORDS_MAX: usize = 128;
+/// The same for lines and summaries.
+const LINES_MAX: usize = 512;
+/// The bytes of texts and amounts at which a chunk ends.
+const CHUNK_BYTES_MAX: usize = 64 << 10;
+const STRETCH_LINES_MIN: usize = 256;
+/// A tenant's summaries wait in memory for the end of its lines. Whenever they have grown by this
+/// many bytes, stretches become twice as long, so that memory grows only logarithmically.
+const WAITING_STEP_BYTES: usize = 2 << 20;
+
+/// The chunk that is being filled.
+struct OpenChunk {
+    kind: Kind,
+    chunk: Chunk,
+    /// The last key of the tenant's chunk before it.
+    after: Option<SortKey>,
+}
+
+impl OpenChunk {
+    fn new(kind: Kind) -> Self {
+        Self {
+            kind,
+            chunk: Chunk::default(),
+            after: None,
+        }
+    }
+
+    fn last_key(&self) -> Option<SortKey> {
+        Some(self.chunk.key(self.kind, self.chunk.len().checked_sub(1)?))
+    }
+
+    fn is_full(&self) -> bool {
+        let rows_max = match self.kind {
+            Kind::Record => RECORDS_MAX,
+            Kind::Line | Kind::Summary => LINES_MAX,
+        };
+        self.chunk.len() >= rows_max || self.chunk.content_bytes() >= CHUNK_BYTES_MAX
+    }
+
+    fn seal(&mut self, tenant: &TenantName, is_last: bool, encoder: &mut Encoder) -> StoredChunk {
+        let last = self.last_key().filter(|_| !is_last);
+        let after = std::mem::replace(&mut self.after, last);
+        let bounds = Bounds { after, last };
+        let stored = StoredChunk::encode(tenant.as_str(), self.kind, &self.chunk, bounds, encoder);
+        self.chunk.clear();
+        stored
+    }
+}
+
+/// See the module documentation.
+pub(crate) struct ChunkWriter<'w> {
+    output: &'w mut RunWriter,
+    encoder: Encoder,
+    rows: OpenChunk,
+    stretch: Summary,
+    summaries: OpenChunk,
+    waiting: Vec<StoredChunk>,
+    waiting_bytes: usize,
+}
+
+impl<'w> ChunkWriter<'w> {
+    /// Begins the section of records or of lines.
+    pub(crate) fn new(output: &'w mut RunWriter, kind: Kind) -> Self {
+        Self {
+            output,
+            encoder: Encoder::default(),
+            rows: OpenChunk::new(kind),
+            stretch: Summary::default(),
+            summaries: OpenChunk::new(Kind::Summary),
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+        }
+    }
+
+    /// Appends the next row. The tenant before must have been [ended](Self::end_tenant).
+    #[inline]
+    pub(crate) fn push(
+        &mut self,
+        tenant: &TenantName,
+        row: &ChunkRow<'_>,
+    ) -> Result<(), StoreError> {
+        let key = SortKey::of(self.rows.kind, row.time_ms, row.hash);
+        if let Some(last) = self.rows.last_key().filter(|last| *last != key) {
+            let lines_min = STRETCH_LINES_MIN << (self.waiting_bytes / WAITING_STEP_BYTES);
+            let ends_stretch = self.stretch.lines() + self.rows.chunk.len() >= lines_min
+                && Quarter::of_ms(last.time_ms) != Quarter::of_ms(key.time_ms);
+            if ends_stretch || self.rows.is_full() {
+                self.write_rows(tenant, false)?;
+            }
+            if ends_stretch {
+                self.end_stretch(tenant);
+            }
+        }
+        self.rows.chunk.push(row);
+        Ok(())
+    }
+
+    /// Writes what is left of a tenant.
+    pub(crate) fn end_tenant(&mut self, tenant: &TenantName) -> Result<(), StoreError> {
+        if self.rows.chunk.is_empty() {
+            return Ok(());
+        }
+        self.write_rows(tenant, true)?;
+        if self.stretch.lines() > 0 {
+            self.end_stretch(tenant);
+            let last = self.summaries.seal(tenant, true, &mut self.encoder);
+            for stored in self.waiting.drain(..).chain([last]) {
+                self.output.push_chunk(&stored)?;
+            }
+            self.waiting_bytes = 0;
+        }
+        Ok(())
+    }
+
+    fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
+        let chunk = &self.rows.chunk;
+        if self.rows.kind == Kind::Record {
+            let hashes = (0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash);
+            let ids = GroupName::of_reading_ids(tenant.tenant());
+            (self.output).push_to_filter(&ids, &Vec::<ItemHash>::from_iter(hashes));
+        } else {
+            for at in [0, chunk.len() - 1] {
+                self.output.add_time(Quarter::of_ms(chunk.time_ms(at)));
+            }
+            let is_only = is_last && self.rows.after.is_none();
+            if !is_only || chunk.len() >= STRETCH_LINES_MIN {
+                self.stretch.add(chunk);
+            }
+        }
+        let stored = self.rows.seal(tenant, is_last, &mut self.encoder);
+        self.output.push_chunk(&stored)
+    }
+
+    fn end_stretch(&mut self, tenant: &TenantName) {
+        if self.summaries.is_full() {
+            let stored = self.summaries.seal(tenant, false, &mut self.encoder);
+            self.waiting_bytes += stored.value.len();
+            self.waiting.push(stored);
+        }
+        std::mem::take(&mut self.stretch).write_to(&mut self.summaries.chunk);
+    }
+}

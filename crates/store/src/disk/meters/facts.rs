@@ -1,0 +1,104 @@
+//! The readings of a batch, of a journal record or of an ingest, sorted by id.
+//!
+//! Invariant: a fact has the text of an id only if its hash is that of the text. Files keep only
+//! one of the two, so anything else would corrupt their order.
+
+use super::lookup::RecordLookup;
+use super::record::{Change, Record};
+use crate::StoreError;
+use crate::disk::memtable::Memtable;
+use headcount_model::{GroupName, ItemHash, TenantName, Version};
+
+/// A version of an id.
+pub(crate) struct Fact<'g> {
+    pub(crate) group: &'g GroupName,
+    pub(crate) hash: ItemHash,
+    pub(crate) version: Version,
+    /// Empty if it is not known.
+    pub(crate) id: &'g str,
+}
+
+/// The facts of one id; at least one.
+#[derive(Clone, Copy)]
+pub(crate) struct FactsOfId<'f> {
+    pub(crate) tenant: &'f TenantName,
+    pub(crate) hash: ItemHash,
+    pub(crate) all: &'f [Fact<'f>],
+}
+
+impl FactsOfId<'_> {
+    /// What the store has of their id: see [`RecordLookup::find`].
+    pub(crate) fn look_up(
+        self,
+        lookup: &mut RecordLookup<'_>,
+        memtables: &[&Memtable],
+    ) -> Result<Record, StoreError> {
+        lookup.find(memtables, self.tenant, self.hash, |it| self.change(it))
+    }
+
+    fn change(self, record: &Record) -> bool {
+        (self.all.iter()).any(|it| record.yields_to(&it.version, it.id))
+    }
+
+    /// What they change of a record, if anything.
+    pub(crate) fn applied_to(self, before: Record) -> Option<Change> {
+        let mut after = self.change(&before).then(|| before.clone())?;
+        (self.all.iter()).for_each(|it| after.add(&it.version, it.id));
+        Some(Change {
+            tenant: self.tenant.clone(),
+            hash: self.hash,
+            before,
+            after,
+        })
+    }
+}
+
+/// See the module documentation.
+pub(crate) struct Facts<'g>(Vec<(TenantName, Vec<Fact<'g>>)>);
+
+impl<'g> Facts<'g> {
+    pub(crate) fn new(readings: impl IntoIterator<Item = (&'g GroupName, ItemHash)>) -> Self {
+        let mut tenants = std::collections::BTreeMap::<&str, (TenantName, Vec<_>)>::new();
+        for (group, hash) in readings {
+            let (tenant, Some((version, id))) = (group.tenant(), group.reading()) else {
+                continue;
+            };
+            // The groups of a batch ascend.
+            let (_, facts) = match tenants.last_entry() {
+                Some(last) if *last.key() == tenant.as_str() => last.into_mut(),
+                _ => (tenants.entry(tenant.as_str())).or_insert((tenant.into(), Vec::new())),
+            };
+            facts.push(Fact {
+                group,
+                hash,
+                version,
+                id: id.unwrap_or_default(),
+            });
+        }
+        let mut tenants = Vec::from_iter(tenants.into_values());
+        let named = tenants.iter().flat_map(|(_, facts)| facts);
+        let hashes = ItemHash::of_ids(named.map(|it| it.id).filter(|it| !it.is_empty()));
+        let named = tenants.iter_mut().flat_map(|(_, facts)| facts);
+        for (fact, hash) in named.filter(|it| !it.id.is_empty()).zip(hashes) {
+            if fact.hash != hash {
+                fact.id = "";
+            }
+        }
+        for (_, facts) in &mut tenants {
+            facts.sort_by_key(|it| it.hash);
+        }
+        Self(tenants)
+    }
+
+    /// Ascending by tenant and hash.
+    pub(crate) fn by_id(&self) -> impl Iterator<Item = FactsOfId<'_>> {
+        self.0.iter().flat_map(|(tenant, facts)| {
+            let ids = facts.chunk_by(|one, next| one.hash == next.hash);
+            ids.map(move |all| FactsOfId {
+                tenant,
+                hash: all[0].hash,
+                all,
+            })
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! Reads a page of a tenant's list from the merged lines.
+//!
+//! Invariant: it begins at the cursor, and examines at most [`EXAMINED_MAX`] lines. So a page costs
+//! what it reads, and with a rare filter it is short.
+
+use std::sync::Arc;
+
+use super::merge::ChunkMerge;
+use super::work::{Stop, Work};
+use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::run::Run;
+use headcount_model::{Entry, EntryKey, EntryPage, Labels, ListOf, Order, names_in};
+
+/// The most lines that a page examines: about a tenth of a second.
+const EXAMINED_MAX: usize = 250_000;
+const BLOCKS_AHEAD: u64 = 4;
+
+pub(super) fn page(
+    asked: &ListOf,
+    runs: &[Arc<Run>],
+    memory: &[Excerpt],
+    work: &mut Work<'_>,
+) -> Result<EntryPage, Stop> {
+    let (mut page, order) = (EntryPage::default(), asked.order);
+    if asked.times_ms.is_empty() {
+        return Ok(page);
+    }
+    let runs = runs.iter().filter(|it| it.may_have_lines(&asked.times_ms));
+    let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
+    merge.seek(&asked.tenant, first_key(asked), order)?;
+    let (mut examined, mut bytes, mut found) = (0, 0, Vec::new());
+    while let Some((SortKey { time_ms, hash }, lines)) = merge.next()?
+        && asked.times_ms.contains(&time_ms)
+    {
+        found.extend(lines.iter().filter_map(|it| entry_of(&it.row(), asked)));
+        found.sort_by(|one, other| order.of(one.version.meters().cmp(other.version.meters())));
+        if let Some(after) = &asked.after
+            && (after.time_ms, after.hash) == (time_ms, hash)
+        {
+            found.retain(|it| it.key().compare(after, order).is_gt());
+        }
+        for entry in found.drain(..) {
+            let is_full = page.entries.len() >= asked.limit || bytes >= asked.bytes_max;
+            if let Some(last) = page.entries.last().filter(|_| is_full) {
+                page.end = Some(last.key());
+                return Ok(page);
+            }
+            bytes += entry.bytes();
+            page.entries.push(entry);
+        }
+        work.count(1)?;
+        examined += 1;
+        if examined == EXAMINED_MAX {
+            page.end = Some(EntryKey {
+                time_ms,
+                hash,
+                meter: None,
+            });
+            break;
+        }
+    }
+    Ok(page)
+}
+
+/// Where the page begins: at the cursor, unless that is before the period.
+fn first_key(asked: &ListOf) -> SortKey {
+    let cursor = asked.after.as_ref().map(|it| SortKey {
+        time_ms: it.time_ms,
+        hash: it.hash,
+    });
+    match asked.order {
+        Order::Asc => SortKey::first_at(asked.times_ms.start).max(cursor.unwrap_or(SortKey::MIN)),
+        Order::Desc => {
+            let last = SortKey::last_at(asked.times_ms.end - 1);
+            cursor.map_or(last, |it| it.min(last))
+        }
+    }
+}
+
+/// The entry of a line, if it is asked for.
+#[inline]
+fn entry_of(line: &ChunkRow<'_>, asked: &ListOf) -> Option<Entry> {
+    let (labels, is_asked) = (Labels::of(line.labels), |it: &str| {
+        asked.meters.contains(it)
+    });
+    let mut filter = asked.filter.iter();
+    let passes = filter.all(|(name, wanted)| wanted.contains(labels.dimension(name)));
+    let version = match asked.meters.is_empty() {
+        _ if !passes => return None,
+        true => line.version(),
+        false if names_in(labels.meters).any(is_asked) => line.version().only_in(is_asked)?,
+        false => return None,
+    };
+    Some(Entry {
+        hash: line.hash,
+        id: (!line.id.is_empty()).then(|| line.id.into()),
+        version,
+    })
+}

@@ -1,0 +1,64 @@
+//! Finds the records of ids in memtables and runs.
+//!
+//! Invariant: the record that it returns is whole, or has enough to show that the caller's readings
+//! change nothing.
+//!
+//! Nothing that is older than the key of an id has its record, and the filter of a run has the ids
+//! of all its records. So a retry or a correction reads about one chunk.
+
+use std::sync::Arc;
+
+use super::record::Record;
+use crate::StoreError;
+use crate::disk::chunk::codec::Columns;
+use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::memtable::Memtable;
+use crate::disk::run::Run;
+use crate::disk::run::chunk_reader::ChunkReader;
+use crate::disk::run::filter::Fingerprint;
+use crate::util::hash::{STORED_SEEDS, name_hash};
+use headcount_model::{GroupName, ItemHash, TenantName};
+
+/// See the module documentation. If ids ascend, it reads each chunk once.
+pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r>>);
+
+impl<'r> RecordLookup<'r> {
+    pub(crate) fn new(runs: &'r [Arc<Run>]) -> Self {
+        let runs = runs.iter().rev().filter(|run| run.has_chunks);
+        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, Columns::Ids, 1);
+        Self(runs.map(reader).collect())
+    }
+
+    /// The record of an id. `memtables` has the newest first. The search ends once `would_change`
+    /// is false of what it has found.
+    pub(crate) fn find(
+        &mut self,
+        memtables: &[&Memtable],
+        tenant: &TenantName,
+        hash: ItemHash,
+        would_change: impl Fn(&Record) -> bool,
+    ) -> Result<Record, StoreError> {
+        let (ids, mut record) = (
+            GroupName::of_reading_ids(tenant.tenant()),
+            Record::default(),
+        );
+        for memtable in memtables {
+            memtable.meters.add_record(tenant, hash, &mut record);
+            if memtable.contains(&ids, &hash) {
+                return Ok(record);
+            }
+        }
+        let fingerprint = Fingerprint::of(name_hash(ids.as_str(), STORED_SEEDS), &hash);
+        for reader in &mut self.0 {
+            let filter = reader.run.filter.read();
+            let may_have = filter.as_ref().is_none_or(|it| it.may_contain(fingerprint));
+            drop(filter);
+            if may_have && would_change(&record) {
+                let chunk = reader.seek(tenant, SortKey { time_ms: 0, hash })?;
+                let rows = chunk.iter().flat_map(|it| it.rows_of(hash));
+                rows.for_each(|row| record.add_row(&row));
+            }
+        }
+        Ok(record)
+    }
+}

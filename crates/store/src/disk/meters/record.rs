@@ -1,0 +1,112 @@
+//! A record: all that is known of one id. And a change of one, which decides what lines follow.
+//!
+//! Invariant: a record is a union. The text of its id beats its absence, and affects neither the
+//! order of versions nor conflicts. A voided id has no text.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::disk::chunk::ChunkRow;
+use headcount_model::{GroupName, ItemHash, TenantItems, TenantName, Version, Versions};
+
+/// See the module documentation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Record {
+    id: Option<Arc<str>>,
+    pub(crate) versions: Versions,
+}
+
+impl Record {
+    /// The text of its id; empty if that is not known.
+    pub(crate) fn id(&self) -> &str {
+        self.id.as_deref().unwrap_or_default()
+    }
+
+    /// Of two ids with one hash the lesser wins, so that replicas agree even then.
+    fn yields_to_id(&self, id: &str) -> bool {
+        !id.is_empty() && !self.versions.is_void() && self.id.as_deref().is_none_or(|it| id < it)
+    }
+
+    /// Whether a version with this text, which may be empty, would change it.
+    pub(crate) fn yields_to(&self, version: &Version, id: &str) -> bool {
+        self.versions.yields_to(version) || self.yields_to_id(id)
+    }
+
+    pub(crate) fn add(&mut self, version: &Version, id: &str) {
+        self.versions.extend([version.clone()]);
+        if self.versions.is_void() {
+            self.id = None;
+        } else if self.yields_to_id(id) {
+            self.id = Some(id.into());
+        }
+    }
+
+    pub(crate) fn add_row(&mut self, row: &ChunkRow<'_>) {
+        self.add(&row.version(), row.id);
+    }
+
+    pub(crate) fn absorb(&mut self, other: &Self) {
+        (other.versions.unordered()).for_each(|version| self.add(version, other.id()));
+    }
+
+    /// See [`GroupName::is_extended`].
+    pub(crate) fn is_extended(&self) -> bool {
+        let mut versions = self.versions.unordered();
+        self.id.is_some() || versions.any(|it| it.parts().exceeds_former_limits())
+    }
+
+    /// About the bytes of its texts.
+    pub(crate) fn bytes(&self) -> usize {
+        let each = self.versions.unordered();
+        each.map(|it| it.as_str().len() + self.id().len()).sum()
+    }
+
+    /// A group for each of its versions, in their order.
+    pub(crate) fn groups(&self, tenant: &TenantName, hash: ItemHash) -> Vec<TenantItems> {
+        let group = |version| TenantItems {
+            tenant: GroupName::of_reading(tenant.tenant(), version, self.id.as_deref()),
+            hashes: [hash].into(),
+        };
+        self.versions.all().into_iter().map(group).collect()
+    }
+}
+
+/// The record of an id before and after some readings.
+pub(crate) struct Change {
+    pub(crate) tenant: TenantName,
+    pub(crate) hash: ItemHash,
+    pub(crate) before: Record,
+    pub(crate) after: Record,
+}
+
+impl Change {
+    /// The versions that must be stored, with the id: the new ones, or any if only the id is new.
+    pub(crate) fn new_versions(&self) -> SmallVec<[&Version; 1]> {
+        let all = || self.after.versions.unordered();
+        let mut new = SmallVec::from_iter(all().filter(|it| !self.before.versions.has(it)));
+        if new.is_empty() {
+            new.extend(all().take(1));
+        }
+        new
+    }
+
+    /// Passes its lines to `take`: each entry that goes with -1, and each that comes with 1.
+    pub(crate) fn each_line(&self, mut take: impl FnMut(&Version, &str, i64)) {
+        let [before, after] = [&self.before, &self.after].map(|record| {
+            let mut entries = SmallVec::<[_; 1]>::from_iter(record.versions.entries());
+            entries.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+            (entries, record.id())
+        });
+        for (sign, (entries, id), (others, other_id)) in
+            [(-1, &before, &after), (1, &after, &before)]
+        {
+            for entry in entries {
+                let found = || others.binary_search_by_key(&entry.as_str(), Version::as_str);
+                if id != other_id || found().is_err() {
+                    take(entry, id, sign);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Writes the readings of some runs and memtables into one run.
+//!
+//! Invariant: the output says what the inputs say together, less the erased tenants. Summaries are
+//! not merged, but made anew from the lines.
+
+use std::sync::Arc;
+
+use super::chunk_writer::ChunkWriter;
+use super::merge::ChunkMerge;
+use super::records::{BLOCKS_AHEAD, union};
+use crate::StoreError;
+use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::run::Run;
+use crate::disk::run::row_merge::RowMerge;
+use crate::disk::run::section::{Section, tenant_of};
+use crate::disk::run::writer::RunWriter;
+use headcount_model::{ErasedTenants, Order};
+
+/// The number of rows between two calls of `goes_on`.
+const ROWS_BETWEEN_CHECKS: usize = 1 << 14;
+
+/// What is written.
+pub(crate) struct Inputs<'i> {
+    pub(crate) runs: &'i [Arc<Run>],
+    pub(crate) memory: &'i [Excerpt],
+    pub(crate) erased: &'i ErasedTenants,
+}
+
+impl Inputs<'_> {
+    /// Appends them to `output`, after its rows of events.
+    pub(crate) fn write(&self, output: &mut RunWriter) -> Result<(), StoreError> {
+        self.write_while(output, || Ok(true)).map(drop)
+    }
+
+    /// The same for as long as `goes_on` returns `true`. Returns whether it got to the end.
+    pub(crate) fn write_while(
+        &self,
+        output: &mut RunWriter,
+        mut goes_on: impl FnMut() -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let mut rows = 0_usize;
+        let mut count_row = || {
+            rows += 1;
+            Ok(!rows.is_multiple_of(ROWS_BETWEEN_CHECKS) || goes_on()?)
+        };
+        Ok(self.write_shapes(output, &mut count_row)?
+            && self.write_chunks(Kind::Record, output, &mut count_row)?
+            && self.write_chunks(Kind::Line, output, &mut count_row)?)
+    }
+
+    fn write_shapes(
+        &self,
+        output: &mut RunWriter,
+        count_row: &mut impl FnMut() -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let memory = Vec::from_iter(self.memory.iter().map(|it| it.shape_rows(None)));
+        let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), self.runs, &memory)?;
+        while let Some((key, value)) = shapes.row() {
+            if !(self.erased).contains(&String::from_utf8_lossy(tenant_of(key))) {
+                output.push_bytes(key, value)?;
+            }
+            shapes.advance()?;
+            if !count_row()? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn write_chunks(
+        &self,
+        kind: Kind,
+        output: &mut RunWriter,
+        count_row: &mut impl FnMut() -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let runs = self.runs.iter().filter(|run| run.has_chunks);
+        let mut merge = ChunkMerge::new(kind, runs, self.memory, BLOCKS_AHEAD);
+        let (mut writer, mut buffer) = (ChunkWriter::new(output, kind), Vec::new());
+        let mut last = None;
+        while let Some(tenant) = merge.tenant_after(last.as_ref())? {
+            let tenant = &*last.insert(tenant);
+            if self.erased.hides(tenant) {
+                continue;
+            }
+            merge.seek(tenant, SortKey::MIN, Order::Asc)?;
+            while let Some((key, rows)) = merge.next()? {
+                if kind == Kind::Record && rows.len() > 1 {
+                    let record = union(rows);
+                    for version in record.versions.unordered() {
+                        let row = ChunkRow::new(key.hash, record.id(), version, &mut buffer);
+                        writer.push(tenant, &row)?;
+                    }
+                } else {
+                    (rows.iter()).try_for_each(|it| writer.push(tenant, &it.row()))?;
+                }
+                if !count_row()? {
+                    return Ok(false);
+                }
+            }
+            writer.end_tenant(tenant)?;
+        }
+        Ok(true)
+    }
+}

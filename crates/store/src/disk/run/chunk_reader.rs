@@ -1,0 +1,177 @@
+//! Reads the chunks of one kind from a run.
+//!
+//! Invariant: it holds one chunk. Seeks may come in any order, and are cheapest if they ascend.
+
+use std::sync::Arc;
+
+use super::Run;
+use super::chunk_rows::{BEYOND, Bounds, StoredChunk, put_sort_key};
+use super::row_reader::RowReader;
+use super::section::{Section, past, tenant_of};
+use crate::StoreError;
+use crate::disk::chunk::codec::Columns;
+use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::legacy;
+use headcount_model::TenantName;
+
+/// See the module documentation.
+pub(crate) struct ChunkReader<'r> {
+    pub(crate) run: &'r Run,
+    kind: Kind,
+    columns: Columns,
+    rows: RowReader<'r>,
+    /// No row before this key can be read without a rewind.
+    passed: Vec<u8>,
+    /// The tenant of the last seek, and the prefix of its keys.
+    tenant: Option<TenantName>,
+    prefix: Vec<u8>,
+    present: Option<(Arc<Chunk>, Bounds)>,
+    stored: StoredChunk,
+}
+
+impl<'r> ChunkReader<'r> {
+    /// Makes a reader that reads so many blocks at once.
+    pub(crate) fn new(run: &'r Run, kind: Kind, columns: Columns, blocks_ahead: u64) -> Self {
+        Self {
+            run,
+            kind,
+            columns,
+            rows: RowReader::new(run, blocks_ahead),
+            passed: Vec::new(),
+            tenant: None,
+            prefix: Vec::new(),
+            present: None,
+            stored: StoredChunk::default(),
+        }
+    }
+
+    /// Whether it reads the records of release 0.4.
+    fn is_legacy(&self) -> bool {
+        self.kind == Kind::Record && !self.run.has_chunks
+    }
+
+    fn section(&self) -> Section {
+        match self.is_legacy() {
+            true => Section::LegacyRecords,
+            false => self.kind.section(),
+        }
+    }
+
+    fn seek_row(&mut self, key: Vec<u8>) -> Result<(), StoreError> {
+        if key < self.passed {
+            self.rows.rewind();
+        }
+        self.passed = key;
+        self.rows.seek(&self.passed)
+    }
+
+    /// The first tenant with chunks after this one, or the first of all.
+    pub(crate) fn tenant_after(
+        &mut self,
+        tenant: Option<&TenantName>,
+    ) -> Result<Option<TenantName>, StoreError> {
+        let section = self.section();
+        self.seek_row(match tenant {
+            Some(tenant) => past(section.prefix(&[tenant.as_str()])),
+            None => section.prefix(&[]),
+        })?;
+        let name = |key| TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok();
+        let row = self.rows.bytes().filter(|(key, _)| section.has(key));
+        row.map(|(key, _)| name(key).ok_or_else(|| self.rows.bad_row()))
+            .transpose()
+    }
+
+    /// The chunk of a tenant that has `key` or would have it; `None` if the tenant has none.
+    pub(crate) fn seek(
+        &mut self,
+        tenant: &TenantName,
+        key: SortKey,
+    ) -> Result<Option<Arc<Chunk>>, StoreError> {
+        if self.tenant.as_ref() != Some(tenant) {
+            (self.tenant, self.present) = (Some(tenant.clone()), None);
+            self.prefix = match self.is_legacy() {
+                true => Section::LegacyRecords.prefix(&[tenant.as_str()]),
+                false => self.kind.prefix(tenant.as_str()),
+            };
+        }
+        match &self.present {
+            Some((chunk, bounds)) if bounds.contains(key) && !self.is_legacy() => {
+                Ok(Some(Arc::clone(chunk)))
+            }
+            _ => self.load(self.row_key(key)),
+        }
+    }
+
+    /// The same tenant's chunk after the last one that was returned.
+    pub(crate) fn next(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
+        let Some(last) = self.present.as_ref().and_then(|(_, it)| it.last) else {
+            return Ok(None);
+        };
+        let mut key = self.row_key(last);
+        key.push(BEYOND);
+        self.load(key)
+    }
+
+    /// The one before it.
+    pub(crate) fn previous(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
+        let Some(key) = self.present.as_ref().and_then(|(_, it)| it.after) else {
+            return Ok(None);
+        };
+        let chunk = self.load(self.row_key(key))?;
+        match self.present.as_ref().and_then(|(_, it)| it.last) == Some(key) {
+            true => Ok(chunk),
+            false => Err(self.rows.bad_row()),
+        }
+    }
+
+    fn row_key(&self, key: SortKey) -> Vec<u8> {
+        let mut row_key = Vec::with_capacity(self.prefix.len() + size_of::<SortKey>());
+        row_key.extend_from_slice(&self.prefix);
+        match self.is_legacy() {
+            true => row_key.extend_from_slice(&key.hash.0),
+            false => put_sort_key(&mut row_key, key),
+        }
+        row_key
+    }
+
+    /// Reads the tenant's first chunk at a row's key or after it.
+    fn load(&mut self, key: Vec<u8>) -> Result<Option<Arc<Chunk>>, StoreError> {
+        self.present = None;
+        self.seek_row(key)?;
+        let row = self.rows.bytes();
+        let Some((key, value)) = row.filter(|(key, _)| key.starts_with(&self.prefix)) else {
+            return Ok(None);
+        };
+        self.stored.restart(key, value);
+        let (chunk, bounds) = match self.is_legacy() {
+            true => legacy::records::read_chunk(&mut self.rows, &self.prefix)?,
+            false => self.read_pieces()?,
+        };
+        self.passed.clone_from(&self.stored.key);
+        if let Some(last) = bounds.last.filter(|_| self.is_legacy()) {
+            self.passed = self.row_key(last);
+        }
+        self.passed.push(BEYOND);
+        let chunk = Arc::new(chunk);
+        self.present = Some((Arc::clone(&chunk), bounds));
+        Ok(Some(chunk))
+    }
+
+    fn read_pieces(&mut self) -> Result<(Chunk, Bounds), StoreError> {
+        while !self.stored.is_whole() {
+            self.rows.advance()?;
+            let piece = self.rows.bytes();
+            let piece = piece.filter(|(key, _)| key.starts_with(&self.stored.key));
+            let (_, value) = piece.ok_or_else(|| self.rows.bad_row())?;
+            self.stored.value.extend_from_slice(value);
+        }
+        let decoded = (self.stored).decode(self.prefix.len(), self.kind, self.columns);
+        decoded.ok_or_else(|| self.rows.bad_row())
+    }
+
+    /// The error for a chunk whose rows are out of order.
+    #[cold]
+    pub(crate) fn bad_chunk(&self) -> StoreError {
+        self.rows.bad_row()
+    }
+}

@@ -1,0 +1,146 @@
+//! How [chunks](crate::disk::chunk) are stored in the rows of a run.
+//!
+//! Invariant: the chunks of a tenant and kind divide all sort keys among them, so a seek finds the
+//! one chunk for a key. Rows with equal sort keys are in one chunk.
+//!
+//! A key is the [section](super::section), the tenant, a zero byte, the kind (`r`, `l` or `s`), and
+//! the chunk's upper bound: its last sort key (time as a big-endian u64, then the hash), or 0xFF
+//! for the tenant's last chunk. The value is its own length (LEB128), the last sort key of the
+//! chunk before (a byte 1 and the key, or a byte 0), and the [encoded](crate::disk::chunk::codec)
+//! chunk. What does not fit a block continues in pieces: rows whose keys end with their number, a
+//! big-endian u32.
+
+use super::section::Section;
+use crate::disk::chunk::codec::{self, Columns, Encoder};
+use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::util::bytes::{Cursor, put_varint};
+use headcount_model::{ITEM_HASH_BYTES, ItemHash};
+
+/// Greater than the first byte of any time, and of the number of any piece.
+pub(crate) const BEYOND: u8 = 0xff;
+const SORT_KEY_BYTES: usize = size_of::<u64>() + ITEM_HASH_BYTES;
+
+impl Kind {
+    pub(crate) fn section(self) -> Section {
+        match self {
+            Self::Record => Section::Records,
+            Self::Line | Self::Summary => Section::Lines,
+        }
+    }
+
+    /// The beginning of the keys of a tenant's chunks.
+    pub(crate) fn prefix(self, tenant: &str) -> Vec<u8> {
+        let mut key = self.section().prefix(&[tenant]);
+        key.push(match self {
+            Self::Record => b'r',
+            Self::Line => b'l',
+            Self::Summary => b's',
+        });
+        key
+    }
+}
+
+pub(crate) fn put_sort_key(out: &mut Vec<u8>, key: SortKey) {
+    out.extend_from_slice(&key.time_ms.to_be_bytes());
+    out.extend_from_slice(&key.hash.0);
+}
+
+fn take_sort_key(cursor: &mut Cursor<'_>) -> Option<SortKey> {
+    Some(SortKey {
+        time_ms: u64::from_be_bytes(cursor.array()?),
+        hash: ItemHash(cursor.array()?),
+    })
+}
+
+/// The sort keys that a chunk stands for. `None` is no bound.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Bounds {
+    /// Excluded.
+    pub(crate) after: Option<SortKey>,
+    /// Included.
+    pub(crate) last: Option<SortKey>,
+}
+
+impl Bounds {
+    pub(crate) fn contains(&self, key: SortKey) -> bool {
+        self.after < Some(key) && self.last.is_none_or(|last| key <= last)
+    }
+}
+
+/// A chunk as the key and the value of a row, before it is cut into pieces or after they are joined.
+#[derive(Default)]
+pub(crate) struct StoredChunk {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+}
+
+impl StoredChunk {
+    pub(crate) fn encode(
+        tenant: &str,
+        kind: Kind,
+        chunk: &Chunk,
+        bounds: Bounds,
+        encoder: &mut Encoder,
+    ) -> Self {
+        let mut key = kind.prefix(tenant);
+        match bounds.last {
+            Some(last) => put_sort_key(&mut key, last),
+            None => key.push(BEYOND),
+        }
+        let mut content = Vec::with_capacity(chunk.content_bytes() + 8 * chunk.len() + 64);
+        content.push(bounds.after.is_some().into());
+        bounds.after.inspect(|it| put_sort_key(&mut content, *it));
+        encoder.encode(chunk, kind, &mut content);
+        let mut value = Vec::with_capacity(content.len() + size_of::<u32>());
+        put_varint(&mut value, content.len() as u64);
+        value.extend_from_slice(&content);
+        Self { key, value }
+    }
+
+    /// Whether a key, after the prefix of its kind, is that of a first piece.
+    pub(crate) fn begins_at(rest: &[u8]) -> bool {
+        rest == [BEYOND] || rest.len() == SORT_KEY_BYTES
+    }
+
+    /// Begins with a first piece.
+    pub(crate) fn restart(&mut self, key: &[u8], value: &[u8]) {
+        key.clone_into(&mut self.key);
+        value.clone_into(&mut self.value);
+    }
+
+    /// The key of a later piece. The first of them has the number 1.
+    pub(crate) fn piece_key(key: &[u8], number: u32) -> Vec<u8> {
+        [key, &number.to_be_bytes()].concat()
+    }
+
+    /// Whether it has all its pieces.
+    pub(crate) fn is_whole(&self) -> bool {
+        let mut cursor = Cursor::new(&self.value);
+        cursor
+            .varint()
+            .is_some_and(|bytes| bytes <= cursor.remaining() as u64)
+    }
+
+    /// Decodes it, after a prefix of so many bytes; `None` if it is invalid.
+    pub(crate) fn decode(
+        &self,
+        prefix_bytes: usize,
+        kind: Kind,
+        columns: Columns,
+    ) -> Option<(Chunk, Bounds)> {
+        let last = match self.key.get(prefix_bytes..)? {
+            [BEYOND] => None,
+            key => Some(take_sort_key(&mut Cursor::new(key))?),
+        };
+        let mut cursor = Cursor::new(&self.value);
+        cursor.varint()?;
+        let after = match cursor.bool()? {
+            true => Some(take_sort_key(&mut cursor)?),
+            false => None,
+        };
+        let chunk = codec::decode(cursor.take(cursor.remaining())?, kind, columns)?;
+        // Bounds that do not advance would make a backward read loop.
+        last.is_none_or(|last| after < Some(last))
+            .then_some((chunk, Bounds { after, last }))
+    }
+}

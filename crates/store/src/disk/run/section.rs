@@ -1,0 +1,90 @@
+//! The sections of a run's rows that hold readings.
+//!
+//! Invariant: the first byte of their keys is in no UTF-8, so they follow the [rows](super::row) of
+//! events, section by section.
+//!
+//! A key is its section, the tenant, and a zero byte. Then:
+//!
+//! | section | rest of the key | value |
+//! |---|---|---|
+//! | 0xF9, shapes | meter, a zero byte, names of dimensions | a signed count (zigzag LEB128) |
+//! | 0xFD, records | see [`super::chunk_rows`] | a chunk of records |
+//! | 0xFE, lines | the same | a chunk of lines or of their summaries |
+//!
+//! Release 0.4 used 0xF8 for [records](crate::disk::legacy::records), and 0xF9 to 0xFC for totals.
+
+use super::row::{SEPARATOR, split};
+use crate::util::bytes::{Cursor, put_signed};
+
+/// See the module documentation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub(crate) enum Section {
+    LegacyRecords = 0xf8,
+    Shapes = 0xf9,
+    Records = 0xfd,
+    Lines = 0xfe,
+}
+
+impl Section {
+    /// Those that this release writes.
+    pub(crate) const ALL: [Self; 3] = [Self::Shapes, Self::Records, Self::Lines];
+
+    /// Whether it has the row with this key.
+    #[inline]
+    pub(crate) fn has(self, key: &[u8]) -> bool {
+        key.first() == Some(&(self as u8))
+    }
+
+    /// The beginning of its keys that have these fields first.
+    pub(crate) fn prefix(self, fields: &[&str]) -> Vec<u8> {
+        let mut key = Vec::with_capacity(64);
+        key.push(self as u8);
+        for field in fields {
+            key.extend_from_slice(field.as_bytes());
+            key.push(SEPARATOR);
+        }
+        key
+    }
+}
+
+/// Whether a row is of readings, not of events.
+#[inline]
+pub(crate) fn is_of_readings(key: &[u8]) -> bool {
+    key.first() >= Some(&(Section::LegacyRecords as u8))
+}
+
+/// The least key after all that begin with `prefix`, whose last field is whole.
+pub(crate) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
+    prefix.pop();
+    prefix.push(SEPARATOR + 1);
+    prefix
+}
+
+/// The tenant of a row of any kind.
+#[inline]
+pub(crate) fn tenant_of(key: &[u8]) -> &[u8] {
+    split(&key[usize::from(is_of_readings(key))..]).0
+}
+
+/// The key of the shape of a tenant's readings that have a meter and dimensions with these names.
+pub(crate) fn shape_key(tenant: &str, meter: &str, names: &str) -> Vec<u8> {
+    let mut key = Section::Shapes.prefix(&[tenant, meter]);
+    key.extend_from_slice(names.as_bytes());
+    key
+}
+
+/// Decodes the value of a shape.
+pub(crate) fn shape_count(value: &[u8]) -> Option<i64> {
+    let mut cursor = Cursor::new(value);
+    let count = cursor.signed().filter(|_| cursor.remaining() == 0)?;
+    count.try_into().ok()
+}
+
+/// Adds the value of a shape to another; `None` if one is invalid.
+pub(super) fn add_shapes(value: &mut Vec<u8>, other: &[u8]) -> Option<()> {
+    let both = shape_count(value)?.wrapping_add(shape_count(other)?);
+    value.clear();
+    put_signed(value, both.into());
+    Some(())
+}
