@@ -16,18 +16,22 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
 
 import numpy as np
-from usage import BODY_EVENTS, DAY, Events, Figures, Headcount, Numbers, expect, serve
+from usage import CONNECTIONS, DAY, Events, Figures, Headcount, Numbers, expect, seconds, serve
 from year import MONTH, MONTHS, START, draw, median
 
 MODELS = 4
 REGIONS = 3
+BODY_READINGS = 10_000
+# A period from 09:23:41 on the month's first day, to the same time on its last.
+ODD = 33_821, MONTH - DAY + 33_821
 LINE = (
-    '{"id":"e##########","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
+    '{"id":"' + 32 * "x" + '","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
     '"dimensions":{"model":"model-#","region":"region-#"}}\n'
 )
 # The sums of `cost` in units of 0.0001, by question.
@@ -43,25 +47,31 @@ def columns(events: Events) -> list[Numbers]:
 
 def bodies(events: Events) -> Iterator[bytes]:
     """NDJSON. Its lines have one length, so that NumPy can write them."""
-    line, every = np.frombuffer(LINE.encode(), dtype=np.uint8), columns(events)
+    line, every = np.frombuffer(LINE.encode(), dtype=np.uint8), columns(events)[1:]
+    random, hex_digits = np.random.default_rng(int(events.ids[0]) + 1), np.frombuffer(b"0123456789abcdef", np.uint8)
     places = np.flatnonzero(line == ord("#"))
     fields = np.split(places, np.flatnonzero(np.diff(places) > 1) + 1)
-    for first in range(0, len(events.ids), 100 * BODY_EVENTS):
-        part = slice(first, first + 100 * BODY_EVENTS)
+    for first in range(0, len(events.ids), 10 * BODY_READINGS):
+        part = slice(first, first + 10 * BODY_READINGS)
         lines = np.tile(line, (len(events.ids[part]), 1))
+        lines[:, line == ord("x")] = random.choice(hex_digits, size=(len(lines), 32))
         for numbers, field in zip(every, fields, strict=True):
             for digit, place in enumerate(field[::-1]):
                 lines[:, place] = ord("0") + numbers[part] // 10**digit % 10
-        for at in range(0, len(lines), BODY_EVENTS):
-            yield lines[at : at + BODY_EVENTS].tobytes()
+        for at in range(0, len(lines), BODY_READINGS):
+            yield lines[at : at + BODY_READINGS].tobytes()
 
 
 def answers(events: Events) -> Answers:
     _, tenants, times, _, cost, model, _ = columns(events)
     cells = model * (MONTH // DAY) + (times - START) % MONTH // DAY
     invoice = np.bincount(tenants, cost).astype(int).tolist()
+    by_model = np.bincount(tenants * MODELS + model, cost).astype(int)
     grouped = np.bincount(cells[tenants == 0], cost[tenants == 0]).astype(int).tolist()
-    return {"sum": invoice[:1], "grouped": grouped, "invoice": invoice}
+    within = (times - START) % MONTH
+    odd = int(cost[(tenants == 0) & (within >= ODD[0]) & (within < ODD[1])].sum())
+    models = by_model[by_model > 0].tolist()
+    return {"sum": invoice[:1], "odd": [odd], "grouped": grouped, "invoice": invoice, "models": models}
 
 
 def units(amounts: Iterator[str]) -> list[int]:
@@ -69,9 +79,10 @@ def units(amounts: Iterator[str]) -> list[int]:
 
 
 def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
-    period = f"from={START + month * MONTH}&to={START + (month + 1) * MONTH}"
+    start = START + month * MONTH
+    period = f"from={start}&to={start + MONTH}"
 
-    def total() -> list[int]:
+    def total(period: str = period) -> list[int]:
         return units(iter([service.read(f"/items/t000000/meters/cost?{period}")["total"]]))
 
     def grouped() -> list[int]:
@@ -81,10 +92,16 @@ def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
     def invoice() -> list[int]:
         return units(it["total"] for it in service.read(f"/meters/cost?{period}&limit=1000")["tenants"])
 
-    questions = {"sum": total, "grouped": grouped, "invoice": invoice}
+    def models() -> list[int]:
+        tenants = service.read(f"/meters/cost?{period}&limit=10000&by=model")["tenants"]
+        return units(group["total"] for tenant in tenants for group in tenant["groups"])
+
+    odd = partial(total, f"from={start + ODD[0]}&to={start + ODD[1]}")
+    questions: dict[str, Callable[[], list[int]]]
+    questions = {"sum": total, "odd": odd, "grouped": grouped, "invoice": invoice, "models": models}
     figures = {f"{name}_us": 1e6 * median(ask, expected[name]) for name, ask in questions.items()}
     # They are new ids of the same tenant, in a month after the year.
-    others = draw(MONTHS + 1, 1_000_000, 1)
+    others = draw(MONTHS + 1, 2_000_000, 1)
     others.ids += 500_000_000
     later, done = bodies(others), threading.Event()
 
@@ -102,6 +119,16 @@ def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
         poster.join()
 
 
+def export_rate(program: str, service: Headcount, month: int, count: int) -> float:
+    period = ["--from", str(START + month * MONTH), "--to", str(START + (month + 1) * MONTH)]
+    command = [program, "readings", "--url", f"127.0.0.1:{service.port}", "--format", "ndjson", *period]
+    with Path("export.ndjson").open("w+b") as rows:
+        took = seconds(partial(subprocess.run, command, stdout=rows, check=True))
+        rows.seek(0)
+        expect("the exported readings", sum(1 for _ in rows), count)
+    return count / took
+
+
 def headcount(options: argparse.Namespace) -> Figures:
     took, count = 0.0, options.months * options.events
     with serve(options.program) as service:
@@ -109,9 +136,10 @@ def headcount(options: argparse.Namespace) -> Figures:
             events = draw(month, options.events, options.tenants)
             took += service.post("/readings", bodies(events))
         service.settle()
-        runs = sum(run.stat().st_size for run in Path("data").glob("run-*"))
-        figures = {"items_per_s": count / took, "disk_bytes_per_value": runs / count / 2}
+        files = sum(it.stat().st_size for it in Path("data").rglob("*"))
+        figures = {"items_per_s": count / took, "disk_bytes_per_reading": files / count}
         figures["rss_bytes"] = service.memory_bytes("VmHWM")
+        figures["exported_per_s"] = export_rate(options.program, service, options.months - 1, options.events)
         return figures | ask_headcount(service, options.months - 1, answers(events))
 
 
@@ -122,8 +150,10 @@ def in_sql(run: Callable[[str], str], table: str, day: str, options: argparse.Na
     expected = answers(draw(options.months - 1, options.events, options.tenants))
     rests = {
         "sum": "and tenant = 0",
+        "odd": f"and tenant = 0 and time >= {start + ODD[0]} and time < {start + ODD[1]}",
         "grouped": f"and tenant = 0 group by model, {day} order by model, {day}",
         "invoice": "group by tenant order by tenant",
+        "models": "group by tenant, model order by tenant, model",
     }
 
     def ask(rest: str) -> list[int]:
@@ -145,17 +175,46 @@ SELECTED = (
 )
 
 
+FROM_NDJSON = (
+    "select id, toUInt32(substring(tenant, 2)), time, values.input_tokens, values.cost, dimensions.model, "
+    "dimensions.region from file('{}', JSONEachRow, 'id String, tenant String, time UInt32, "
+    "values Tuple(input_tokens Int64, cost Decimal64(4)), dimensions Tuple(model String, region String)')"
+)
+
+
 def clickhouse(options: argparse.Namespace) -> Figures:
+    """It reads the same bodies from files, over as many connections, and syncs each insert."""
     # Imported by name, because the package declares types but has none for this class.
-    session = importlib.import_module("chdb.session").Session("data")
-    session.query(
-        "create table readings (id UInt64, tenant UInt32, time UInt32, input_tokens Int64, cost Decimal64(4), "
+    sessions = [importlib.import_module("chdb.session").Session("data") for _ in range(CONNECTIONS)]
+    sessions[0].query(
+        "create table readings (id String, tenant UInt32, time UInt32, input_tokens Int64, cost Decimal64(4), "
         "model LowCardinality(String), region LowCardinality(String)) engine ReplacingMergeTree "
-        f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id)"
+        f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id) settings fsync_after_insert = 1"
     )
-    for _ in each_month(options):
-        session.query(f"insert into readings {SELECTED}")
-    return in_sql(lambda it: str(session.query(it, "CSV")), "readings final", f"intDiv(time, {DAY})", options)
+
+    def insert(files: list[Path], connection: int) -> None:
+        for file in files[connection::CONNECTIONS]:
+            sessions[connection].query(f"insert into readings {FROM_NDJSON.format(file)}")
+
+    def insert_all(files: list[Path]) -> None:
+        with ThreadPoolExecutor(CONNECTIONS) as pool:
+            list(pool.map(partial(insert, files), range(CONNECTIONS)))
+
+    def run(statement: str) -> str:
+        return str(sessions[0].query(statement, "CSV"))
+
+    took, count = 0.0, options.months * options.events
+    for month in range(options.months):
+        files: list[Path] = []
+        for body in bodies(draw(month, options.events, options.tenants)):
+            files.append(Path(f"body-{len(files)}.ndjson"))
+            files[-1].write_bytes(body)
+        took += seconds(partial(insert_all, files))
+    while int(run("select count() from system.merges")):
+        time.sleep(1)
+    disk = int(run("select sum(bytes_on_disk) from system.parts where active and table = 'readings'"))
+    figures = {"items_per_s": count / took, "disk_bytes_per_reading": disk / count}
+    return figures | in_sql(run, "readings final", f"intDiv(time, {DAY})", options)
 
 
 @contextlib.contextmanager
@@ -210,7 +269,7 @@ def main() -> None:
     parser.add_argument("contender", choices=contenders)
     parser.add_argument("--program", default="headcount")
     parser.add_argument("--months", type=int, default=MONTHS)
-    parser.add_argument("--events", type=int, default=3_000_000, help="in each month")
+    parser.add_argument("--events", type=int, default=1_000_000, help="in each month")
     parser.add_argument("--tenants", type=int, default=1_000, help="at most 1,000")
     options = parser.parse_args()
     print(json.dumps(contenders[options.contender](options)))

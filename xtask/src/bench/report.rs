@@ -102,7 +102,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 48] = [
+const COLUMNS: [(&str, &[&str]); 52] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -131,6 +131,10 @@ const COLUMNS: [(&str, &[&str]); 48] = [
     ("during posts, µs", &["month_12_busy_us", "busy_us"]),
     ("by day and model, µs", &["grouped_us"]),
     ("invoice run, µs", &["month_12_invoice_us", "invoice_us"]),
+    ("by model, µs", &["models_us"]),
+    ("between odd instants, µs", &["odd_us"]),
+    ("exported/s", &["exported_per_s"]),
+    ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),
     ("erase, µs", &["erase_us"]),
     ("all tenants, s", &["invoice_seconds"]),
