@@ -182,10 +182,14 @@ pub fn parse_instant_ms(
     zone: Option<&TimeZone>,
 ) -> Result<i64, TimeError> {
     let seconds = parse_instant_in(text, numbers, zone)?;
-    if Written::read(text).is_err() {
-        return parse_any_number(text, 3);
-    }
-    Ok(1_000 * seconds + milliseconds_of(fraction_of(text)))
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let fraction = match text.as_bytes().get(digits) {
+        // No number has a hyphen after a digit.
+        Some(b'-') => fraction_of(text),
+        None if matches!(digits, 10 | 13 | 16 | 19) && !text.starts_with('0') => &text[10..],
+        _ => return parse_any_number(text, 3),
+    };
+    Ok(1_000 * seconds + milliseconds_of(fraction))
 }
 
 /// The digits after the seconds of a [`Written`] time.

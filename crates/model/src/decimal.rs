@@ -68,6 +68,7 @@ impl Decimal {
     }
 
     /// Whether it has at most so many digits before its point.
+    #[inline]
     pub(crate) fn has_digits(self, digits_max: u32) -> bool {
         self.max(-self).whole < 10_i128.pow(digits_max)
     }
@@ -103,6 +104,7 @@ impl Decimal {
         (fraction < ONE).then_some(Self { whole, fraction })
     }
 
+    #[inline]
     fn read(text: &str, digits_max: i64) -> Result<Self, DecimalError> {
         let unsigned = text.strip_prefix('-');
         let number = Written::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;

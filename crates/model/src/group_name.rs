@@ -26,7 +26,7 @@ use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
 use super::{CheckedTenant, NameError, Quarter, TenantName, Version, check_item_id};
-use crate::reading::{VersionParts, meters_in};
+use crate::reading::{VersionParts, meters_in, split_at};
 
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
@@ -218,10 +218,17 @@ impl GroupName {
         split_reading(&self.0).map(|(version, id)| (Version::trusted(version), id))
     }
 
+    /// The text of the id of a reading, if it has that.
+    #[inline]
+    #[must_use]
+    pub fn reading_id(&self) -> Option<&str> {
+        split_reading(&self.0)?.1
+    }
+
     /// Its name without the text of an id.
+    #[inline]
     pub(crate) fn without_id(&self) -> &str {
-        let id = split_reading(&self.0).and_then(|(_, id)| id);
-        &self.0[..self.0.len() - id.map_or(0, |id| id.len() + 1)]
+        &self.0[..self.0.len() - self.reading_id().map_or(0, |id| id.len() + 1)]
     }
 
     /// Removes the text of an id.
@@ -325,7 +332,7 @@ pub fn is_sightings(name: &str) -> bool {
 pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
         Some(GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds) => &name[1..],
-        Some(GroupKind::Readings) => name[1..].split_once(SEPARATOR).map_or(name, |it| it.0),
+        Some(GroupKind::Readings) => split_at(&name[1..], SEPARATOR as u8).map_or(name, |it| it.0),
         Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
         Some(GroupKind::Ids) | None => name,
     }
@@ -335,9 +342,9 @@ pub(crate) fn tenant_of(name: &str) -> &str {
 #[inline]
 fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
     let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
-    let (_, reading) = rest.split_once(SEPARATOR)?;
-    Some(match reading.split_once(BEFORE_ID) {
-        Some((version, id)) => (version, Some(id)),
+    let (_, reading) = split_at(rest, SEPARATOR as u8)?;
+    Some(match memchr::memrchr(BEFORE_ID as u8, reading.as_bytes()) {
+        Some(at) => (reading.get(..at)?, reading.get(at + 1..)),
         None => (reading, None),
     })
 }

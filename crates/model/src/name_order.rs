@@ -7,36 +7,59 @@ const HEAD_BYTES: usize = 12;
 
 /// Calls `each` for every distinct name, in ascending order, with the places that have it.
 ///
-/// There are at most `u32::MAX` names, and none has a zero byte.
+/// There are at most `u32::MAX` names, and none ends with a zero byte or has two in a row.
 pub(crate) fn each_ascending(names: &[&str], mut each: impl FnMut(&mut [usize])) {
+    let mut keys = Vec::from_iter(0..names.len() as u128);
+    each_after(names, &mut keys, 0, &mut Vec::new(), &mut each);
+}
+
+/// The same for the names of `keys`, which begin with the same `skipped` bytes. It sorts them by
+/// the first bytes in which they differ, and those that are alike there by later ones.
+fn each_after(
+    names: &[&str],
+    keys: &mut [u128],
+    skipped: usize,
+    places: &mut Vec<usize>,
+    each: &mut impl FnMut(&mut [usize]),
+) {
+    let place = |key: &u128| *key as u32 as usize;
+    let rest = |key: &u128| &names[place(key)].as_bytes()[skipped..];
     // Names tend to begin alike: `tenant-17`, `tenant-4`.
-    let skipped = common_bytes(names);
-    let key = |(place, name): (usize, &&str)| head(&name.as_bytes()[skipped..]) | place as u128;
-    let mut keys: Vec<u128> = names.iter().enumerate().map(key).collect();
+    let common = common_bytes(keys.iter().map(rest));
+    for key in &mut *keys {
+        *key = head(&rest(key)[common..]) | place(key) as u128;
+    }
     keys.sort_unstable();
-    let mut places = Vec::new();
-    for alike in keys.chunk_by(|one, next| one >> u32::BITS == next >> u32::BITS) {
-        places.clear();
-        places.extend(alike.iter().map(|key| *key as u32 as usize));
-        // A head that ends with a zero is all the rest of its name.
-        if (alike[0] >> u32::BITS) as u8 == 0 {
-            each(&mut places);
-            continue;
+    for alike in keys.chunk_by_mut(|one, next| one >> u32::BITS == next >> u32::BITS) {
+        // A head that ends with two zeros is all the rest of its name.
+        if alike.len() > 1 && (alike[0] >> u32::BITS) as u16 != 0 {
+            each_after(
+                names,
+                alike,
+                skipped + common + HEAD_BYTES - 1,
+                places,
+                each,
+            );
+        } else {
+            places.clear();
+            places.extend(alike.iter().map(place));
+            each(places);
         }
-        places.sort_by_key(|place| names[*place]);
-        places
-            .chunk_by_mut(|one, next| names[*one] == names[*next])
-            .for_each(&mut each);
     }
 }
 
 /// The number of bytes with which all names begin.
-fn common_bytes(names: &[&str]) -> usize {
-    let mut names = names.iter().map(|name| name.as_bytes());
+fn common_bytes<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> usize {
     let mut common = names.next().unwrap_or_default();
     for name in names {
-        while !name.starts_with(common) {
-            common = &common[..common.len() - 1];
+        if common.is_empty() {
+            break;
+        } else if !name.starts_with(common) {
+            let equal = name
+                .iter()
+                .zip(common)
+                .take_while(|(one, other)| one == other);
+            common = &common[..equal.count()];
         }
     }
     common.len()
@@ -64,7 +87,7 @@ mod tests {
         #[test]
         fn names_are_ordered_like_the_keys_of_a_map(
             start in "[aé]{0,3}",
-            ends in prop::collection::vec("[ab]?(x{9,12})?[\x01aèé]{0,2}", 0..40),
+            ends in prop::collection::vec("[ab]?(x{9,12})?(\0[ab]y{0,12})?[\x01aèé]{0,2}", 0..40),
         ) {
             let names: Vec<String> = ends.iter().map(|end| format!("{start}{end}")).collect();
             let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -25,7 +25,7 @@ pub(crate) trait Shape {
     ) -> Result<Self::Fields<'de>, A::Error>;
 
     /// Reads the fields of an object as `read` does, if it is [plain](crate::plain).
-    fn read_plain<'a>(_: &mut Scanner<'a>) -> Option<Self::Fields<'a>> {
+    fn read_plain<'a>(&self, _: &mut Scanner<'a>) -> Option<Self::Fields<'a>> {
         None
     }
 

@@ -200,7 +200,7 @@ impl Shape for EventShape {
         Ok(fields)
     }
 
-    fn read_plain<'a>(scanner: &mut Scanner<'a>) -> Option<EventFields<'a>> {
+    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<EventFields<'a>> {
         let mut fields = EventFields::default();
         scanner.object(|name, value| fields.set(name.into(), value.json, || value.into()))?;
         Some(fields)

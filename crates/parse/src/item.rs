@@ -96,7 +96,7 @@ impl Shape for ItemShape {
     }
 
     #[inline]
-    fn read_plain<'a>(scanner: &mut Scanner<'a>) -> Option<ItemFields<'a>> {
+    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<ItemFields<'a>> {
         let mut fields = ItemFields::default();
         scanner.object(|name, value| match Name::of(name) {
             Some(Name::Id) => fields.id.set(value.into()),

@@ -231,9 +231,18 @@ impl<'de> Visitor<'de> for NameSeed {
 
 /// Passes the name and the JSON of each field of an object to `take`, if `json` is one. Its syntax
 /// has been checked.
-pub(crate) fn each_member<'a>(json: &'a str, take: impl FnMut(Cow<'a, str>, &'a str)) {
-    if json.starts_with('{') {
-        let _ = serde_json::Deserializer::from_str(json).deserialize_map(Members(take));
+pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(Cow<'a, str>, &'a str)) {
+    let mut taken = 0_usize;
+    let is_plain = crate::plain::each_member(json, |name, json| {
+        taken += 1;
+        take(name.into(), json);
+    });
+    if !is_plain && json.starts_with('{') {
+        let others = |name, json| match taken.checked_sub(1) {
+            Some(left) => taken = left,
+            None => take(name, json),
+        };
+        let _ = serde_json::Deserializer::from_str(json).deserialize_map(Members(others));
     }
 }
 
@@ -264,7 +273,7 @@ pub(crate) fn field_of_json(text: &str) -> Field<'_> {
     let found = match text.as_bytes().first() {
         Some(b'"') => {
             let inner = text.get(1..text.len() - 1).unwrap_or_default();
-            if !inner.contains('\\') {
+            if !inner.bytes().any(|byte| byte == b'\\') {
                 return Field::Text(Cow::Borrowed(inner));
             }
             // The value is JSON, so half of a surrogate pair is the only possible error.

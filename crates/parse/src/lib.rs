@@ -373,7 +373,7 @@ fn read_line<S: Shape>(
     if collector.is_stopped() || line.bytes().all(|byte| byte.is_ascii_whitespace()) {
         return Ok(());
     }
-    if let Some(fields) = plain::read_alone::<S>(line) {
+    if let Some(fields) = plain::read_alone(collector.shape(), line) {
         collector.take(index, None, &RawItem::Object(fields));
         return Ok(());
     }

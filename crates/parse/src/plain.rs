@@ -1,4 +1,5 @@
 //! Reads the JSON that clients usually write: flat objects of integers and strings without escapes.
+//! A reading may also have decimals, and such objects as fields.
 //!
 //! Invariant: it accepts only valid JSON, and finds the same fields in it as [`crate::json`]. It
 //! reports no errors: whatever it does not accept is left to that module.
@@ -41,14 +42,14 @@ pub(crate) enum Taken {
 pub(crate) fn read_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) -> Taken {
     let mut scanner = Scanner { text, at: 0 };
     if !scanner.skip(b'[') {
-        let Some(fields) = read_alone::<S>(text) else {
+        let Some(fields) = read_alone(collector.shape(), text) else {
             return Taken::Elements(0);
         };
         collector.take(0, None, &RawItem::Object(fields));
         return Taken::All;
     }
     let mut index = 0;
-    while let Some(fields) = S::read_plain(&mut scanner) {
+    while let Some(fields) = collector.shape().read_plain(&mut scanner) {
         collector.take(index, Some(index), &RawItem::Object(fields));
         index += 1;
         if collector.is_stopped() {
@@ -67,12 +68,84 @@ pub(crate) fn read_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) 
 }
 
 /// The fields of the item in `text`, if it is plain and nothing follows it.
-pub(crate) fn read_alone<S: Shape>(text: &str) -> Option<S::Fields<'_>> {
+pub(crate) fn read_alone<'a, S: Shape>(shape: &S, text: &'a str) -> Option<S::Fields<'a>> {
     let mut scanner = Scanner { text, at: 0 };
-    S::read_plain(&mut scanner).filter(|_| scanner.is_at_end())
+    shape
+        .read_plain(&mut scanner)
+        .filter(|_| scanner.is_at_end())
+}
+
+/// Passes the name and the JSON of each field of a flat object to `take`, for as long as they are
+/// plain. Returns whether all are.
+#[inline]
+pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(&'a str, &'a str)) -> bool {
+    let mut scanner = Scanner { text: json, at: 0 };
+    let read = scanner.members(Scanner::scalar, |name, json| {
+        take(name, json);
+        Some(())
+    });
+    read.is_some()
 }
 
 impl<'a> Scanner<'a> {
+    /// Reads an object whose fields may be flat objects. Passes each name with the JSON of its value
+    /// to `take`, and gives up if that returns `None`.
+    #[inline]
+    pub(crate) fn nested_object(
+        &mut self,
+        take: impl FnMut(&'a str, &'a str) -> Option<()>,
+    ) -> Option<()> {
+        let value = |scanner: &mut Self| {
+            if !scanner.skip(b'{') {
+                return scanner.scalar();
+            }
+            scanner.at -= 1;
+            let begin = scanner.at;
+            scanner.members(Self::scalar, |_, _| Some(()))?;
+            scanner.text.get(begin..scanner.at)
+        };
+        self.members(value, take)
+    }
+
+    #[inline]
+    fn members(
+        &mut self,
+        value: impl Fn(&mut Self) -> Option<&'a str>,
+        mut take: impl FnMut(&'a str, &'a str) -> Option<()>,
+    ) -> Option<()> {
+        self.skip(b'{').then_some(())?;
+        if self.skip(b'}') {
+            return Some(());
+        }
+        loop {
+            let name = self.skip(b'"').then(|| self.rest_of_string())??;
+            self.skip(b':').then_some(())?;
+            let (json, has_more) = (value(self)?, self.skip(b','));
+            // Only what follows a number shows that it is whole.
+            (has_more || self.skip(b'}')).then_some(())?;
+            take(name, json)?;
+            if !has_more {
+                return Some(());
+            }
+        }
+    }
+
+    /// The JSON of a string, or of a number without a sign and an exponent.
+    #[inline]
+    fn scalar(&mut self) -> Option<&'a str> {
+        let Plain { json, text } = self.value()?;
+        let rest = self.text.as_bytes().get(self.at..)?;
+        let Some(fraction) = rest.strip_prefix(b".").filter(|_| json.len() == text.len()) else {
+            return Some(json);
+        };
+        let (begin, digits) = (
+            self.at - json.len(),
+            fraction.iter().take_while(|it| it.is_ascii_digit()).count(),
+        );
+        self.at += 1 + digits;
+        self.text.get(begin..self.at).filter(|_| digits > 0)
+    }
+
     /// Reads an object, and passes each name with its value to `take`.
     #[inline]
     pub(crate) fn object(&mut self, mut take: impl FnMut(&'a str, Plain<'a>)) -> Option<()> {

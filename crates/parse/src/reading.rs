@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
+use smallvec::SmallVec;
 
 use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
@@ -16,6 +17,7 @@ use crate::ignored::Ignored;
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
 use crate::named::{Search, checked_tenant, tenant_of};
+use crate::plain::Scanner;
 use crate::{Layout, Reason};
 use headcount_model::{
     CheckedTenant, DIMENSIONS_MAX, Decimal, GroupName, GroupedItems, ItemHash, REVISION_MAX,
@@ -58,6 +60,9 @@ pub(crate) struct ReadingShape<'r> {
     rules: ReadingRules<'r>,
     /// Checks the attributes, if the elements are CloudEvents.
     cloud_events: Option<CloudEventShape>,
+    /// Whether all fields are in their usual places.
+    is_usual: bool,
+    /// Their ids are hashed together at the end.
     kept: Vec<TenantItems>,
     weight: usize,
 }
@@ -79,13 +84,14 @@ pub(crate) struct ReadingFields<'a> {
 }
 
 /// Values or dimensions with their names.
-type Named<'a, T> = Vec<(Cow<'a, str>, T)>;
+type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); 4]>;
 
 impl<'r> ReadingShape<'r> {
     pub(crate) fn new(rules: ReadingRules<'r>, are_cloud_events: bool) -> Self {
         Self {
             rules,
             cloud_events: are_cloud_events.then(|| CloudEventShape::new(rules.clock().now)),
+            is_usual: rules.is_strict() && !are_cloud_events,
             kept: Vec::new(),
             weight: 0,
         }
@@ -295,7 +301,7 @@ impl Members<'_, '_> {
         most: usize,
         read: Read<'a, T>,
     ) -> Named<'a, T> {
-        let (mut all, mut has_failed) = (Vec::new(), false);
+        let (mut all, mut has_failed) = (Named::new(), false);
         match present(object) {
             None => {}
             Some(Err(why)) => self.refuse(&[field], why),
@@ -323,7 +329,7 @@ impl Members<'_, '_> {
         found: &[Written<'a>],
         read: Read<'a, T>,
     ) -> Named<'a, T> {
-        let mut all = Vec::new();
+        let mut all = Named::new();
         for ((name, path), json) in paths.iter().zip(found) {
             match present(*json).map_or(Ok(None), |json| read(json?)) {
                 Ok(found) => all.extend(found.map(|it| (name.into(), it))),
@@ -394,6 +400,36 @@ impl Shape for ReadingShape<'_> {
         })
     }
 
+    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<ReadingFields<'a>> {
+        self.is_usual.then_some(())?;
+        let (mut fields, mut id, mut tenant) =
+            (ReadingFields::default(), Written::Missing, Written::Missing);
+        scanner.nested_object(|name, json| {
+            let field = match name {
+                "id" => &mut id,
+                "tenant" => &mut tenant,
+                "time" => &mut fields.time,
+                "revision" => &mut fields.revision,
+                "values" => &mut fields.values,
+                "dimensions" => &mut fields.dimensions,
+                _ => return None,
+            };
+            let is_first = matches!(
+                std::mem::replace(field, Written::Once(json)),
+                Written::Missing
+            );
+            // An object where a text belongs is left to the general reader, which explains it.
+            let is_object = matches!(name, "values" | "dimensions");
+            (is_first && is_object == json.starts_with('{')).then_some(())
+        })?;
+        for (field, written) in [(&mut fields.id, id), (&mut fields.tenant, tenant)] {
+            if let Written::Once(json) = written {
+                *field = field_of_json(json);
+            }
+        }
+        Some(fields)
+    }
+
     fn take(&mut self, fields: &ReadingFields<'_>, place: Place, faults: &mut Faults<'_>) {
         let Some((tenant, id, time_ms)) = self.identify(fields, place, faults) else {
             return;
@@ -405,7 +441,7 @@ impl Shape for ReadingShape<'_> {
         if let Some(version) = version.filter(|_| !faults.refuse_all()) {
             let reading = TenantItems {
                 tenant: GroupName::of_reading(tenant, &version, Some(&id)),
-                hashes: [ItemHash::of_id(&id)].into(),
+                hashes: [ItemHash([0; _])].into(),
             };
             self.weight += reading.readings_weight();
             self.kept.push(reading);
@@ -427,7 +463,12 @@ impl Shape for ReadingShape<'_> {
         (self.kept, self.weight) = (Vec::new(), 0);
     }
 
-    fn into_groups(self) -> GroupedItems {
+    fn into_groups(mut self) -> GroupedItems {
+        let ids = self.kept.iter().map(|it| it.tenant.reading_id());
+        let hashes = ItemHash::of_ids(ids.map(Option::unwrap_or_default));
+        for (reading, hash) in self.kept.iter_mut().zip(hashes) {
+            reading.hashes[0] = hash;
+        }
         self.kept.into()
     }
 }

@@ -71,7 +71,10 @@ pub enum ReadingError {
 pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
     let is_reserved = |it: char| it.is_control() || matches!(it, ',' | ':' | '/' | '=');
     let fits = (1..=METER_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
-    (fits && !name.contains(is_reserved))
+    let is_plain = name
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || it == b'_');
+    (fits && (is_plain || !name.contains(is_reserved)))
         .then_some(())
         .ok_or(ReadingError::Name)
 }
@@ -272,6 +275,7 @@ impl Version {
     }
 
     /// Its meters, ascending. That costs less than its parts.
+    #[inline]
     pub fn meters(&self) -> impl Iterator<Item = &str> {
         meters_in(&self.0)
     }
@@ -300,11 +304,13 @@ fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
 }
 
 /// The meters in the text of a version.
+#[inline]
 pub(crate) fn meters_in(version: &str) -> impl Iterator<Item = &str> {
     names_in(split_at(version, b'/').map_or("", |(meters, _)| meters))
 }
 
 /// Splits [`VersionParts::names`].
+#[inline]
 pub fn names_in(mut names: &str) -> impl Iterator<Item = &str> + Clone {
     std::iter::from_fn(move || {
         let name;
@@ -316,12 +322,13 @@ pub fn names_in(mut names: &str) -> impl Iterator<Item = &str> + Clone {
 /// [`str::split_once`] for an ASCII character. On texts this short, a plain loop is faster than its
 /// search.
 #[inline]
-fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
+pub(crate) fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
     let at = text.bytes().position(|byte| byte == separator)?;
     Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
 /// Splits [`VersionParts::texts`].
+#[inline]
 pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
     std::iter::from_fn(move || {
         let mut chars = texts.chars();

@@ -111,14 +111,15 @@ impl Versions {
     #[must_use]
     pub fn yields_to(&self, version: &Version) -> bool {
         let wins = |meter| self.yields_in(meter, version);
-        !self.is_void() && (version.is_void() || version.meters().any(wins))
+        self.is_empty() || !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
 
     /// Whether `version` is likely its sender's bug: see [`super::VersionParts::contradicts`].
     #[must_use]
     pub fn is_contradicted_by(&self, version: &Version) -> bool {
-        let mut rivals = version.meters().filter_map(|meter| self.in_meter(meter));
-        rivals.any(|it| it != version && it.parts().contradicts(version.parts()))
+        let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
+        !self.is_empty()
+            && rivals().any(|it| it != version && it.parts().contradicts(version.parts()))
     }
 
     /// Adds a version. `count` gets each meter in which a version begins to count, with 1, or stops

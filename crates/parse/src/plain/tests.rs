@@ -9,7 +9,8 @@ use super::*;
 use crate::event::EventShape;
 use crate::faults::{Faults, Place};
 use crate::item::ItemShape;
-use crate::{Format, Invalid, Items, ParseError, read};
+use crate::reading::ReadingShape;
+use crate::{Format, Invalid, Items, ParseError, ReadingRules, read};
 use headcount_model::GroupedItems;
 
 const NOW: i64 = 1_800_000_000;
@@ -47,7 +48,10 @@ impl<S: Shape> Shape for General<S> {
 }
 
 /// The result in each format and mode, with the room that was asked for.
-fn outcomes<S: Shape>(body: &str, shape: fn() -> S) -> Vec<(Result<Items, ParseError>, usize)> {
+fn outcomes<S: Shape>(
+    body: &str,
+    shape: impl Fn() -> S,
+) -> Vec<(Result<Items, ParseError>, usize)> {
     let mut outcomes = Vec::new();
     for format in [Format::Json, Format::Ndjson] {
         for (leaves_out, items_max) in [(false, 100), (true, 100), (false, 2)] {
@@ -72,6 +76,18 @@ fn assert_same(body: &str) {
     assert_eq!(outcomes(body, || ItemShape::new(None)), items, "{body}");
     let events = outcomes(body, || General(EventShape::new(NOW)));
     assert_eq!(outcomes(body, || EventShape::new(NOW)), events, "{body}");
+    let (layout, mapping) = Default::default();
+    let rules = ReadingRules {
+        layout: &layout,
+        mapping: &mapping,
+        now_ms: 1_000 * NOW as u64,
+    };
+    let readings = outcomes(body, || General(ReadingShape::new(rules, false)));
+    assert_eq!(
+        outcomes(body, || ReadingShape::new(rules, false)),
+        readings,
+        "{body}"
+    );
 }
 
 const USUAL: &str = r#"[{"id":"a-rather-long-é","tenant":"t","time":"2025-05-01T09:30:00Z"},
@@ -91,7 +107,11 @@ fn usual_bodies_need_no_general_reader() {
 #[test]
 fn one_wrong_character_anywhere_is_read_alike() {
     let lines = "{\"id\":\"0123456789\",\"tenant\":7}\r\n{\"id\":1,\"tenant\":\"t\"}";
-    for body in [USUAL, lines] {
+    let reading = concat!(
+        r#"{"id":7,"tenant":"t","time":1746091800.5,"revision":1,"#,
+        r#""values":{"a":0.5,"b":"2"},"dimensions":{}}"#
+    );
+    for body in [USUAL, lines, reading] {
         for (at, old) in body.char_indices() {
             let (before, after) = (&body[..at], &body[at + old.len_utf8()..]);
             assert_same(before);
@@ -123,4 +143,12 @@ proptest! {
         assert_same(&format!("[{}]", objects.join(",")));
         assert_same(&objects.join("\n"));
     }
+}
+
+#[test]
+fn each_member_comes_once_wherever_the_plain_ones_end() {
+    let mut members = Vec::new();
+    let json = r#"{"a":1.5,"b":1e3,"c":-1,"d":"x"}"#;
+    crate::json::each_member(json, |name, json| members.push(format!("{name}={json}")));
+    assert_eq!(members, ["a=1.5", "b=1e3", "c=-1", "d=\"x\""]);
 }

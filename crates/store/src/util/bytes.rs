@@ -122,6 +122,7 @@ impl<'a> Cursor<'a> {
         Some(*taken)
     }
 
+    #[inline]
     pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[byte]| byte)
     }

@@ -8,6 +8,16 @@
 use crate::util::bytes::{Cursor, put_signed, put_varint};
 use headcount_model::Decimal;
 
+/// Those of 10.
+const POWERS: [u64; 16] = {
+    let (mut powers, mut at) = ([1; 16], 1);
+    while at < powers.len() {
+        powers[at] = 10 * powers[at - 1];
+        at += 1;
+    }
+    powers
+};
+
 #[inline]
 pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
     let ((whole, mut digits), mut zeros) = (amount.parts(), 0);
@@ -27,7 +37,7 @@ fn take(cursor: &mut Cursor<'_>) -> Option<Decimal> {
         0 => 0,
         _ => cursor.varint()?,
     };
-    let fraction = (packed >> 4).checked_mul(10_u64.pow(packed as u32 & 0xf))?;
+    let fraction = (packed >> 4).checked_mul(POWERS[packed as usize & 0xf])?;
     Decimal::from_parts(doubled >> 1, fraction)
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod amounts;
 pub(crate) mod codec;
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
@@ -26,10 +27,33 @@ pub(crate) enum Kind {
 }
 
 /// The sort key of a row. That of a record has no time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SortKey {
     pub(crate) time_ms: u64,
     pub(crate) hash: ItemHash,
+}
+
+impl Ord for SortKey {
+    /// The derived order, without a call of `memcmp`.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let numbers = |it: &Self| {
+            let [head @ .., a, b, c, d] = it.hash.0;
+            (
+                it.time_ms,
+                u64::from_be_bytes(head),
+                u32::from_be_bytes([a, b, c, d]),
+            )
+        };
+        numbers(self).cmp(&numbers(other))
+    }
+}
+
+impl PartialOrd for SortKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl SortKey {

@@ -35,14 +35,14 @@ pub(crate) struct LineChunk {
 pub(super) struct Size {
     rows: usize,
     content_bytes: usize,
-    /// Records count twice, because they are copied to be sorted.
+    /// Records count one and a half times: those of one of two memtables are copied to be sorted.
     pub(super) memory_bytes: usize,
 }
 
 impl Size {
-    /// Appends a row to a chunk that counts so many times.
+    /// Appends a row to a chunk whose memory counts so many halves.
     #[inline]
-    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, times: usize) {
+    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, halves: usize) {
         let (memory, content) = (chunk.memory_bytes(), chunk.content_bytes());
         let chunk = Arc::make_mut(chunk);
         chunk.push(row);
@@ -51,7 +51,8 @@ impl Size {
         }
         self.rows += 1;
         self.content_bytes += chunk.content_bytes() - content;
-        self.memory_bytes = self.memory_bytes + times * chunk.memory_bytes() - times * memory;
+        self.memory_bytes =
+            self.memory_bytes + halves * chunk.memory_bytes() / 2 - halves * memory / 2;
     }
 }
 
@@ -74,7 +75,7 @@ impl TenantChunks {
             self.size.memory_bytes += 2 * OVERHEAD_BYTES;
         }
         let last = self.records.len() - 1;
-        self.size.push(&mut self.records[last], row, 2);
+        self.size.push(&mut self.records[last], row, 3);
         (last * CHUNK_ROWS + self.records[last].len() - 1) as u32
     }
 
@@ -86,7 +87,7 @@ impl TenantChunks {
         }
         let last = self.lines.len() - 1;
         let LineChunk { lines, summary } = &mut self.lines[last];
-        self.size.push(lines, row, 1);
+        self.size.push(lines, row, 2);
         if lines.len() == CHUNK_ROWS {
             Arc::make_mut(lines).sort(Kind::Line);
             let (mut sums, mut rows) = (Summary::default(), Chunk::default());

@@ -9,13 +9,15 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Bound;
+use std::slice;
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
-use crate::disk::chunk::{Chunk, ChunkRow};
+use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::meters::record::{Change, Record};
+use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName};
 
 /// The memory of a tenant without its name and rows, with its share of an excerpt.
@@ -34,12 +36,53 @@ fn record_row(records: &[Arc<Chunk>], number: u32) -> ChunkRow<'_> {
     records[number as usize / CHUNK_ROWS].row(number as usize % CHUNK_ROWS)
 }
 
+fn record_hash(records: &[Arc<Chunk>], number: u32) -> ItemHash {
+    let (chunk, at) = (number as usize / CHUNK_ROWS, number as usize % CHUNK_ROWS);
+    records[chunk].key(Kind::Record, at).hash
+}
+
+#[inline]
+fn digest(hasher: &DefaultHashBuilder, hash: ItemHash) -> u64 {
+    hasher.hash_one(block::number(hash))
+}
+
 impl OfTenant {
+    #[inline]
+    fn add(
+        &mut self,
+        change: &Change,
+        with_lines: bool,
+        hasher: &DefaultHashBuilder,
+        buffer: &mut Vec<u8>,
+    ) {
+        let Change { hash, after, .. } = change;
+        let is_new = change.before.versions.is_empty();
+        if !is_new {
+            self.forget_superseded(change, digest(hasher, *hash));
+        }
+        let new = change.new_versions();
+        // Nearly always, the only line is the same row as the only record.
+        let is_own_line = with_lines && is_new && new.len() == 1;
+        for version in new {
+            let row = ChunkRow::new(*hash, after.id(), version, buffer);
+            self.push_record(&row, hasher);
+            if is_own_line && !version.is_void() {
+                self.chunks.push_line(&row);
+            }
+        }
+        if with_lines && !is_own_line {
+            change.each_line(|entry, id, count| {
+                let row = ChunkRow::new(*hash, id, entry, buffer);
+                self.chunks.push_line(&ChunkRow { count, ..row });
+            });
+        }
+    }
+
     fn push_record(&mut self, row: &ChunkRow<'_>, hasher: &DefaultHashBuilder) {
         let number = self.chunks.push_record(row);
         let records = &self.chunks.records;
-        let rehash = |it: &u32| hasher.hash_one(record_row(records, *it).hash);
-        (self.index).insert_unique(hasher.hash_one(row.hash), number, rehash);
+        let rehash = |it: &u32| digest(hasher, record_hash(records, *it));
+        (self.index).insert_unique(digest(hasher, row.hash), number, rehash);
     }
 
     fn record_rows(
@@ -93,46 +136,33 @@ impl Meters {
     /// Adds what it has of an id to `record`.
     pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
         if let Some(own) = self.tenants.get(tenant) {
-            let rows = own.record_rows(hash, self.hasher.hash_one(hash));
+            let rows = own.record_rows(hash, digest(&self.hasher, hash));
             rows.for_each(|(_, row)| record.add_row(&row));
         }
     }
 
     /// Adds a change to records, lines and shapes.
     pub(crate) fn apply(&mut self, change: &Change) {
-        self.add(change, true);
+        self.add(slice::from_ref(change), true);
+    }
+
+    /// The same for changes of one tenant.
+    pub(crate) fn apply_all(&mut self, changes: &[Change]) {
+        self.add(changes, true);
     }
 
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &Change) {
-        self.add(change, false);
+        self.add(slice::from_ref(change), false);
     }
 
-    fn add(&mut self, change: &Change, with_lines: bool) {
+    fn add(&mut self, changes: &[Change], with_lines: bool) {
         let mut buffer = std::mem::take(&mut self.buffer);
-        self.update(&change.tenant, |own, hasher| {
-            let Change { hash, after, .. } = change;
-            let is_new = change.before.versions.is_empty();
-            if !is_new {
-                own.forget_superseded(change, hasher.hash_one(hash));
-            }
-            let new = change.new_versions();
-            // Nearly always, the only line is the same row as the only record.
-            let is_own_line = with_lines && is_new && new.len() == 1;
-            for version in new {
-                let row = ChunkRow::new(*hash, after.id(), version, &mut buffer);
-                own.push_record(&row, hasher);
-                if is_own_line && !version.is_void() {
-                    own.chunks.push_line(&row);
-                }
-            }
-            if with_lines && !is_own_line {
-                change.each_line(|entry, id, count| {
-                    let row = ChunkRow::new(*hash, id, entry, &mut buffer);
-                    own.chunks.push_line(&ChunkRow { count, ..row });
-                });
-            }
-        });
+        if let Some(Change { tenant, .. }) = changes.first() {
+            self.update(tenant, |own, hasher| {
+                (changes.iter()).for_each(|it| own.add(it, with_lines, hasher, &mut buffer));
+            });
+        }
         self.buffer = buffer;
     }
 

@@ -7,6 +7,7 @@ use super::lookup::RecordLookup;
 use super::record::{Change, Record};
 use crate::StoreError;
 use crate::disk::memtable::Memtable;
+use crate::disk::run::block::number;
 use headcount_model::{GroupName, ItemHash, TenantName, Version};
 
 /// A version of an id.
@@ -85,7 +86,7 @@ impl<'g> Facts<'g> {
             }
         }
         for (_, facts) in &mut tenants {
-            facts.sort_by_key(|it| it.hash);
+            facts.sort_by_key(|it| number(it.hash));
         }
         Self(tenants)
     }

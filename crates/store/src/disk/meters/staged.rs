@@ -4,13 +4,16 @@
 //! union of the records, so it stays right until it is committed. The memory for what changes
 //! displace is bounded: a void of 12 bytes can displace kilobytes.
 
-use hashbrown::HashMap;
+use std::hash::BuildHasher;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::facts::{Fact, FactsOfId};
 use super::record::{Change, Record};
 use crate::StoreError;
 use crate::disk::memtable::meters::Meters;
-use headcount_model::{ItemHash, TenantName};
+use crate::disk::run::block::number;
+use headcount_model::TenantName;
 
 /// The memory of a displaced record and of its negative lines, besides twice their texts.
 const DISPLACED_BYTES: usize = 256;
@@ -19,11 +22,17 @@ const DISPLACED_BYTES: usize = 256;
 #[derive(Default)]
 pub(crate) struct StagedReadings {
     changes: Vec<Change>,
-    indexes: HashMap<(TenantName, ItemHash), usize>,
+    /// The indexes of the changes, by the hashes of their ids.
+    indexes: HashTable<usize>,
+    hasher: DefaultHashBuilder,
     displaced_bytes: usize,
     /// Whether they displace too much. The changes are dropped then, and the commit must be made as
     /// an ingest, which spills to disk.
     pub(crate) has_overflowed: bool,
+}
+
+fn digest_of(hasher: &DefaultHashBuilder, change: &Change) -> u64 {
+    hasher.hash_one((&change.tenant, number(change.hash)))
 }
 
 /// What became of some readings.
@@ -58,8 +67,9 @@ impl StagedReadings {
         look_up: impl FnOnce() -> Result<Record, StoreError>,
         outcome: &mut Outcome<'f>,
     ) -> Result<(), StoreError> {
-        let id = (facts.tenant.clone(), facts.hash);
-        if let Some(index) = self.indexes.get(&id) {
+        let digest = self.hasher.hash_one((facts.tenant, number(facts.hash)));
+        let is_id = |it: &Change| it.hash == facts.hash && it.tenant == *facts.tenant;
+        if let Some(index) = self.indexes.find(digest, |it| is_id(&self.changes[*it])) {
             outcome.add(facts, &mut self.changes[*index].after);
             return Ok(());
         }
@@ -71,12 +81,13 @@ impl StagedReadings {
                 self.displaced_bytes += DISPLACED_BYTES + 2 * before.bytes();
             }
             self.changes.push(Change {
-                tenant: id.0.clone(),
-                hash: id.1,
+                tenant: facts.tenant.clone(),
+                hash: facts.hash,
                 before,
                 after,
             });
-            self.indexes.insert(id, self.changes.len() - 1);
+            let rehash = |it: &usize| digest_of(&self.hasher, &self.changes[*it]);
+            (self.indexes).insert_unique(digest, self.changes.len() - 1, rehash);
         }
         Ok(())
     }
@@ -94,10 +105,12 @@ impl StagedReadings {
     /// Makes room for so many more ids.
     pub(crate) fn reserve(&mut self, ids: usize) {
         self.changes.reserve(ids);
-        self.indexes.reserve(ids);
+        (self.indexes).reserve(ids, |it| digest_of(&self.hasher, &self.changes[*it]));
     }
 
     pub(crate) fn apply_to(&self, meters: &mut Meters) {
-        self.changes.iter().for_each(|change| meters.apply(change));
+        for of_tenant in self.changes.chunk_by(|one, next| one.tenant == next.tenant) {
+            meters.apply_all(of_tenant);
+        }
     }
 }
