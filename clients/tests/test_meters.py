@@ -15,7 +15,7 @@ from harness import Driver, Proxy, Service, problem
 # 2025-05-01T12:00:00Z, in milliseconds.
 TIME = 1746100800000
 MAY = {"meter": "cost", "from": "2025-05-01", "to": "2025-06-01"}
-GREATEST = "9999999999999999.999999999999"
+GREATEST = "99999999999999999999.999999999999"
 
 Forward = Callable[[], httpx.Response]
 
@@ -41,7 +41,7 @@ def test_amounts_are_exact_and_can_be_corrected_and_voided(client: Driver, proxy
     proxy.faults = [lambda forward: forward() and None]
     for id, cost in enumerate([0.1, 0.2, 1.5e-7, GREATEST, GREATEST, -3]):
         assert client("add_reading", reading(odd, id, cost)) is None
-    assert client("meter", odd, MAY)["total"] == "19999999999999997.300000149998"
+    assert client("meter", odd, MAY)["total"] == "199999999999999999997.300000149998"
     assert proxy.seen[0].body == proxy.seen[1].body
     dimensions = {"model": 'a:"é"', "tier": 2, "batch": True, "none": None, "empty": ""}
     client("add_reading", reading(odd, 0, "7.50", time=TIME + 120, revision=revision, dimensions=dimensions))
@@ -61,20 +61,20 @@ def test_a_bad_reading_fails_alone(client: Driver) -> None:
     many = {f"n{n}": "1" for n in range(17)}
     for fields, why in [
         *(({"values": {"cost": it}}, "must be a") for it in ("", "NaN", "1,5", "01", ".5", "1\n", "١", True)),
-        *(({"values": {"cost": it}}, "10^16") for it in ("-1e16", "0.01E+18", "1e" + "9" * 30)),
+        *(({"values": {"cost": it}}, "10^20") for it in ("-1e20", "0.01E+22", "1e" + "9" * 30)),
         *(({"values": it}, "1 to 16") for it in ({}, {"cost": None}, many)),
         *(({"values": {it: 1}}, "name a meter") for it in ("", "..", "a:b", "a\x85", "é" * 33)),
         ({"dimensions": many}, "at most 8"),
-        *(({"dimensions": {"model": it}}, "128 bytes") for it in ("é" * 65, "\0")),
+        *(({"dimensions": {"model": it}}, "512 bytes") for it in ("é" * 256 + "a", "\0")),
         ({"revision": str(2**63)}, "2^63"),
         ({"revision": "1", "time": None}, "needs a time"),
     ]:
         assert why in client("add_reading", reading("a", "bad", 1, **fields))["invalid"], fields
     # In seconds, this time would be in 2025.
     assert client("add_reading", reading("a", "old", 5, time=TIME // 1000)) is None
-    assert client("add_reading", reading("a", "good", "0.001e18")) is None
+    assert client("add_reading", reading("a", "good", "0.001e22")) is None
     assert client("flush") == {"undelivered": [["old", False, {"cost": "5"}]]}
-    assert client("meter", "a", MAY)["total"] == "1000000000000000"
+    assert client("meter", "a", MAY)["total"] == "10000000000000000000"
 
 
 def test_pages_of_groups_and_tenants_are_joined(client: Driver, proxy: Proxy) -> None:
@@ -149,6 +149,24 @@ def test_a_spool_keeps_readings_with_their_dates(
     assert (files(), service.count("a")) == ({}, 1)
 
 
+@pytest.mark.parametrize("has_spool", [False, True])
+@pytest.mark.parametrize("name", ["python", "typescript"])
+def test_the_widest_readings_fit_into_batches(
+    launch: Callable[[str], Driver], name: str, has_spool: bool, proxy: Proxy, tmp_path: Path
+) -> None:
+    # JSON takes six bytes for a control character.
+    dimensions = {f"{n:064}": "\x01" * 512 for n in range(8)}
+    values = {f"{n:064}": GREATEST.ljust(1024, "0") for n in range(16)}
+    tenant, client = "😀" * 256, launch(name)
+    client.open(proxy, **({"spool": str(tmp_path)} if has_spool else {}))
+    for n in range(30):
+        wide = reading(tenant, f"{n:😀>512}", None, values=values, dimensions=dimensions)
+        assert client("add_reading", wide) is None
+    assert client("flush") is None
+    assert len(proxy.seen) > 1 and max(len(it.body) for it in proxy.seen) < 1.1 * 2**20
+    assert client("meter", tenant, {**MAY, "meter": "0" * 64, "measure": "count"})["total"] == "30"
+
+
 def test_python_takes_and_returns_decimals(python: Callable[[str], object]) -> None:
     python("""
         import decimal, unittest
@@ -157,7 +175,7 @@ def test_python_takes_and_returns_decimals(python: Callable[[str], object]) -> N
         for id, cost in enumerate([Decimal("1.2345E+3"), Decimal(0.1), 2**53 + 1]):
             client.add_reading("a", id, {"cost": cost})
         assert client.meter("a", "cost", "2025-01-01", where={"model": None}).total == Decimal("9007199254742227.6")
-        for bad in (Decimal("NaN"), float("inf"), 10**16, b"1"):
+        for bad in (Decimal("NaN"), float("inf"), 10**20, b"1"):
             unittest.TestCase().assertRaises((TypeError, ValueError), client.add_reading, "a", 1, {"cost": bad})
         unittest.TestCase().assertRaises(ValueError, client.meter, "a", "cost", "2025-01-01", where={"model": []})
     """)

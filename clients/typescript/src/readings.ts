@@ -7,9 +7,9 @@ import type { Amount, Dimension, Item, NewReading, Reading } from "./types.js";
 const VALUES_MAX = 16;
 const DIMENSIONS_MAX = 8;
 const NAME_BYTES_MAX = 64;
-const DIMENSION_BYTES_MAX = 128;
+const DIMENSION_BYTES_MAX = 512;
 /** The most digits of a value before its point. */
-const VALUE_DIGITS_MAX = 16;
+const VALUE_DIGITS_MAX = 20;
 /** This bounds memory. */
 const VALUE_CHARS_MAX = 1024;
 const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
@@ -91,7 +91,8 @@ function value(meter: string, given: Amount): string {
   const [, whole = "", fraction = "", exponent = "0"] = NUMBER.exec(text) ?? [];
   const first = (whole + fraction).search(/[1-9]/);
   if (first >= 0 && whole.length - first + Number(exponent) > VALUE_DIGITS_MAX) {
-    throw new RangeError(`${what} must be above -10^16 and below 10^16; use a larger unit`);
+    const bound = `10^${String(VALUE_DIGITS_MAX)}`;
+    throw new RangeError(`${what} must be above -${bound} and below ${bound}; use a larger unit`);
   }
   if (typeof given === "number" && Math.abs(given) > Number.MAX_SAFE_INTEGER) {
     throw new RangeError(`${what} may have lost digits as a number; give a bigint or a string`);

@@ -19,9 +19,9 @@ from ._types import Amount, Dimension
 VALUES_MAX = 16
 DIMENSIONS_MAX = 8
 NAME_BYTES_MAX = 64
-DIMENSION_BYTES_MAX = 128
+DIMENSION_BYTES_MAX = 512
 # The most digits of a value before its point.
-VALUE_DIGITS_MAX = 16
+VALUE_DIGITS_MAX = 20
 # This bounds memory. The `Decimal` of every float is shorter.
 VALUE_CHARS_MAX = 1024
 NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
@@ -118,5 +118,6 @@ def _value(meter: str, given: object) -> str:
     whole, _, fraction = mantissa.partition(".")
     digits = (whole + fraction).lstrip("0")
     if digits and len(digits) - len(fraction) + int(exponent or 0) > VALUE_DIGITS_MAX:
-        raise ValueError(f"{what} must be above -10^16 and below 10^16; use a larger unit")
+        bound = f"10^{VALUE_DIGITS_MAX}"
+        raise ValueError(f"{what} must be above -{bound} and below {bound}; use a larger unit")
     return result
