@@ -62,6 +62,7 @@ async def run(client, method, args):
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
         "add_reading": lambda given: add_reading(client, given),
+        "readings": lambda tenant, given: client.readings(tenant, **meter(given)),
         "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
         "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),
         "why": lambda *call: why(client, *call),

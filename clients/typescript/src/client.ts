@@ -9,7 +9,7 @@ import { DeliveryError, HeadcountError, InexactError, RequestError } from "./err
 import { joined, select, type Page } from "./meters.js";
 import { Queue } from "./queue.js";
 import { amountsOf, decimal, name as meterName } from "./readings.js";
-import { route } from "./routes.js";
+import { OF_LISTS, route } from "./routes.js";
 import type { Concern, Sender } from "./sender.js";
 import type { Written } from "./session.js";
 import { SpoolSender } from "./spooled.js";
@@ -21,6 +21,8 @@ import type {
   Id,
   InvoiceQuery,
   Item,
+  ListedReading,
+  ListQuery,
   Lookup,
   MeterNames,
   MeterQuery,
@@ -41,6 +43,8 @@ const SCAN_TIMEOUT_MS = 60_000;
 const PURGE_TIMEOUT_MS = 3_600_000;
 /** The length of the names in one query. With the tokens, that stays below the 8 KiB that nginx takes. */
 const NAMES_BYTES_MAX = 3500;
+/** The greatest `limit`, and the default for readings: each page of a meter's groups costs the service a whole read. */
+const PAGE_SIZE_MAX = 10_000;
 
 type Answer<T> = T & { exact: boolean };
 
@@ -203,7 +207,7 @@ export class Client {
 
   /** Iterates over the tenants in byte order, reading page by page. */
   tenants({ prefix, pageSize }: Paging = {}): AsyncGenerator<TenantCount, void> {
-    return this.#pages("/tenants", toQuery({ prefix, limit: pageSize }), (row: TenantCount) => row);
+    return this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), (row: TenantCount) => row);
   }
 
   /** Iterates over the usage of all tenants in one period, reading page by page. */
@@ -214,7 +218,7 @@ export class Client {
       ...(window === undefined ? {} : { window }),
       ...row,
     });
-    for await (const usage of this.#pages("/usage", query, decode)) {
+    for await (const usage of this.#tenantRows("/usage", query, decode)) {
       // The default end of a period moves every quarter of an hour.
       const last = usage.buckets.at(-1);
       if (last && !query.has("to")) query.set("to", last.to);
@@ -230,6 +234,24 @@ export class Client {
     return exact(answer, answer);
   }
 
+  /** Iterates over a tenant's readings by time, reading page by page. */
+  async *readings(tenant: string, asked: ListQuery = {}): AsyncGenerator<ListedReading, void> {
+    const { meter, where, pageSize, ...rest } = asked;
+    const { path, query: named } = route("/items/{tenant}/readings", "/tenant/readings", { tenant: encodable(tenant) });
+    const query = new URLSearchParams([...named, ...toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX })]);
+    select(query, [], where);
+    if (meter !== undefined) {
+      const names = [meter].flat();
+      if (names.length === 0) throw new RangeError("meter needs a name; without one it would select every reading");
+      for (const name of names) query.append("meter", meterName(name));
+    }
+    for await (const page of this.#pages<{ readings: ListedReading[] }>(path, query, is(tenant))) {
+      // An entry has no place for them.
+      if (page.warnings?.length) this.#transport.warnings.warn(`the service warns: ${page.warnings.join("; ")}`);
+      yield* exact(page, page.readings);
+    }
+  }
+
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
   async meters(tenant: string): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
@@ -241,7 +263,7 @@ export class Client {
   async meter(tenant: string, meter: string, { by, where, pageSize, ...period }: MeterQuery): Promise<MeterUsage> {
     const names = { tenant: encodable(tenant), meter: meterName(meter) };
     const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
-    const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize })]);
+    const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize ?? PAGE_SIZE_MAX })]);
     select(query, by, where);
     for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, is(tenant)))) return usage;
     throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
@@ -250,7 +272,7 @@ export class Client {
   /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
   async *meterByTenant(meter: string, asked: InvoiceQuery): AsyncGenerator<MeterUsage, void> {
     const { by, where, pageSize, atLeast, ...rest } = asked;
-    const query = toQuery({ ...rest, limit: pageSize });
+    const query = toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX });
     select(query, by, where);
     if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
     const path = `/meters/${encodeURIComponent(meterName(meter))}`;
@@ -275,15 +297,26 @@ export class Client {
     if (failures.length > 0) throw new DeliveryError(failures);
   }
 
-  async *#pages<T>(path: string, query: URLSearchParams, decode: (row: T, page: Shared) => T): AsyncGenerator<T, void> {
+  async *#tenantRows<T>(
+    path: string,
+    query: URLSearchParams,
+    decode: (row: T, page: Shared) => T,
+  ): AsyncGenerator<T, void> {
     const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
+    for await (const page of this.#pages<{ tenants: T[] }>(path, query, concerns)) {
+      const rows = page.tenants.map((row) => decode(row, page));
+      yield* exact(page, rows);
+    }
+  }
+
+  /** Only a page without a cursor is the last: one before it may be short or empty. */
+  async *#pages<T>(path: string, query: URLSearchParams, concerns: Concern): AsyncGenerator<Answer<Shared & T>, void> {
     for (;;) {
-      const page = await this.#read<Shared & { tenants: T[]; next_cursor?: string }>(path, query, concerns);
+      const page = await this.#read<Shared & T & { next_cursor?: string }>(path, query, concerns);
       if (page.next_cursor && page.next_cursor === query.get("cursor")) {
         throw new RequestError("a page repeats; check that no proxy ignores the query", { status: 200 });
       }
-      const rows = page.tenants.map((row) => decode(row, page));
-      yield* exact(page, rows);
+      yield page;
       if (!page.next_cursor) return;
       query.set("cursor", page.next_cursor);
     }
@@ -317,7 +350,7 @@ export class Client {
     for (const token of tokens) query.append("after", token);
     if (strong) query.set("consistency", "strong");
     const target = `${path}?${query.toString()}`;
-    const extraTimeMs = query.has("from") ? SCAN_TIMEOUT_MS : 0;
+    const extraTimeMs = query.has("from") || OF_LISTS.test(path) ? SCAN_TIMEOUT_MS : 0;
     for (let asked = 1; ; asked++) {
       const answer = (await this.#transport.request("GET", target, "exact", { extraTimeMs })) as Answer<T>;
       if (answer.exact || asked === coordinators.length) return answer;

@@ -6,7 +6,14 @@ import { RequestError } from "./errors.js";
 /** What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule. */
 const CHANGES_IN_PATH = /[^ -~\x80-\uffff]|[/\\%?#;]|^ |[ .]$/;
 const OF_METERS = /^\/(?:readings|meters|items\/[^/]+\/(?:readings|meters)|tenant\/(?:reading|meters?))(?:[/?]|$)/;
+export const OF_LISTS = /^\/(?:items\/[^/]+|tenant)\/readings(?:\?|$)/;
 const OF_COHORTS = /^\/(?:items\/[^/]+|tenant)\/cohorts(?:\?|$)/;
+/** The first match counts. */
+const FEATURES = [
+  [OF_LISTS, "lists of readings"],
+  [OF_METERS, "readings and meters"],
+  [OF_COHORTS, "cohorts"],
+] as const;
 
 export interface Route {
   readonly path: string;
@@ -34,7 +41,7 @@ export function explain(target: string, error: RequestError): RequestError {
 
 function explanation(target: string, { status, message }: RequestError): string | undefined {
   const lacks = (feature: string) => `the release of the service has no ${feature} yet, so upgrade the service`;
-  const feature = OF_METERS.test(target) ? "readings and meters" : OF_COHORTS.test(target) ? "cohorts" : undefined;
+  const feature = FEATURES.find(([paths]) => paths.test(target))?.[1];
   // Only usage has windows, in any release.
   if (!feature && message.startsWith('400: Unknown parameter "window"')) return lacks("rolling windows");
   if (status !== 404) return undefined;

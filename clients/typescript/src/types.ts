@@ -55,7 +55,7 @@ export interface Lookup {
 }
 
 export interface Period {
-  /** A date in `tz`, such as `"2025-05-01"`, or an instant on a quarter-hour. */
+  /** A date in `tz`, such as `"2025-05-01"`, or an instant: on a quarter-hour, except for meters and lists. */
   from: string | Date;
   /** The same; it is excluded. Default: the end of this quarter-hour. */
   to?: string | Date;
@@ -179,8 +179,31 @@ export interface MeterQuery extends Omit<Period, "measure"> {
   by?: string | readonly string[];
   /** For each name, the dimension that a reading must have, or several of which it must have one. Null is none. */
   where?: Readonly<Record<string, NonNullable<Dimension> | null | readonly (NonNullable<Dimension> | null)[]>>;
-  /** The most tenants, and the most groups, in a response. */
+  /** The most tenants, and the most groups, in a response. Default: 10,000, the greatest. */
   pageSize?: number;
+}
+
+/** Without `from` and `to`, a list has all readings. */
+export interface ListQuery extends Partial<Pick<Period, "from" | "to" | "tz">>, Pick<MeterQuery, "where"> {
+  /** Leaves out the values of other meters, and readings that have only those. */
+  meter?: string | readonly string[];
+  /** By time. Default: `asc`, the oldest first. */
+  order?: "asc" | "desc";
+  /** The most readings in a response. Default: 10,000, the greatest. */
+  pageSize?: number;
+}
+
+/** A version of a reading, with the values that count. An id whose meters came in several versions has several. */
+export interface ListedReading {
+  /** Null if the service has only its hash. */
+  id: string | null;
+  /** In RFC 3339, in UTC. */
+  time: string;
+  /** Its digits, which may be too many for a number. */
+  revision: string;
+  /** The decimals by meter. */
+  values: Record<string, string>;
+  dimensions: Record<string, string>;
 }
 
 export interface InvoiceQuery extends MeterQuery, Paging {

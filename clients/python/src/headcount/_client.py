@@ -28,12 +28,14 @@ from ._types import (
     DeliveryError,
     Dimension,
     InexactError,
+    ListedReading,
     Lookup,
     Measure,
     MeterMeasure,
     MeterNames,
     MeterUsage,
     Name,
+    Order,
     ReadingLookup,
     RequestError,
     Step,
@@ -327,6 +329,26 @@ class Client(_Base):
         """Return what counts of the readings with an id."""
         return self._read(_meters.lookup(tenant, id))
 
+    def readings(
+        self,
+        tenant: Name,
+        start: date | str | None = None,
+        end: date | str | None = None,
+        *,
+        tz: str | None = None,
+        meter: str | Iterable[str] | None = None,
+        where: Where | None = None,
+        order: Order = "asc",
+        page_size: int | None = None,
+    ) -> Iterator[ListedReading]:
+        """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
+
+        The period and `where` are given as for `meter`. The argument `meter`, one name or many, leaves out the values
+        of other meters, and readings that have only those.
+        """
+        selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
+        return self._pages(_meters.readings(tenant, meter, order, selection, self._transport.warnings.warn))
+
     def meters(self, tenant: Name) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
         return self._read(_meters.meters(tenant))
@@ -345,8 +367,9 @@ class Client(_Base):
         where: Where | None = None,
         page_size: int | None = None,
     ) -> MeterUsage:
-        """Return the amounts of a meter in a period, which is given as for `usage`, with the groups of all pages.
+        """Return the amounts of a meter in a period, with the groups of all pages.
 
+        The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
         """
         period = _reads.period(start, end, step, tz, measure)
@@ -560,6 +583,26 @@ class AsyncClient(_Base):
         """Return what counts of the readings with an id."""
         return await self._read(_meters.lookup(tenant, id))
 
+    def readings(
+        self,
+        tenant: Name,
+        start: date | str | None = None,
+        end: date | str | None = None,
+        *,
+        tz: str | None = None,
+        meter: str | Iterable[str] | None = None,
+        where: Where | None = None,
+        order: Order = "asc",
+        page_size: int | None = None,
+    ) -> AsyncIterator[ListedReading]:
+        """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
+
+        The period and `where` are given as for `meter`. The argument `meter`, one name or many, leaves out the values
+        of other meters, and readings that have only those.
+        """
+        selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
+        return self._pages(_meters.readings(tenant, meter, order, selection, self._transport.warnings.warn))
+
     async def meters(self, tenant: Name) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
         return await self._read(_meters.meters(tenant))
@@ -578,8 +621,9 @@ class AsyncClient(_Base):
         where: Where | None = None,
         page_size: int | None = None,
     ) -> MeterUsage:
-        """Return the amounts of a meter in a period, which is given as for `usage`, with the groups of all pages.
+        """Return the amounts of a meter in a period, with the groups of all pages.
 
+        The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
         """
         period = _reads.period(start, end, step, tz, measure)

@@ -5,7 +5,7 @@ Invariant: an amount never passes through a float, and a tenant comes once, with
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from decimal import Decimal
 from urllib.parse import quote
@@ -15,16 +15,21 @@ from ._reads import Read, begins_with, encodable, instant, is_tenant, route, und
 from ._transport import Json
 from ._types import (
     Amount,
+    ListedReading,
     MeterBucket,
     MeterGroup,
     MeterNames,
     MeterUsage,
     MeterValue,
     Name,
+    Order,
     ReadingLookup,
     RequestError,
     Where,
 )
+
+# The greatest `limit`, and the default here: each page of a meter's groups costs the service a whole read.
+PAGE_SIZE_MAX = 10_000
 
 
 @dataclass
@@ -47,6 +52,22 @@ class _InvoiceRun(Read[list[MeterUsage]]):
 def lookup(tenant: Name, id: Name) -> Read[ReadingLookup]:
     path, names = route("/items/{tenant}/readings/{id}", "/tenant/reading", tenant=tenant, id=id)
     return Read(path, _lookup, {**names}, is_tenant(tenant))
+
+
+def readings(
+    tenant: Name, meter: str | Iterable[str] | None, order: Order, params: Json, warn: Callable[[str], None]
+) -> Read[list[ListedReading]]:
+    def decode(page: Json) -> list[ListedReading]:
+        # An entry has no place for them.
+        if warnings := page.get("warnings"):
+            warn("the service warns: " + "; ".join(warnings))
+        return [_listed(row) for row in page["readings"]]
+
+    chosen = None if meter is None else [_readings.name(it) for it in ([meter] if isinstance(meter, str) else meter)]
+    if chosen == []:
+        raise ValueError("meter needs a name; without one it would select every reading")
+    path, names = route("/items/{tenant}/readings", "/tenant/readings", tenant=tenant)
+    return Read(path, decode, {**names, **params, "meter": chosen, "order": order}, is_tenant(tenant))
 
 
 def meters(tenant: Name) -> Read[list[MeterNames]]:
@@ -79,7 +100,7 @@ def selection(period: Json, by: str | Iterable[str], where: Where | None, limit:
             raise ValueError(f"where needs a value for {name!r}; without one it would select every reading")
         filters += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
     names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
-    return {**period, "by": names or None, "where": filters, "limit": limit}
+    return {**period, "by": names or None, "where": filters, "limit": PAGE_SIZE_MAX if limit is None else limit}
 
 
 def _continues(row: Json) -> bool:
@@ -92,6 +113,11 @@ def _lookup(answer: Json) -> ReadingLookup:
         for name, it in dict(answer["meters"]).items()
     }
     return ReadingLookup(values, answer["voided"], answer.get("erased", False))
+
+
+def _listed(row: Json) -> ListedReading:
+    values = {name: Decimal(it) for name, it in dict(row["values"]).items()}
+    return ListedReading(row["id"], instant(row["time"]), int(row["revision"]), values, row["dimensions"])
 
 
 def _names(answer: Json) -> list[MeterNames]:

@@ -112,11 +112,13 @@ def usage_by_tenant(prefix: Name, limit: int | None, period: Json, window: int |
     return Read("/usage", _usages, params, begins_with(prefix))
 
 
-def period(start: date | str, end: date | str | None, step: Step | None, tz: str | None, measure: str | None) -> Json:
+def period(
+    start: date | str | None, end: date | str | None, step: Step | None, tz: str | None, measure: str | None
+) -> Json:
     first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
     if tz is None:
         # A start with an offset of its own decides alone.
-        is_local = isinstance(start, date) and getattr(start, "tzinfo", None) is None
+        is_local = not isinstance(start, str) and getattr(start, "tzinfo", None) is None
         tz = _zone(end if is_local else start)
     return {"from": first, "to": last, "step": step, "tz": tz, "measure": measure}
 

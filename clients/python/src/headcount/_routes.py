@@ -14,7 +14,10 @@ from ._types import RequestError
 # What may change when a proxy decodes a path, perhaps twice, and normalizes or trims it. All clients have this rule.
 CHANGES_IN_PATH = re.compile(r"[\x00-\x1f\x7f/\\%?#;]|\A |[ .]\Z")
 OF_METERS = re.compile(r"/(?:readings|meters|items/[^/]+/(?:readings|meters)|tenant/(?:reading|meters?))(?:[/?]|\Z)")
+OF_LISTS = re.compile(r"/(?:items/[^/]+|tenant)/readings(?:\?|\Z)")
 OF_COHORTS = re.compile(r"/(?:items/[^/]+|tenant)/cohorts(?:\?|\Z)")
+# The first match counts.
+FEATURES = ((OF_LISTS, "lists of readings"), (OF_METERS, "readings and meters"), (OF_COHORTS, "cohorts"))
 
 
 class Route(NamedTuple):
@@ -36,7 +39,7 @@ def explain(path: str, status: int, detail: str) -> str:
     """Explain the refusal of a release that lacks a feature, or takes names only in paths."""
     if status == 400 and detail.startswith('Unknown parameter "window"'):
         return "the release of the service has no rolling windows yet, so upgrade the service"
-    feature = "readings and meters" if OF_METERS.match(path) else "cohorts" if OF_COHORTS.match(path) else None
+    feature = next((name for paths, name in FEATURES if paths.match(path)), None)
     if status == 404 and feature:
         return (
             f"the release of the service has no {feature} yet, so upgrade the service; "

@@ -14,6 +14,7 @@ Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
 MeterMeasure = Literal["sum", "count", "max", "latest"]
+Order = Literal["asc", "desc"]
 # A float stands for its `repr`, the shortest decimal that reads back as it.
 Amount = Union[Decimal, SupportsIndex, float, str]
 # A bool stands for "true" or "false". None and "" are absent.
@@ -135,6 +136,18 @@ class ReadingLookup:
 
     def __bool__(self) -> bool:
         return bool(self.meters)
+
+
+@dataclass(frozen=True)
+class ListedReading:
+    """A version of a reading, with the values that count. An id whose meters came in several versions has several."""
+
+    # None if the service has only its hash.
+    id: str | None
+    time: datetime
+    revision: int
+    values: dict[str, Decimal]
+    dimensions: dict[str, str]
 
 
 @dataclass(frozen=True)
