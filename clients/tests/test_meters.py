@@ -1,6 +1,7 @@
 """The cases of readings and meters that every client passes, and those of the spool."""
 
 import json
+import shutil
 import time
 import zlib
 from collections.abc import Callable
@@ -10,7 +11,7 @@ from typing import Any
 
 import httpx
 import pytest
-from harness import Driver, Proxy, Service, problem
+from harness import ROOT, Driver, Proxy, Service, problem
 
 # 2025-05-01T12:00:00Z, in milliseconds.
 TIME = 1746100800000
@@ -165,6 +166,23 @@ def test_the_widest_readings_fit_into_batches(
     assert client("flush") is None
     assert len(proxy.seen) > 1 and max(len(it.body) for it in proxy.seen) < 1.1 * 2**20
     assert client("meter", tenant, {**MAY, "meter": "0" * 64, "measure": "count"})["total"] == "30"
+
+
+@pytest.mark.parametrize("heir", ["python", "typescript"])
+def test_the_spool_of_a7edb554_is_delivered(
+    launch: Callable[[str], Driver], heir: str, proxy: Proxy, tmp_path: Path
+) -> None:
+    spool = shutil.copytree(ROOT / "tests/fixtures/a7edb554/spool", tmp_path / "spool")
+    manifest = spool / "spool.json"
+    manifest.write_text(manifest.read_text().replace("http://127.0.0.1:1", proxy.url))
+    client = launch(heir)
+    client.open(proxy, spool=str(spool))
+    listed = client("readings", "acme", {})
+    assert [(it["id"], str(it["revision"]), it["values"], it["dimensions"]) for it in listed] == [
+        ("1", "0", {"cost": "0.0125", "tokens": "820"}, {"model": "é\n😀"}),
+        ("2", str(2**63 - 1), {"cost": "9999999999999999.999999999999"}, {}),
+    ]
+    assert client("count", "acme") == 1 and list(spool.iterdir()) == [manifest]
 
 
 def test_python_takes_and_returns_decimals(python: Callable[[str], object]) -> None:
