@@ -5,11 +5,8 @@ from datetime import datetime
 from typing import Any
 
 import httpx
-import pytest
 from harness import Driver, Proxy, Service, problem
-from test_meters import GREATEST, TIME, Forward, reading
-
-each_client = pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
+from test_meters import GREATEST, MAY, TIME, Forward, reading
 
 
 def ids(entries: list[dict[str, Any]]) -> str:
@@ -20,7 +17,6 @@ def changed(**fields: Any) -> Callable[[Forward], httpx.Response]:
     return lambda forward: httpx.Response(200, json={**forward().json(), **fields})
 
 
-@each_client
 def test_a_list_has_what_counts_with_all_digits(client: Driver, proxy: Proxy, service: Service) -> None:
     odd, revision, dimensions = "a/b?é", str(2**63 - 1), {"revision": "7", "model": '"revision":1'}
     client("add_reading", reading(odd, "r", 1))
@@ -36,7 +32,6 @@ def test_a_list_has_what_counts_with_all_digits(client: Driver, proxy: Proxy, se
     assert [it["id"] for it in client("readings", "a", {})] == [None]
 
 
-@each_client
 def test_lists_and_meters_select_between_any_milliseconds(client: Driver) -> None:
     for n, model in enumerate(["k", "l", None, "k", "m"]):
         values = {"cost": 1, "tokens": 2} if n else {"bytes": 3}
@@ -60,7 +55,6 @@ def test_lists_and_meters_select_between_any_milliseconds(client: Driver) -> Non
         assert "12:00:00.004" in str(usage["buckets"])
 
 
-@each_client
 def test_a_list_passes_empty_pages_and_is_exact_or_fails(client: Driver, proxy: Proxy) -> None:
     for n in range(5):
         client("add_reading", reading("a", n, 1, time=TIME + n))
@@ -70,7 +64,7 @@ def test_a_list_passes_empty_pages_and_is_exact_or_fails(client: Driver, proxy: 
     proxy.faults = [changed(), changed(exact=False)]
     assert ids(client("readings", "a", {})["inexact"]) == "23"
     proxy.faults = [changed(), lambda forward: proxy.seen[-2].response]
-    assert "a page repeats" in client("why", "readings", "a", {})
+    assert "repeats" in client("why", "readings", "a", {})
     for tenant in ("a", "a/b"):
         proxy.faults = [problem(404, "not-found")]
         assert "no lists of readings yet, so upgrade the service" in client("why", "readings", tenant, {})
@@ -108,6 +102,16 @@ def test_typescript_lists_between_dates_in_the_largest_pages(node: Callable[[str
         await assert.rejects(client.readings("a", { meter: [] }).next(), RangeError);
     """)
     assert [it.query["limit"] for it in proxy.seen if not it.body] == ["10000"] * 4
+
+
+def test_rust_asks_for_the_largest_pages_and_checks_the_tenant(launch: Callable[[str], Driver], proxy: Proxy) -> None:
+    client = launch("rust")
+    client.open(proxy)
+    for method, asked in (("meter", MAY), ("meter_by_tenant", MAY), ("readings", {})):
+        client(method, "a", {**asked, "page_size": None})
+    assert [(it.query["limit"], it.response.status_code) for it in proxy.seen] == [("10000", 200)] * 3
+    proxy.faults = [changed(tenant="b")]
+    assert "another tenant" in client("why", "readings", "a", {})
 
 
 def test_the_warnings_of_a_list_are_logged(

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use headcount_client::{
     Client, ClientError, DeliveryError, Item, MeterRequest, Options, Pages, ReadError, Reading,
-    UsageRequest,
+    ReadingsRequest, UsageRequest,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -155,6 +155,13 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
             }
             json!(rows)
         }
+        "readings" => {
+            let (mut pages, mut rows) = (client.readings(tenant, &list(&call[2])), Vec::new());
+            while let Some(page) = pages.next_page().await.map_err(failed)? {
+                rows.extend(page);
+            }
+            json!(rows)
+        }
         _ => json!("unknown method"),
     })
 }
@@ -187,8 +194,10 @@ fn reading(given: &Value) -> Reading {
 fn meter(given: &Value) -> MeterRequest {
     let text = |name: &str| given[name].as_str().map(str::to_owned);
     let filters = given["where"].as_object().into_iter().flatten();
-    let filters =
-        filters.flat_map(|(name, any)| texts(any).map(move |it| (name.clone(), it.to_owned())));
+    let filters = filters.flat_map(|(name, any)| {
+        let any = any.as_array().into_iter().flatten();
+        any.map(move |it| (name.clone(), it.as_str().unwrap_or_default().to_owned()))
+    });
     MeterRequest {
         meter: text("meter").unwrap_or_default(),
         period: UsageRequest {
@@ -200,7 +209,22 @@ fn meter(given: &Value) -> MeterRequest {
         },
         by: texts(&given["by"]).map(str::to_owned).collect(),
         filters: filters.collect(),
-        limit: Some(2),
+        limit: given.get("page_size").is_none().then_some(2),
+    }
+}
+
+fn list(given: &Value) -> ReadingsRequest {
+    let text = |name: &str| given[name].as_str().map(str::to_owned);
+    let MeterRequest { filters, limit, .. } = meter(given);
+    ReadingsRequest {
+        from: text("from"),
+        to: text("to"),
+        tz: text("tz"),
+        meters: texts(&given["meter"]).map(str::to_owned).collect(),
+        filters,
+        descending: given["order"] == "desc",
+        limit,
+        ..ReadingsRequest::default()
     }
 }
 
@@ -240,6 +264,6 @@ fn failed<T: Serialize>(error: ReadError<T>) -> Value {
         ReadError::Request(ClientError::Refused { status, detail, .. }) => {
             json!({"status": status, "why": detail})
         }
-        _ => json!({"status": null}),
+        error => json!({"status": null, "why": error.to_string()}),
     }
 }

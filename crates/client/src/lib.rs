@@ -12,6 +12,7 @@ mod node_url;
 mod post;
 mod public;
 mod reading;
+mod reading_list;
 mod retries;
 mod route;
 mod taking_back;
@@ -20,7 +21,7 @@ mod usage;
 
 pub use batching::{
     Client, Count, DeliveryError, Failure, Item, Lookup, MeterPages, MeterValue, Options, Pages,
-    ReadError, ReadingLookup,
+    ReadError, ReadingLookup, ReadingPages,
 };
 pub use cohorts::{Cohort, TenantCohorts};
 pub use error::ClientError;
@@ -35,6 +36,7 @@ pub use public::{
     TenantGrowth,
 };
 pub use reading::Reading;
+pub use reading_list::{ListedReading, ReadingsPage, ReadingsRequest};
 pub use retries::Retries;
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};

@@ -13,6 +13,10 @@ use super::reading::check_name;
 use super::route::{Route, explain};
 use super::usage::{Query, USAGE_TIMEOUT, UsageRequest};
 
+/// The greatest `limit` of a meter and of a list. Each page of groups scans the whole period, so
+/// pages should be few. The service makes them smaller if its memory requires that.
+pub(super) const PAGE_LIMIT_MAX: usize = 10_000;
+
 /// A meter of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeterNames {
@@ -27,14 +31,15 @@ pub struct MeterNames {
 pub struct MeterRequest {
     /// Its name.
     pub meter: String,
-    /// The period. Its `measure` is `sum`, `count`, `max` or `latest` here; `sum` if absent.
+    /// The period, between any instants. Its `measure` is `sum`, `count`, `max` or `latest` here;
+    /// `sum` if absent.
     pub period: UsageRequest,
     /// The dimensions to group by.
     pub by: Vec<String>,
     /// Names of dimensions with their texts: OR within a name, AND between names. An empty text
     /// asks for a missing dimension.
     pub filters: Vec<(String, String)>,
-    /// Maximum number of tenants, and of groups, in a page; the coordinator's default if absent.
+    /// Maximum number of tenants, and of groups, in a page; as many as possible if absent.
     pub limit: Option<usize>,
 }
 
@@ -184,21 +189,13 @@ impl MeterRequest {
         tenants: &MeterTenants,
         cursor: Option<&str>,
     ) -> Result<(String, Query), ClientError> {
-        // A comma or a colon in a name would ask another question.
-        let mut names =
-            (self.by.iter().chain([&self.meter])).chain(self.filters.iter().map(|(name, _)| name));
-        let checked = names.try_for_each(|name| check_name(name));
-        checked.map_err(|detail| ClientError::Refused {
-            status: 400,
-            detail,
-            item_errors: Vec::new(),
-        })?;
+        let filtered = self.filters.iter().map(|(name, _)| name);
+        check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
         let mut query = self.period.query();
         query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
-        let filters = self.filters.iter();
-        query.extend(filters.map(|(name, text)| ("where", format!("{name}:{text}"))));
+        query.extend(where_params(&self.filters));
         query.extend(cursor.map(|it| ("cursor", it.to_owned())));
-        query.extend(self.limit.map(|it| ("limit", it.to_string())));
+        query.push(("limit", self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string()));
         let route = match tenants {
             MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
             MeterTenants::All { prefix, at_least } => {
@@ -221,10 +218,8 @@ impl MeterRequest {
         let head = Head::deserialize(answer).map_err(malformed)?;
         if head.meter != self.meter {
             return Err(unexpected("it has another meter; check the proxy's paths"));
-        } else if cursor.is_some() && head.next_cursor.as_deref() == cursor {
-            let why = "it repeats a page; check that no proxy ignores the query";
-            return Err(unexpected(why));
         }
+        check_cursor_moves(cursor, head.next_cursor.as_deref())?;
         let (rows, is_continued) = match (tenants, answer["tenants"].as_array()) {
             (MeterTenants::One(_), _) => (std::slice::from_ref(answer), cursor.is_some()),
             (_, Some(rows)) => (&rows[..], answer["tenants"][0]["continued"] == true),
@@ -246,6 +241,36 @@ impl MeterRequest {
             exact: head.exact,
             missing_partitions: head.missing_partitions,
         })
+    }
+}
+
+/// Checks names of meters and dimensions. A comma or a colon in one would ask another question.
+pub(super) fn check_names<'n>(
+    mut names: impl Iterator<Item = &'n String>,
+) -> Result<(), ClientError> {
+    let checked = names.try_for_each(|name| check_name(name));
+    checked.map_err(|detail| ClientError::Refused {
+        status: 400,
+        detail,
+        item_errors: Vec::new(),
+    })
+}
+
+pub(super) fn where_params(filters: &[(String, String)]) -> Query {
+    let param = |(name, text): &(String, String)| ("where", format!("{name}:{text}"));
+    filters.iter().map(param).collect()
+}
+
+/// Checks that a page does not lead to itself. Its cursor is opaque, so no more can be said.
+pub(super) fn check_cursor_moves(
+    asked: Option<&str>,
+    next: Option<&str>,
+) -> Result<(), ClientError> {
+    match asked.is_some() && next == asked {
+        true => Err(ClientError::Unexpected(
+            "it repeats a page; check that no proxy ignores the query".to_owned(),
+        )),
+        false => Ok(()),
     }
 }
 

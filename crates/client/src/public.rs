@@ -385,14 +385,20 @@ pub(super) struct Answer {
 
 impl Answer {
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
+        self.check()?;
+        serde_json::from_slice(&self.body)
+            .map_err(|error| ClientError::Unexpected(error.to_string()))
+    }
+
+    /// Checks that it is a success.
+    pub(super) fn check(&self) -> Result<(), ClientError> {
         let Self {
             status,
             headers,
             body,
         } = self;
         if status.is_success() {
-            return serde_json::from_slice(body)
-                .map_err(|error| ClientError::Unexpected(error.to_string()));
+            return Ok(());
         }
         let reason = status.canonical_reason().unwrap_or("unknown status");
         Err(refusal(status.as_u16(), reason, headers, body))

@@ -11,9 +11,9 @@ use serde::{Serialize, Serializer};
 const VALUES_MAX: usize = 16;
 const DIMENSIONS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 64;
-const DIMENSION_BYTES_MAX: usize = 128;
+const DIMENSION_BYTES_MAX: usize = 512;
 /// The most digits of a value before its point.
-const VALUE_DIGITS_MAX: i64 = 16;
+const VALUE_DIGITS_MAX: i64 = 20;
 /// This bounds memory. Every float is shorter.
 const VALUE_CHARS_MAX: usize = 1_024;
 /// The service would take a smaller number of milliseconds for seconds.
@@ -147,7 +147,7 @@ fn check_value(text: &str) -> Result<(), &'static str> {
         .chain(fraction.bytes())
         .position(|it| it != b'0');
     match first.is_some_and(|first| whole.len() as i64 - first as i64 + power > VALUE_DIGITS_MAX) {
-        true => Err("must be above -10^16 and below 10^16; use a larger unit"),
+        true => Err("must be above -10^20 and below 10^20; use a larger unit"),
         false => Ok(()),
     }
 }

@@ -12,6 +12,9 @@ const NEEDS_UPGRADE: &str = "a proxy could change this name in a path, and the s
 const NEEDS_METERS: &str = "the release of the service has no readings and meters yet, so upgrade \
                             the service; or the URL is not that of a coordinator, or a proxy \
                             hides the path";
+const NEEDS_LISTS: &str = "the release of the service has no lists of readings yet, so upgrade the \
+                           service; or the URL is not that of a coordinator, or a proxy hides the \
+                           path";
 const NEEDS_COHORTS: &str = "the release of the service has no cohorts yet, so upgrade the \
                              service; or the URL is not that of a coordinator, or a proxy hides \
                              the path";
@@ -62,6 +65,13 @@ impl Route {
         let by_path = format!("items/{name}/readings/{reading}");
         let by_query = format!("tenant/reading?tenant={name}&id={reading}");
         Ok(Self::of(&[tenant, id], by_path, by_query))
+    }
+
+    pub(super) fn readings(tenant: &str) -> Result<Self, ClientError> {
+        let name = encoded(tenant)?;
+        let by_path = format!("items/{name}/readings");
+        let by_query = format!("tenant/readings?tenant={name}");
+        Ok(Self::of(&[tenant], by_path, by_query))
     }
 
     pub(super) fn meters(tenant: &str) -> Result<Self, ClientError> {
@@ -121,6 +131,7 @@ pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
         } => {
             let path = target.split('?').next().unwrap_or_default();
             match Vec::from_iter(path.split('/'))[..] {
+                ["items", _, "readings"] | ["tenant", "readings"] => NEEDS_LISTS.clone_into(detail),
                 ["readings" | "meters", ..]
                 | ["items", _, "readings" | "meters", ..]
                 | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),

@@ -5,6 +5,7 @@
 mod delivery;
 mod meters;
 mod queue;
+mod reading_list;
 mod reads;
 mod session;
 mod taking_back;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 pub use meters::{MeterPages, MeterValue, ReadingLookup};
+pub use reading_list::ReadingPages;
 pub use reads::{Count, Lookup, Pages};
 pub use types::{DeliveryError, Failure, Item, Options, ReadError};
 

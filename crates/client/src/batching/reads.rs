@@ -17,7 +17,7 @@ use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
 use crate::usage::{self, Query, Rolling, TenantUsage, UsagePage, UsageRequest};
 
-/// How long the service may scan for a read of usage.
+/// How long the service may scan for a read of usage, or a page of readings.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Decode<T> = fn(&Value) -> Result<T, ClientError>;
@@ -223,7 +223,7 @@ impl Client {
             query.retain(|(name, _)| *name != "consistency");
             query.push(("consistency", "strong".to_owned()));
         }
-        let timeout = match has(&query, "from") {
+        let timeout = match has(&query, "from") || has(&query, "order") {
             true => transport.options.timeout.saturating_add(SCAN_TIMEOUT),
             false => transport.options.timeout,
         };

@@ -1,0 +1,86 @@
+//! The list of readings of the batching client. Each page flushes first.
+//!
+//! Invariant: `Ok` is exact, and a page that fails is asked for again by the next call.
+
+use super::Client;
+use super::reads::decode;
+use super::types::ReadError;
+use crate::reading_list::{Listed, ListedReading, ReadingsRequest};
+use crate::route::Route;
+
+impl Client {
+    /// Lists the readings behind a total, by time. While nothing changes, they add up to a meter's
+    /// sum and count for the same period and filters.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// use headcount_client::{Reading, ReadingsRequest};
+    ///
+    /// client.add_reading(Reading::new("acme", "req-1").value("tokens", 820)).await?;
+    /// let (mut pages, mut all) = (client.readings("acme", &ReadingsRequest::default()), vec![]);
+    /// while let Some(page) = pages.next_page().await? {
+    ///     all.extend(page);
+    /// }
+    /// assert_eq!((all[0].id.as_deref(), &*all[0].values["tokens"]), (Some("req-1"), "820"));
+    /// # Ok(()) }
+    /// ```
+    pub fn readings(&self, tenant: &str, request: &ReadingsRequest) -> ReadingPages {
+        ReadingPages {
+            client: self.clone(),
+            tenant: tenant.to_owned(),
+            request: request.clone(),
+            cursor: None,
+            is_done: false,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+/// The readings of a tenant, read page by page.
+#[derive(Debug)]
+#[must_use = "nothing is read before `next_page`"]
+pub struct ReadingPages {
+    client: Client,
+    tenant: String,
+    request: ReadingsRequest,
+    cursor: Option<String>,
+    is_done: bool,
+    warnings: Vec<String>,
+}
+
+impl ReadingPages {
+    /// Why the period may not be the one that was meant, once a page has been read.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Returns the next readings, at least one, or `None` after the last.
+    ///
+    /// # Errors
+    /// [`ReadError`]. The next call asks for the same page.
+    pub async fn next_page(
+        &mut self,
+    ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
+        while !self.is_done {
+            let (route, cursor) = (Route::readings(&self.tenant)?, self.cursor.as_deref());
+            let query = self.request.query(cursor)?;
+            let answer = self.client.read(&route.target, query).await?;
+            let page: Listed<ListedReading> = decode(&answer)?;
+            page.check(&self.tenant, cursor)?;
+            self.warnings = page.warnings;
+            if !page.exact {
+                return Err(ReadError::Inexact(page.readings));
+            }
+            self.is_done = page.next_cursor.is_none();
+            self.cursor = page.next_cursor;
+            if !page.readings.is_empty() {
+                return Ok(Some(page.readings));
+            }
+        }
+        Ok(None)
+    }
+}

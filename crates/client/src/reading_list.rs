@@ -1,0 +1,194 @@
+//! The readings of a tenant, page by page.
+//!
+//! Invariant: a page is of the tenant that was asked for, and its cursor is not that of its
+//! request. An entry stays the JSON that the service wrote until it is decoded.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::error::{ClientError, no_answer};
+use super::meters::{PAGE_LIMIT_MAX, check_cursor_moves, check_names, where_params};
+use super::public::{PublicClient, endpoint};
+use super::route::{Route, explain};
+use super::usage::{Query, USAGE_TIMEOUT};
+
+/// Which readings to list. By default all, the oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct ReadingsRequest {
+    /// The beginning: a date in `tz`, or any instant.
+    pub from: Option<String>,
+    /// The end, which is excluded. With `from`, it is by default the end of the quarter-hour in
+    /// which a page is read.
+    pub to: Option<String>,
+    /// The IANA time zone of `from` and `to`.
+    pub tz: Option<String>,
+    /// If there are any, only readings with a value in one of these meters, and only those values.
+    pub meters: Vec<String>,
+    /// As [`MeterRequest::filters`](crate::MeterRequest::filters).
+    pub filters: Vec<(String, String)>,
+    /// Whether the newest come first.
+    pub descending: bool,
+    /// Maximum number of entries in a page; 10,000 if absent.
+    pub limit: Option<usize>,
+    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
+    pub consistency: Option<String>,
+    /// A token that a page must cover to be exact.
+    pub after: Option<String>,
+}
+
+/// A version that counts. An id whose meters came in different versions has an entry for each.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListedReading {
+    /// Its id, unless the service keeps only the hash of that.
+    pub id: Option<String>,
+    /// Its time, in RFC 3339 and UTC.
+    pub time: String,
+    /// Its revision.
+    pub revision: u64,
+    /// By meter, the amounts that count, as decimals.
+    pub values: BTreeMap<String, String>,
+    /// Its dimensions by name.
+    pub dimensions: BTreeMap<String, String>,
+}
+
+/// A page of a tenant's readings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReadingsPage {
+    /// The tenant.
+    pub tenant: String,
+    /// The cursor of the next page. Only its absence marks the last page: any may be empty.
+    pub next_cursor: Option<String>,
+    /// Whether the page includes everything that the read requires.
+    pub exact: bool,
+    /// The partitions whose readings are not included, because none of their counters answered.
+    pub missing_partitions: Vec<u16>,
+    /// Whether the tenant is erased.
+    pub erased: bool,
+    /// Why the period may not be the one that was meant.
+    pub warnings: Vec<String>,
+    body: String,
+    /// Where the entries are in `body`.
+    entries: Vec<Range<usize>>,
+}
+
+/// A response, with its entries as `E`.
+#[derive(Deserialize)]
+pub(super) struct Listed<E> {
+    tenant: String,
+    pub readings: Vec<E>,
+    pub next_cursor: Option<String>,
+    pub exact: bool,
+    #[serde(default)]
+    missing_partitions: Vec<u16>,
+    #[serde(default)]
+    erased: bool,
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+impl<E> Listed<E> {
+    /// Checks that it answers the request with this tenant and cursor.
+    pub(super) fn check(&self, tenant: &str, cursor: Option<&str>) -> Result<(), ClientError> {
+        match self.tenant == tenant {
+            true => check_cursor_moves(cursor, self.next_cursor.as_deref()),
+            false => Err(unexpected("it has another tenant; check the proxy's paths")),
+        }
+    }
+}
+
+impl ReadingsPage {
+    /// The entries in their order, each the JSON object of a [`ListedReading`] on one line.
+    pub fn json(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.entries.iter().map(|at| &self.body[at.clone()])
+    }
+
+    /// Decodes the entries.
+    ///
+    /// # Errors
+    /// [`ClientError::Unexpected`] if one is not a reading.
+    pub fn readings(&self) -> Result<Vec<ListedReading>, ClientError> {
+        let readings = self.json().map(serde_json::from_str);
+        readings.collect::<Result<_, _>>().map_err(unexpected)
+    }
+
+    fn of_body(body: Vec<u8>, tenant: &str, cursor: Option<&str>) -> Result<Self, ClientError> {
+        let mut body = String::from_utf8(body).map_err(unexpected)?;
+        // A proxy may have indented it. Inside strings, JSON has no line ends.
+        if body.trim_end().contains('\n') {
+            body.retain(|it| !matches!(it, '\n' | '\r'));
+        }
+        let listed: Listed<&RawValue> = serde_json::from_str(&body).map_err(unexpected)?;
+        listed.check(tenant, cursor)?;
+        let place = |entry: &&RawValue| {
+            let (json, start) = (entry.get(), body.as_ptr().addr());
+            let start = json.as_ptr().addr() - start;
+            match json.starts_with('{') && json.contains(':') {
+                true => Ok(start..start + json.len()),
+                false => Err(unexpected("an entry is not a reading")),
+            }
+        };
+        Ok(Self {
+            entries: (listed.readings.iter().map(place)).collect::<Result<_, _>>()?,
+            tenant: listed.tenant,
+            next_cursor: listed.next_cursor,
+            exact: listed.exact,
+            missing_partitions: listed.missing_partitions,
+            erased: listed.erased,
+            warnings: listed.warnings,
+            body,
+        })
+    }
+}
+
+fn unexpected(why: impl ToString) -> ClientError {
+    ClientError::Unexpected(why.to_string())
+}
+
+impl PublicClient {
+    /// Returns the first page of a tenant's readings, or that of a `cursor`. Each page is as of its
+    /// own moment, and an entry that does not change is in exactly one.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the coordinator does not list readings.
+    pub async fn readings_page(
+        &self,
+        tenant: &str,
+        request: &ReadingsRequest,
+        cursor: Option<&str>,
+    ) -> Result<ReadingsPage, ClientError> {
+        let (target, query) = (Route::readings(tenant)?.target, request.query(cursor)?);
+        let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
+        let answer = self.send(get.timeout(USAGE_TIMEOUT)).await;
+        let answer = answer.map_err(|error| no_answer(&error))?;
+        answer.check().map_err(|error| explain(&target, error))?;
+        ReadingsPage::of_body(answer.body.into(), tenant, cursor)
+    }
+}
+
+impl ReadingsRequest {
+    pub(super) fn query(&self, cursor: Option<&str>) -> Result<Query, ClientError> {
+        let dimensions = self.filters.iter().map(|(name, _)| name);
+        check_names(self.meters.iter().chain(dimensions))?;
+        let order = if self.descending { "desc" } else { "asc" };
+        let limit = self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string();
+        let mut query = vec![("order", order.to_owned()), ("limit", limit)];
+        for (name, value) in [
+            ("from", self.from.as_deref()),
+            ("to", self.to.as_deref()),
+            ("tz", self.tz.as_deref()),
+            ("consistency", self.consistency.as_deref()),
+            ("after", self.after.as_deref()),
+            ("cursor", cursor),
+        ] {
+            query.extend(value.map(|it| (name, it.to_owned())));
+        }
+        query.extend(self.meters.iter().map(|it| ("meter", it.clone())));
+        query.extend(where_params(&self.filters));
+        Ok(query)
+    }
+}
