@@ -17,6 +17,7 @@ use super::operator_args::{
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
 use super::placement::PlacementCommand;
+use super::readings::ReadingsArgs;
 use super::taking_back::{EraseArgs, PurgeArgs, VoidArgs};
 use super::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
@@ -140,6 +141,21 @@ Retention by month:
 Counts by week, for a spreadsheet:
   headcount cohorts acme --from 2025-01-06 --to 2025-06-30 --step week --format csv")]
     Cohorts(CohortsArgs),
+    /// Print the readings behind a total, of a tenant or of all.
+    ///
+    /// Tenants are ordered by name, and their readings by time. Only versions and values that count
+    /// are listed, so they add up to the sums of usage --meter. Each page is as of its own moment.
+    /// The exit status is 0 only if the list is complete, and as exact as asked for.
+    #[command(after_help = "\
+The readings behind a line of May's invoice:
+  headcount readings acme --from 2025-05-01 --to 2025-06-01 --meter tokens --where model:large
+
+The newest ones:
+  headcount readings acme --order desc | head
+
+Copy all readings to another service:
+  headcount readings --format ndjson | headcount load --readings --url other:3000")]
+    Readings(ReadingsArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.
@@ -173,6 +189,9 @@ Load them with their times, for headcount usage:
 
 Load amounts, for headcount usage --meter:
   headcount load calls.csv --time-column at --value-column tokens --dimension-column model
+
+Load what headcount readings has exported:
+  headcount load --readings readings.ndjson.gz
 
 Count a list of ids for one tenant:
   headcount load ids.txt --no-header --tenant acme")]

@@ -46,6 +46,19 @@ pub struct ListArgs {
     pub retry: RetryArgs,
 }
 
+impl ListArgs {
+    /// The request for the first page of tenants.
+    pub(super) fn request(&self) -> TenantsRequest {
+        TenantsRequest {
+            prefix: self.prefix.clone(),
+            cursor: None,
+            limit: Some(PAGE_TENANTS),
+            consistency: self.consistency.clone(),
+            after: self.after.clone(),
+        }
+    }
+}
+
 /// The arguments of `headcount tenants`.
 #[derive(Debug, Args)]
 pub struct TenantsArgs {
@@ -138,13 +151,7 @@ async fn list(
     progress: &ProgressBar,
 ) -> Result<bool, ListError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let mut request = TenantsRequest {
-        prefix: args.prefix.clone(),
-        cursor: None,
-        limit: Some(PAGE_TENANTS),
-        consistency: args.consistency.clone(),
-        after: args.after.clone(),
-    };
+    let mut request = args.request();
     let terminal = std::io::stdout().is_terminal();
     let tell = |text: &str| progress.suspend(|| warn(text, json));
     let (mut listed, mut exact, mut missing) = (0, true, BTreeSet::new());
@@ -173,7 +180,7 @@ async fn list(
 }
 
 /// Reads one page. If it has to make the request smaller, that also holds for later pages.
-async fn read_page(
+pub(super) async fn read_page(
     client: &PublicClient,
     request: &mut TenantsRequest,
     retry: RetryArgs,

@@ -27,6 +27,7 @@ mod paths;
 mod placement;
 mod print;
 mod queries;
+mod readings;
 mod repartition;
 mod retry;
 mod status;
@@ -44,7 +45,7 @@ pub(crate) use demo::{Demo, DemoError};
 pub use error_format::ErrorFormat;
 pub use export::{ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants};
 pub use keys::{KeyCommand, key};
-pub use load::{LoadArgs, load};
+pub use load::{AsPosted, LoadArgs, load};
 pub use manuals::{CompletionsArgs, ManArgs, completions, man};
 pub use operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
@@ -53,6 +54,7 @@ pub use operator_args::*;
 pub use placement::{PlacementCommand, placement};
 pub use print::print;
 pub use queries::{count, health, verify};
+pub use readings::{ReadingsArgs, ReadingsError, ReadingsFormat, readings};
 pub use repartition::repartition;
 pub use retry::RetryArgs;
 pub use status::status;

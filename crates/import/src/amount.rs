@@ -17,7 +17,7 @@ const NO_NUMBER: &str = "is no number; correct it, or leave such values out with
 const NEEDS_FLAG: &str = "is no plain number, and is not guessed; name the character before the \
     decimals with --decimal . or --decimal ,";
 const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
-const TOO_LARGE: &str = "must be above -10^16 and below 10^16; use a larger unit";
+pub(crate) const TOO_LARGE: &str = "must be above -10^20 and below 10^20; use a larger unit";
 
 /// Reads a number that its format stores as one.
 pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {

@@ -171,6 +171,11 @@ impl Options {
         self.readings.as_ref().is_some_and(|it| it.id_from_row)
     }
 
+    #[inline]
+    pub(crate) fn as_posted(&self) -> bool {
+        self.readings.as_ref().is_some_and(|it| it.as_posted)
+    }
+
     /// The index of the time among [`Self::wanted`].
     #[inline]
     pub(crate) fn time_index(&self) -> Option<usize> {

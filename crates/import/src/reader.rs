@@ -8,6 +8,7 @@ use std::io::{Read, Seek};
 
 use crate::archive::{self, Archive, Member};
 use crate::buffer::Buffer;
+use crate::json::posted::NOT_JSON;
 use crate::path_columns::PathColumns;
 use crate::rows::Rows;
 use crate::seekable::{self, ReadAt};
@@ -131,6 +132,9 @@ fn read_file(
         };
         why.map_or(Ok(()), |why| Err(ReadError::File(why.to_owned())))?;
     }
+    if source.options.as_posted() {
+        return Err(ReadError::File(NOT_JSON.to_owned()));
+    }
     let mut rows = Rows::new(source, survey, sink);
     rows.detected.compression = compression;
     let read = binary::read(format, file, &mut rows);
@@ -144,6 +148,10 @@ fn read_text(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError
     }
     let layout = match rows.options.format {
         Some(Format::Ndjson | Format::Json) => None,
+        named if rows.options.as_posted() => match text.head()?.trim_ascii_start().first() {
+            None | Some(b'{' | b'[') if named.is_none() => None,
+            _ => return Err(ReadError::File(NOT_JSON.to_owned())),
+        },
         _ => table::detect::layout(text, rows)?,
     };
     match layout {

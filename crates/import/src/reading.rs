@@ -16,7 +16,7 @@ use crate::{Event, Problem, ReadError, Warning, amount};
 
 const NO_VALUE: &str = "is empty, null or missing; --null '' leaves such values out";
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
-const NO_DIMENSION: &str = "must have at most 128 bytes, and no character U+0000";
+pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
 
 /// The value of `--value-column` or `--dimension-column`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +58,8 @@ pub struct ReadingOptions {
     pub id_from_row: bool,
     /// The revision of all readings, in place of a CloudEvent's own.
     pub revision: Option<u64>,
+    /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
+    pub as_posted: bool,
 }
 
 impl ReadingOptions {
@@ -95,6 +97,9 @@ pub struct Reading<'a> {
     pub time_ms: Option<i64>,
     /// Its revision.
     pub revision: u64,
+    /// What names its values and dimensions: the options, or with [`ReadingOptions::as_posted`]
+    /// those of its row.
+    pub columns: &'a ReadingOptions,
     /// An amount for each of [`ReadingOptions::values`], unless it is left out.
     pub values: &'a [Option<Decimal>],
     /// A text for each of [`ReadingOptions::dimensions`]; an empty one is absent.
@@ -122,7 +127,7 @@ impl Rows<'_> {
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
         let revision = match (options.revision, self.own_revision) {
-            (None, Err(why)) if !options.values.is_empty() => {
+            (None, Err(why)) if !options.values.is_empty() || options.as_posted => {
                 return self.invalid(line, &Problem::Unusable("revision", why));
             }
             (given, own) => given.or(own.unwrap_or_default()).unwrap_or(0),
@@ -156,14 +161,20 @@ impl Rows<'_> {
             }
         }
         self.note_valid(line, tenant)?;
-        let reading = Reading {
+        let posted = std::mem::take(&mut self.posted);
+        let mut reading = Reading {
             id,
             tenant,
             time_ms,
             revision,
+            columns: options,
             values: &values,
             dimensions: &dimensions,
         };
+        if options.as_posted {
+            reading.columns = &posted.columns;
+            (reading.values, reading.dimensions) = (&posted.values, &posted.dimensions);
+        }
         self.tell(Event::Reading { line, reading })
     }
 

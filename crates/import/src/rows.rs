@@ -8,6 +8,7 @@ use headcount_model::{CheckedTenant, NameError, check_item_id};
 
 use crate::columns::parts;
 use crate::event::shown;
+use crate::json::posted::Posted;
 use crate::names::is_named;
 use crate::path_columns::PathColumns;
 use crate::reading::Spelling;
@@ -49,6 +50,8 @@ pub(crate) struct Rows<'a> {
     pub is_cloud_event: bool,
     /// The revision that such a row has itself, or why it is none.
     pub own_revision: Result<Option<u64>, &'static str>,
+    /// With `--readings`, the amounts and dimensions of the current row.
+    pub posted: Posted,
     /// While there is one, it gets the times, and the sink gets no rows.
     survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
@@ -77,6 +80,7 @@ impl<'a> Rows<'a> {
             row_hash: Value::Missing,
             is_cloud_event: false,
             own_revision: Ok(None),
+            posted: Posted::default(),
             survey,
             warned: Vec::new(),
             sink,
@@ -249,6 +253,8 @@ impl<'a> Rows<'a> {
     #[inline]
     pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
         match Warning::of(value).or_else(|| self.garbled(value)) {
+            // The names of an export are those that the service has.
+            Some(kind) if kind != Warning::Garbled && self.options.as_posted() => Ok(()),
             Some(kind) => self.warn(line, kind, value.as_bytes()),
             None => Ok(()),
         }

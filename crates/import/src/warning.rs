@@ -75,6 +75,8 @@ const UNCALCULATED_AMOUNTS: &str = "has only formulas whose stored result is 0, 
     never calculated; recalculate the workbook, save it, and load it with --revision";
 const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong, correct it and \
     load the file with --revision";
+const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
+    events. To take them for readings, add --readings";
 const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
     one of the load, the ids are others: add the load's --time-column";
 
@@ -155,6 +157,8 @@ pub enum Warning {
     GuessedHeader,
     /// A file without rows.
     Empty,
+    /// A first row with the form of a reading, in a file that is not read for readings.
+    UnusedValues,
 }
 
 impl Warning {
@@ -273,6 +277,7 @@ impl Warning {
             Self::UncalculatedAmounts => UNCALCULATED_AMOUNTS,
             Self::NoField => NO_FIELD,
             Self::GuessedHeader => GUESSED_HEADER,
+            Self::UnusedValues => UNUSED_VALUES,
             Self::Empty => "has no rows",
         }
     }

@@ -14,6 +14,9 @@ use serde::Serialize;
 /// Maximum number of values that are kept to notice repeated ids. Each takes about 100 bytes.
 const COMPARED_MAX: usize = 900_000;
 
+/// Maximum number of meters that get a total. Only rows with meters of their own can have more.
+const METERS_MAX: usize = 1_000;
+
 /// Sums by meter, as decimal strings.
 type Sums = BTreeMap<String, String>;
 
@@ -30,11 +33,17 @@ pub(super) struct Told {
     left_out_by_repeats: Sums,
     /// Whether all ids were compared with each other.
     all_compared: bool,
+    /// Whether some meters have no total.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    more_meters: bool,
 }
 
 impl Told {
     pub(super) fn text(&self) -> String {
         let mut text = format!("Totals: {}", listed(&self.totals));
+        if self.more_meters {
+            text += ", and more meters";
+        }
         if !self.all_compared {
             let most = HumanCount(COMPARED_MAX as u64);
             text += &format!(" (only the ids of the first {most} values are checked for repeats)");
@@ -54,8 +63,8 @@ fn listed(sums: &Sums) -> String {
     Vec::from_iter(sums.iter().map(|(meter, sum)| format!("{meter} {sum}"))).join(", ")
 }
 
+#[derive(Default)]
 struct Meter {
-    name: String,
     total: Decimal,
     left_out: Decimal,
 }
@@ -63,7 +72,9 @@ struct Meter {
 /// The amounts of a load.
 #[derive(Default)]
 pub(super) struct Amounts {
-    meters: Vec<Meter>,
+    meters: BTreeMap<String, Meter>,
+    more_meters: bool,
+    as_posted: bool,
     /// By the hash of tenant, id and meter: the version that counts, and the last argument that had
     /// the id. Dimensions only decide between equal amounts, so it has none.
     counting: HashMap<u64, (Version, u32)>,
@@ -78,13 +89,10 @@ pub(super) struct Amounts {
 
 impl Amounts {
     pub(super) fn new(options: Option<&ReadingOptions>) -> Self {
-        let meters = options.iter().flat_map(|it| &it.values).map(|it| Meter {
-            name: it.name.clone(),
-            total: Decimal::ZERO,
-            left_out: Decimal::ZERO,
-        });
+        let meters = options.iter().flat_map(|it| &it.values);
         Self {
-            meters: meters.collect(),
+            meters: (meters.map(|it| (it.name.clone(), Meter::default()))).collect(),
+            as_posted: options.is_some_and(|it| it.as_posted),
             ..Self::default()
         }
     }
@@ -96,20 +104,28 @@ impl Amounts {
     /// Adds a reading whose id is made of its row, and so can't repeat within an argument.
     pub(super) fn add_row(&mut self, reading: &Reading<'_>, is_shared: bool) {
         self.shared += u64::from(is_shared);
-        for (meter, value) in self.meters.iter_mut().zip(reading.values) {
-            meter.total = meter.total + value.filter(|_| !is_shared).unwrap_or_default();
+        for (name, value) in values(reading).filter(|_| !is_shared) {
+            if let Some(meter) = self.meters.get_mut(name) {
+                meter.total = meter.total + value;
+            }
         }
     }
 
     /// Adds a reading with an id of its own.
     pub(super) fn add(&mut self, reading: &Reading<'_>, (file, line): (&str, u64)) {
-        let Some(version) = self.version(reading) else {
+        let Some(version) = version(reading) else {
             return;
         };
         let (mut is_shared, mut is_repeat) = (false, false);
-        for (meter, value) in self.meters.iter_mut().zip(reading.values) {
-            let Some(value) = *value else { continue };
-            let key = (self.hasher).hash_one((reading.tenant, reading.id, &meter.name));
+        for (name, value) in values(reading) {
+            if self.meters.len() < METERS_MAX && !self.meters.contains_key(name) {
+                self.meters.insert(name.to_owned(), Meter::default());
+            }
+            let Some(meter) = self.meters.get_mut(name) else {
+                self.more_meters = true;
+                continue;
+            };
+            let key = (self.hasher).hash_one((reading.tenant, reading.id, name));
             let Some((kept, argument)) = self.counting.get_mut(&key) else {
                 meter.total = meter.total + value;
                 self.is_full = self.counting.len() >= COMPARED_MAX;
@@ -126,7 +142,7 @@ impl Amounts {
             let is_meant = kept.parts().revision != reading.revision;
             let mut lost = value;
             if version < *kept {
-                lost = kept.parts().value(&meter.name).unwrap_or_default();
+                lost = kept.parts().value(name).unwrap_or_default();
                 *kept = version.clone();
             }
             meter.total = meter.total + value + -lost;
@@ -141,17 +157,9 @@ impl Amounts {
         }
     }
 
-    /// `None` if it has no values, as in a void.
-    fn version(&self, reading: &Reading<'_>) -> Option<Version> {
-        let values = self.meters.iter().zip(reading.values);
-        let values = values.filter_map(|(meter, value)| Some((&meter.name, (*value)?)));
-        let rank = (reading.revision, reading.time_ms?.unsigned_abs());
-        Version::new(rank, &mut Vec::from_iter(values), &mut [("", ""); 0]).ok()
-    }
-
     fn sums(&self, sum: impl Fn(&Meter) -> Decimal) -> Sums {
         let meters = self.meters.iter();
-        Sums::from_iter(meters.map(|it| (it.name.clone(), sum(it).to_string())))
+        Sums::from_iter(meters.map(|(name, it)| (name.clone(), sum(it).to_string())))
     }
 
     /// The warning about repeated ids, if there are any.
@@ -159,11 +167,16 @@ impl Amounts {
         let (place, id) = self.first_repeat.as_ref()?;
         let least = if self.is_full { "at least " } else { "" };
         let rows = if self.repeated == 1 { "row" } else { "rows" };
+        let remedy = match self.as_posted {
+            true => "give each its own id",
+            false => {
+                "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
+            }
+        };
         Some(format!(
             "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \
-             with {}. If each row is to count, use --id-from-row, or an id of several columns, as \
-             in --id-column invoice,line; if this load was posted, take it back first with \
-             headcount void --readings",
+             with {}. If each row is to count, {remedy}; if this load was posted, take it back \
+             first with headcount void --readings",
             HumanCount(self.repeated),
             listed(&self.sums(|it| it.left_out)),
         ))
@@ -177,6 +190,20 @@ impl Amounts {
             repeated: self.repeated,
             left_out_by_repeats: self.sums(|it| it.left_out),
             all_compared: !self.is_full,
+            more_meters: self.more_meters,
         })
     }
+}
+
+/// The amounts that a reading has, with their meters.
+fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str, Decimal)> {
+    let values = reading.columns.values.iter().zip(reading.values);
+    values.filter_map(|(meter, value)| Some((meter.name.as_str(), (*value)?)))
+}
+
+/// `None` if it has no values, as in a void.
+fn version(reading: &Reading<'_>) -> Option<Version> {
+    let rank = (reading.revision, reading.time_ms?.unsigned_abs());
+    let mut values = Vec::from_iter(values(reading));
+    Version::new(rank, &mut values, &mut [("", ""); 0]).ok()
 }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use headcount_calendar::zone;
 use headcount_import::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, TimeFormat, TimeOptions,
@@ -23,6 +23,8 @@ const COLUMNS: &str = "Columns";
 const TIMES: &str = "Times";
 const READINGS: &str = "Readings";
 const DETECTED: &str = "Detected unless set";
+/// The id of `--readings` of `load`.
+const AS_POSTED: &str = "as_posted";
 /// Another name of NDJSON.
 const JSONL: &str = "jsonl";
 
@@ -93,6 +95,9 @@ pub struct LoadArgs {
     #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = "time_column",
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,
+    /// Whether the rows are readings in the form of a post.
+    #[command(flatten)]
+    pub as_posted: AsPosted,
     /// Column of an amount, which makes the rows readings for `headcount usage --meter`. The meter
     /// has the column's name unless it is given one. The time is by default in the column time.
     /// Repeatable.
@@ -135,6 +140,47 @@ pub struct LoadArgs {
     pub skip_lines: Option<u64>,
 }
 
+/// The flag `--readings` of `load`. `void` has the same arguments, and a flag of its own by that
+/// name.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AsPosted(pub bool);
+
+impl FromArgMatches for AsPosted {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches!(
+            matches.try_get_one(AS_POSTED),
+            Ok(Some(&true))
+        )))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for AsPosted {
+    fn augment_args(command: Command) -> Command {
+        const CONFLICTS: &str = "id_column tenant_column time_column value_columns \
+            dimension_columns decimal id_from_row nulls no_header quotes delimiter sheet";
+        if (command.get_arguments()).any(|it| it.get_long() == Some("readings")) {
+            return command;
+        }
+        let flag = Arg::new(AS_POSTED)
+            .long("readings")
+            .action(ArgAction::SetTrue);
+        let flag = flag.help_heading(READINGS).help(
+            "The rows are JSON as headcount readings writes it, and as /readings takes it. A row \
+             without an id or a time, or with an unknown field, is invalid",
+        );
+        command.arg(flag.conflicts_with_all(CONFLICTS.split_whitespace()))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
 fn decimal(text: &str) -> Result<char, &'static str> {
     let point = text.parse().ok().filter(|it| matches!(it, '.' | ','));
     point.ok_or("use . for amounts like 1,137.50, or , for those like 1.137,50")
@@ -175,9 +221,14 @@ impl LoadArgs {
             || self.skip_lines.is_some()
     }
 
+    /// Whether the rows have amounts.
+    pub(super) fn has_values(&self) -> bool {
+        self.as_posted.0 || !self.value_columns.is_empty()
+    }
+
     pub(super) fn options(&self, target: Target) -> Options {
         // No reading of a file is dated by the clock.
-        let default_time = (!self.value_columns.is_empty()).then(|| "time".to_owned());
+        let default_time = self.has_values().then(|| "time".to_owned());
         Options {
             format: match self.format.as_deref() {
                 Some(JSONL) => Some(Format::Ndjson),
@@ -209,6 +260,7 @@ impl LoadArgs {
                 decimal: self.decimal,
                 id_from_row: self.id_from_row,
                 revision: self.revision,
+                as_posted: self.as_posted.0,
             }),
         }
     }

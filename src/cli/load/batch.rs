@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use headcount_import::{NamedColumn, Reading, ReadingOptions};
+use headcount_import::{NamedColumn, Reading};
 use serde::Deserialize;
 
 use crate::cli::target::Target;
@@ -32,7 +32,8 @@ pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Optio
 }
 
 /// Appends the line of a valid reading to a body.
-pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>, options: &ReadingOptions) {
+pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>) {
+    let options = reading.columns;
     write_keys(body, reading.id, reading.tenant, reading.time_ms);
     let values = reading.values.iter().map(|it| it.map(|it| it.to_string()));
     write_named(body, b",\"values\":", &options.values, values);

@@ -243,11 +243,9 @@ impl<'a> Cutter<'a> {
             None => load.amounts.lock().add(&reading, (&self.file, line)),
         }
         let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
-        match &load.options.readings {
-            Some(options) if !load.target.is_void() => {
-                write_reading(&mut self.body, &Reading { id, ..reading }, options);
-            }
-            _ => write_item(&mut self.body, id, reading.tenant, None),
+        match load.target.is_void() {
+            true => write_item(&mut self.body, id, reading.tenant, None),
+            false => write_reading(&mut self.body, &Reading { id, ..reading }),
         }
         self.added(line, start, reading.time_ms)
     }

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use self::amounts::Amounts;
-pub use self::args::LoadArgs;
+pub use self::args::{AsPosted, LoadArgs};
 use self::batch::SourceBatch;
 use self::poster::Poster;
 use self::report::Report;
@@ -149,9 +149,9 @@ impl Load {
 /// # Errors
 /// Not every item was acknowledged. Load the same files again once the cause is fixed.
 pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
-    let target = match args.value_columns.is_empty() {
-        true => Target::adding(args.time_column.is_some()),
-        false => Target::Readings,
+    let target = match args.has_values() {
+        true => Target::Readings,
+        false => Target::adding(args.time_column.is_some()),
     };
     post_files(args, target).await
 }

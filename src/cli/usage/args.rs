@@ -53,7 +53,7 @@ pub struct UsageArgs {
     pub json: bool,
     // Not a flattened `PeriodArgs`: programs use these four fields, with these types.
     /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
-    /// day of this month.
+    /// day of this month. With --meter, the period may begin and end at any instant.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub from: Option<String>,
     /// End, which is excluded. By default that of the present quarter-hour.
@@ -166,12 +166,12 @@ pub(super) fn steps(text: &str) -> Result<u32, String> {
     steps.ok_or_else(|| format!("it must be a number of steps from 1 to {BUCKETS_MAX}"))
 }
 
-fn name(text: &str) -> Result<String, String> {
+pub(in crate::cli) fn name(text: &str) -> Result<String, String> {
     check_meter_name(text).map_err(|why| format!("a meter or a dimension {why}"))?;
     Ok(text.to_owned())
 }
 
-fn filter(text: &str) -> Result<(String, String), String> {
+pub(in crate::cli) fn filter(text: &str) -> Result<(String, String), String> {
     let (dimension, value) = text
         .split_once(':')
         .ok_or("it needs a colon, as in model:large")?;
@@ -319,7 +319,8 @@ mod tests {
         for flag in period.get_arguments() {
             let mut flags = usage.get_arguments();
             let same = flags.find(|it| it.get_id() == flag.get_id()).unwrap();
-            assert_eq!(same.get_help(), flag.get_help());
+            let [long, short] = [same, flag].map(|it| it.get_help().map(ToString::to_string));
+            assert!(long.unwrap().starts_with(&short.unwrap()), "{flag}");
         }
     }
 }

@@ -18,8 +18,9 @@ use crate::cli::retry::warn;
 /// The most names in a hint.
 const HINT_NAMES_MAX: usize = 20;
 
-const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this command names its \
-    meters if it lacks this one";
+pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
+    command names its meters if it lacks this one";
+pub(in crate::cli) const ERASED_READINGS: &str = "the tenant is erased, with all its readings";
 
 /// What the pages so far have said.
 #[derive(Default)]
@@ -119,7 +120,7 @@ async fn hint(
 ) -> Option<String> {
     let has_groups = request.by.iter().all(|it| seen.dimensions.contains(it));
     if seen.is_erased {
-        return Some("the tenant is erased, with all its readings".to_owned());
+        return Some(ERASED_READINGS.to_owned());
     } else if seen.is_inexact || seen.has_amounts && has_groups {
         return None;
     }
@@ -131,7 +132,10 @@ async fn hint(
     unknown_name(request, &meters)
 }
 
-fn unknown_name(request: &MeterRequest, meters: &[MeterNames]) -> Option<String> {
+pub(in crate::cli) fn unknown_name(
+    request: &MeterRequest,
+    meters: &[MeterNames],
+) -> Option<String> {
     let meter = &request.meter;
     let Some(MeterNames { dimensions, .. }) = meters.iter().find(|it| it.meter == *meter) else {
         let known = names(meters.iter().map(|it| &it.meter));
@@ -145,7 +149,7 @@ fn unknown_name(request: &MeterRequest, meters: &[MeterNames]) -> Option<String>
     ))
 }
 
-fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
+pub(in crate::cli) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
     let count = all.len();
     let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|it| format!("{it:?}"))).join(", ");
     match count {

@@ -22,15 +22,18 @@ use thiserror::Error;
 
 use self::args::UsageFormat;
 pub use self::args::{PeriodArgs, UsageArgs, ZoneGiven};
+pub(super) use self::args::{filter, name};
 pub use self::cohorts::{CohortsArgs, cohorts};
 use self::layout::Layout;
+pub(super) use self::meter::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
 use super::export::progress_bar;
 use super::print::print;
 use super::retry::{Retry, remedy, warn};
 
-/// Tenants or groups in a page; the limit of the API, which makes pages of many buckets smaller
-/// itself.
+/// Tenants in a page; the limit of the API, which makes pages of many buckets smaller itself.
 const PAGE_TENANTS_MAX: usize = 1_000;
+/// The same for the groups of a meter. Each page scans the whole period, so pages should be few.
+const PAGE_GROUPS_MAX: usize = 10_000;
 /// By how much a page shrinks if the service can't scan it.
 const PAGE_DIVISOR: usize = 10;
 
@@ -147,14 +150,20 @@ struct Pager<'a> {
     args: &'a UsageArgs,
     client: PublicClient,
     limit: usize,
+    limit_max: usize,
 }
 
 impl<'a> Pager<'a> {
     fn new(args: &'a UsageArgs) -> Result<Self, ClientError> {
+        let limit_max = match args.meter {
+            Some(_) => PAGE_GROUPS_MAX,
+            None => PAGE_TENANTS_MAX,
+        };
         Ok(Self {
             args,
             client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
-            limit: PAGE_TENANTS_MAX,
+            limit: limit_max,
+            limit_max,
         })
     }
 
@@ -178,7 +187,7 @@ impl<'a> Pager<'a> {
             }
             retry.after(error, &tell).await?;
         };
-        self.limit = PAGE_TENANTS_MAX.min(2 * self.limit);
+        self.limit = self.limit_max.min(2 * self.limit);
         Ok(page)
     }
 }

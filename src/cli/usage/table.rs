@@ -86,7 +86,8 @@ pub(super) fn span(ends: [&str; 2], step: Option<&str>, tz: &str) -> String {
 
 /// The date of a boundary that is at midnight.
 pub(super) fn date(boundary: &str) -> Option<&str> {
-    boundary.split_once("T00:00:00").map(|(date, _)| date)
+    let (date, rest) = boundary.split_once("T00:00:00")?;
+    (!rest.starts_with('.')).then_some(date)
 }
 
 fn lines(rows: &[Row], exact: bool, terminal: bool) -> String {

@@ -85,6 +85,10 @@ fn flags_of_readings_that_cannot_work_are_usage_errors() {
         ("load --value-column a/h", "units=Quantity"),
         ("load --value-column a --value-column b.a", "NAME=COLUMN"),
         ("load --value-column a --decimal ;", "1.137,50"),
+        ("load --readings --value-column a", "cannot be used with"),
+        ("load --readings --id-from-row", "cannot be used with"),
+        ("load --readings --id-column a", "cannot be used with"),
+        ("load --readings --null x", "cannot be used with"),
         ("void --id-from-row", "--readings"),
         ("void --value-column a", "--readings"),
     ] {

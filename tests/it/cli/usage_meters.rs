@@ -93,10 +93,10 @@ async fn each_format_has_the_amounts_of_the_api() {
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_of_several_pages_are_joined() {
     let node = Node::start(&[]);
-    let tenant = |n: u32| if n < 1_200 { "a" } else { "b" };
+    let tenant = |n: u32| if n < 10_200 { "a" } else { "b" };
     fill(
         &node,
-        (0..1_205).map(|n| (tenant(n), 1, "0.1", format!("m{n:04}"))),
+        (0..10_205).map(|n| (tenant(n), 1, "0.1", format!("m{n:05}"))),
     )
     .await;
     let out = |flags: &str| {
@@ -112,17 +112,17 @@ async fn groups_of_several_pages_are_joined() {
     let all = out("--from 2025-05-01 --format ndjson");
     assert_eq!(
         Value::from_iter(all.lines().map(summary)),
-        json!([["120", 1_200], ["0.5", 5]])
+        json!([["1020", 10_200], ["0.5", 5]])
     );
     assert_eq!(
         summary(&out("a --from 2025-05-01 --json")),
-        json!(["120", 1_200])
+        json!(["1020", 10_200])
     );
     assert_eq!(
         out("--from 2025-05-01 --format csv").lines().count(),
-        1 + 1_205
+        1 + 10_205
     );
-    assert_eq!(out("a --from 2025-05-01").lines().count(), 2 + 1_200);
+    assert_eq!(out("a --from 2025-05-01").lines().count(), 2 + 10_200);
 }
 
 #[test]
@@ -170,4 +170,28 @@ fn mistakes_and_incomplete_answers_fail() {
         "sum, count, max or latest",
     );
     failure(&url, "usage a --meter m", "upgrade the service");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_period_may_begin_and_end_at_any_millisecond() {
+    let node = Node::start(&[]);
+    fill(&node, [("a", 1, "5", String::new())]).await;
+    let out = |from: &str, to: &str, flags: &str| {
+        let period = format!("--from 2025-05-01T{from}Z --to 2025-05-01T{to}Z");
+        output(node.url(), &format!("usage a --meter cost {period}{flags}"))
+    };
+    let total = |from, to| parsed(&out(from, to, " --json"))["total"].clone();
+    assert_eq!(total("11:59:59.999", "12:00:00.001"), "5");
+    assert_eq!(total("12:00:00.001", "12:15:00"), "0");
+    let table = out("00:00:00.250", "12:00:00.001", "");
+    assert!(table.contains("from 2025-05-01T00:00:00.25"), "{table}");
+    assert!(table.contains("12:00:00.001Z (excluded)"), "{table}");
+}
+
+#[test]
+fn pages_of_groups_are_as_large_as_the_service_allows() {
+    let (url, targets) = scripted(vec![problem(403)]);
+    failure(&url, "usage --meter m --by d", "403");
+    let target = targets.recv().expect("a request");
+    assert!(target.contains("&limit=10000&"), "{target}");
 }

@@ -6,6 +6,7 @@
 
 use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
+use super::posted;
 use super::reading::{self, More};
 use crate::columns::names_of;
 use crate::event::shown;
@@ -104,6 +105,11 @@ impl Fields {
         for (at, value) in values.iter_mut().enumerate().take(keys) {
             *value = key(line, at, object, rows)?;
             self.seen[at] |= !matches!(value, Value::Missing);
+        }
+        if rows.options.as_posted() {
+            return posted::take(line, object, &values[..keys], rows);
+        } else if !rows.has_any && rows.options.readings.is_none() && posted::has_values(object) {
+            rows.warn(line, Warning::UnusedValues, b"values")?;
         }
         // The messages are slow to make, and nobody reads those of a file that is only asked.
         let is_told = !matches!(rows.earlier, Earlier::Asked);

@@ -7,6 +7,7 @@ mod cloud_event;
 mod fields;
 mod long;
 pub(crate) mod object;
+pub(crate) mod posted;
 mod reading;
 mod scan;
 

@@ -16,6 +16,7 @@ pub(super) fn set(options: &mut ReadingOptions, key: &str, value: &str) {
         "by" => options.dimensions.push(NamedColumn::new(value).unwrap()),
         "decimal" => options.decimal = value.chars().next(),
         "row" => options.id_from_row = true,
+        "posted" => options.as_posted = true,
         "readings" => {}
         _ => panic!("{key}"),
     }
@@ -79,7 +80,7 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
     ] {
         assert!(amount(text, "decimal=.").contains("is no number"), "{text}");
     }
-    assert!(amount("1e16", "").ends_with("use a larger unit"));
+    assert!(amount("1e20", "").ends_with("use a larger unit"));
 }
 
 #[test]
@@ -110,7 +111,7 @@ fn a_null_leaves_out_its_value_alone() {
         "4: …",
     ];
     check(rows, words, &told);
-    let long = format!("id,n,m,k\na,1,2,{}\n", "x".repeat(129));
+    let long = format!("id,n,m,k\na,1,2,{}\n", "x".repeat(513));
     check(long, words, &["2: dimension …and no character U+0000"]);
 }
 
@@ -268,4 +269,49 @@ fn a_sheet_has_numbers_beside_text() {
         "5: value \"0.5 days\" of \"n\" is no number…",
     ];
     check(XLSX, words, &told);
+}
+
+#[test]
+fn a_row_in_the_form_of_a_post_is_read_whole_or_not_at_all() {
+    const WORDS: &str = "posted time=time";
+    let row = |rest: &str| format!(r#"{{"tenant":"t","time":"2025-05-01T12:00:00.25Z",{rest}}}"#);
+    let (large, wide) = ("9".repeat(20), "é".repeat(256));
+    let full = row(&format!(
+        r#""id":"NULL","revision":9223372036854775807,"values":{{"a":"1.137","b":null,"c":{large}}},
+        "dimensions":{{"m":"{wide}","n":"","o":true}}"#
+    ));
+    let told = format!("NULL@t +250 1.137 {large} [{wide}] [true] r9223372036854775807");
+    check(full.replace('\n', ""), WORDS, &[&told]);
+    let many = Vec::from_iter((0..17).map(|n| format!("\"m{n}\":1"))).join(",");
+    let dimensions = |json: &str| format!(r#""id":1,"values":{{"a":1}},"dimensions":{{{json}}}"#);
+    for (rest, why) in [
+        (r#""values":{"a":1}"#, "has no id"),
+        (r#""id":null,"values":{"a":1}"#, "has no id"),
+        (
+            r#""id":1,"values":{"a":1},"revison":1"#,
+            "\"revison\" is unknown",
+        ),
+        (r#""id":1,"values":{"a":1},"revision":-1"#, "below 2^63"),
+        (
+            r#""id":1,"values":{"a":1},"values":{"b":1}"#,
+            "more than once",
+        ),
+        (r#""id":1,"values":{"a":1,"a":2}"#, "more than once"),
+        (r#""id":1,"values":{"a":null}"#, "has no values"),
+        (r#""id":1,"values":5"#, "must be an object"),
+        (r#""id":1,"values":{"a":"1,5"}"#, "must be a number"),
+        (r#""id":1,"values":{"a":1e20}"#, "below 10^20"),
+        (r#""id":1,"values":{"a:b":1}"#, "needs a name"),
+        (&format!(r#""id":1,"values":{{{many}}}"#), "beyond the 16"),
+        (&dimensions(&many), "beyond the 8"),
+        (&dimensions(&format!(r#""m":"{wide}x""#)), "512 bytes"),
+        (&dimensions(r#""m":[]"#), "must be a string"),
+    ] {
+        let told = events(row(rest).as_bytes(), WORDS);
+        assert!(told.len() == 1 && told[0].contains(why), "{rest}: {told:?}");
+    }
+    let undated = r#"{"tenant":"t","id":1,"values":{"a":1}}"#;
+    check(undated, WORDS, &["1: the reading has no time…"]);
+    check(undated, "", &["1? UnusedValues", "1@t"]);
+    check("id,tenant\n1,t\n", WORDS, &["! --readings takes JSON…"]);
 }

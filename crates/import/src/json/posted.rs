@@ -1,0 +1,152 @@
+//! Rows that have the form of a post to `/readings`, as `headcount readings` writes them.
+//!
+//! Invariant: nothing of a row is dropped or guessed. An unknown field makes it invalid, and so
+//! does the lack of an id or a time.
+
+use std::borrow::Cow;
+
+use headcount_model::{
+    DIMENSIONS_MAX, Decimal, DecimalError, VALUES_MAX, check_dimension, check_meter_name,
+};
+
+use super::cloud_event;
+use super::object::{Members, members, of_role};
+use crate::amount::TOO_LARGE;
+use crate::event::shown;
+use crate::options::Role;
+use crate::reading::NO_DIMENSION;
+use crate::rows::Rows;
+use crate::value::Value;
+use crate::{NamedColumn, Problem, ReadError, ReadingOptions};
+
+const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
+
+/// Why a file of another format is not read.
+pub(crate) const NOT_JSON: &str = "--readings takes JSON, as headcount readings --format ndjson \
+    writes it; for a table, name its amounts with --value-column instead";
+const UNKNOWN: &str = "is unknown: a reading has tenant, id, time, values, dimensions and \
+    revision. For other JSON, use --value-column in place of --readings";
+const NO_ID: &str = "has no id, so it would count again if it were posted again; an export lacks \
+    the ids that its service keeps only as hashes. Load such readings from their source";
+const NO_NAME: &str = "needs a name of 1 to 64 bytes, without control characters and any of ,:/=";
+const NO_NUMBER: &str = "must be a number like 820, \"-0.0125\" or 1.5e3";
+const TWICE: &str = "occurs more than once";
+
+/// What such a row has besides its id, tenant, time and revision.
+#[derive(Default)]
+pub(crate) struct Posted {
+    pub columns: ReadingOptions,
+    pub values: Vec<Option<Decimal>>,
+    pub dimensions: Vec<Cow<'static, str>>,
+}
+
+/// Whether a row looks like one.
+pub(super) fn has_values(object: &Members<'_>) -> bool {
+    (object.iter()).any(|(name, json)| **name == *b"values" && json.starts_with('{'))
+}
+
+/// Takes a row with these `keys`: its id, its tenant unless that is given, and its time.
+pub(super) fn take(
+    line: u64,
+    object: &Members<'_>,
+    keys: &[Value<'_>],
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let is_lacking = |key: &Value<'_>| key.spelt().is_ok_and(|it| it.is_empty());
+    let lacking = keys.iter().position(is_lacking);
+    rows.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
+        (Ok(posted), None) => posted,
+        (Err(problem), _) => return rows.invalid(line, &problem),
+        (_, Some(role)) => {
+            let why = match role {
+                Role::Id => NO_ID,
+                Role::Tenant => "has no tenant; name one with --tenant",
+                _ => "has no time, and no reading of a file is dated by the clock",
+            };
+            return rows.invalid(line, &Problem::Unusable("the reading", why));
+        }
+    };
+    rows.own_revision = cloud_event::revision(object);
+    rows.row(line, |at| &keys[at])
+}
+
+fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
+    let mut posted = Posted::default();
+    for (at, (name, json)) in object.iter().enumerate() {
+        match &**name {
+            name if !FIELDS.iter().any(|it| it.as_bytes() == name) => {
+                return Err(Problem::Cell("field", shown(name), UNKNOWN));
+            }
+            _ if object[..at].iter().any(|(earlier, _)| earlier == name) => {
+                return Err(Problem::Cell("field", shown(name), TWICE));
+            }
+            b"values" => posted.add_values(json)?,
+            b"dimensions" => posted.add_dimensions(json)?,
+            _ => {}
+        }
+    }
+    match posted.values.is_empty() {
+        true => Err(Problem::Unusable("the reading", "has no values")),
+        false => Ok(posted),
+    }
+}
+
+impl Posted {
+    fn add_values(&mut self, json: &str) -> Result<(), Problem> {
+        for (name, json) in present("values", json)? {
+            let refused = |why| Problem::Cell("value", format!("of {}", shown(&name)), why);
+            let value = of_role(json, Role::Amount);
+            let text = value.spelt().map_err(|_| refused(NO_NUMBER))?;
+            let amount = match Decimal::value(&String::from_utf8_lossy(&text)) {
+                Ok(amount) => amount,
+                Err(DecimalError::Form) => return Err(refused(NO_NUMBER)),
+                Err(DecimalError::TooLarge(_)) => return Err(refused(TOO_LARGE)),
+            };
+            if self.values.len() == VALUES_MAX {
+                return Err(refused("is beyond the 16 that a reading may have"));
+            }
+            add_name(&mut self.columns.values, &name).map_err(refused)?;
+            self.values.push(Some(amount));
+        }
+        Ok(())
+    }
+
+    fn add_dimensions(&mut self, json: &str) -> Result<(), Problem> {
+        let filled = present("dimensions", json)?.filter(|(_, json)| *json != "\"\"");
+        for (name, json) in filled {
+            let refused = |why| Problem::Cell("dimension", shown(&name), why);
+            let value = of_role(json, Role::Dimension);
+            let text = value.spelt();
+            let text = text.map_err(|_| refused("must be a string, an integer or a boolean"))?;
+            let text = String::from_utf8_lossy(&text).into_owned();
+            check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
+            if self.dimensions.len() == DIMENSIONS_MAX {
+                return Err(refused("is beyond the 8 that a reading may have"));
+            }
+            add_name(&mut self.columns.dimensions, &name).map_err(refused)?;
+            self.dimensions.push(text.into());
+        }
+        Ok(())
+    }
+}
+
+/// The members of a field's object that are not null. A field that is null has none.
+fn present<'j>(
+    field: &'static str,
+    json: &'j str,
+) -> Result<impl Iterator<Item = (Cow<'j, [u8]>, &'j str)>, Problem> {
+    let all = members(if json == "null" { "{}" } else { json });
+    let all = all.map_err(|_| Problem::Unusable(field, "must be an object"))?;
+    Ok(all.into_iter().filter(|(_, json)| *json != "null"))
+}
+
+fn add_name(columns: &mut Vec<NamedColumn>, name: &[u8]) -> Result<(), &'static str> {
+    let name = String::from_utf8_lossy(name).into_owned();
+    check_meter_name(&name).map_err(|_| NO_NAME)?;
+    if columns.iter().any(|it| it.name == name) {
+        return Err(TWICE);
+    }
+    let column = String::new();
+    columns.push(NamedColumn { name, column });
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! The text of a list of readings, in each of its formats.
+//!
+//! Invariant: JSON has each entry as the service wrote it. In CSV and tables, a user's text is
+//! data: a spreadsheet does not compute it, and a terminal does not obey it.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use headcount_client::{ClientError, ListedReading, ReadingsPage};
+
+use super::args::ReadingsFormat;
+use crate::cli::listing::{csv_field, visible};
+
+const CSV_HEADER: &str = "tenant,id,time,revision,meter,value,dimensions\n";
+const TABLE_HEADER: [&str; 6] = ["tenant", "time", "id", "revision", "values", "dimensions"];
+/// The most characters to which a column is padded: one long id must not widen all lines.
+const COLUMN_CHARS_MAX: usize = 48;
+
+/// Writes the pages of one list.
+pub(super) struct Layout {
+    format: ReadingsFormat,
+    terminal: bool,
+    listed: u64,
+    /// Of the table's columns. They grow from page to page.
+    widths: [usize; TABLE_HEADER.len()],
+    /// The text of the last page, whose memory the next one uses.
+    text: String,
+}
+
+impl Layout {
+    pub(super) fn new(format: ReadingsFormat, terminal: bool) -> Self {
+        Self {
+            format,
+            terminal,
+            listed: 0,
+            widths: Default::default(),
+            text: String::new(),
+        }
+    }
+
+    /// The number of readings so far.
+    pub(super) fn listed(&self) -> u64 {
+        self.listed
+    }
+
+    /// The text of a page. The head waits for the first reading, so that a failure leaves nothing
+    /// that looks like an empty list.
+    pub(super) fn page(&mut self, page: &ReadingsPage) -> Result<&str, ClientError> {
+        self.text.clear();
+        if page.json().len() == 0 {
+            return Ok("");
+        } else if self.listed == 0 {
+            self.text += self.head();
+        }
+        match self.format {
+            ReadingsFormat::Json | ReadingsFormat::Ndjson => self.json(page),
+            ReadingsFormat::Csv => self.csv(&page.tenant, &page.readings()?),
+            ReadingsFormat::Table => self.table(&page.tenant, &page.readings()?),
+        }
+        self.listed += page.json().len() as u64;
+        Ok(&self.text)
+    }
+
+    /// What ends a complete list.
+    pub(super) fn tail(&self, exact: bool) -> String {
+        let head = if self.listed == 0 { self.head() } else { "" };
+        match self.format {
+            ReadingsFormat::Json => format!("{head}],\"exact\":{exact}}}\n"),
+            _ => head.to_owned(),
+        }
+    }
+
+    fn head(&self) -> &'static str {
+        match self.format {
+            ReadingsFormat::Csv => CSV_HEADER,
+            ReadingsFormat::Json => "{\"readings\":[",
+            ReadingsFormat::Table | ReadingsFormat::Ndjson => "",
+        }
+    }
+
+    fn json(&mut self, page: &ReadingsPage) {
+        let opening = format!("{{\"tenant\":{},", serde_json::json!(page.tenant));
+        let is_array = self.format == ReadingsFormat::Json;
+        for (entry, index) in page.json().zip(self.listed..) {
+            self.text.extend((is_array && index > 0).then_some(','));
+            self.text += &opening;
+            self.text += &entry[1..];
+            self.text.extend((!is_array).then_some('\n'));
+        }
+    }
+
+    /// Readings differ in their meters and dimensions, and the header comes before all of them.
+    fn csv(&mut self, tenant: &str, readings: &[ListedReading]) {
+        let terminal = self.terminal;
+        let field = |text: &str| csv_field(&visible(text, terminal)).into_owned();
+        let tenant = field(tenant);
+        for reading in readings {
+            let ListedReading { time, revision, .. } = reading;
+            let id = field(reading.id.as_deref().unwrap_or_default());
+            // Serializing fails only for maps with keys that are not strings.
+            let dimensions = field(&serde_json::to_string(&reading.dimensions).unwrap_or_default());
+            for (meter, value) in &reading.values {
+                let meter = field(meter);
+                let _ = writeln!(
+                    self.text,
+                    "{tenant},{id},{time},{revision},{meter},{value},{dimensions}"
+                );
+            }
+        }
+    }
+
+    fn table(&mut self, tenant: &str, readings: &[ListedReading]) {
+        let cells = |reading: &ListedReading| {
+            let cells = [
+                tenant,
+                &reading.time,
+                reading.id.as_deref().unwrap_or("(hashed)"),
+                &reading.revision.to_string(),
+                &pairs(&reading.values),
+                &pairs(&reading.dimensions),
+            ];
+            cells.map(|cell| visible(cell, self.terminal).into_owned())
+        };
+        let header = (self.listed == 0).then(|| TABLE_HEADER.map(str::to_owned));
+        let rows = Vec::from_iter(header.into_iter().chain(readings.iter().map(cells)));
+        for row in &rows {
+            for (width, cell) in self.widths.iter_mut().zip(row) {
+                *width = cell.chars().count().clamp(*width, COLUMN_CHARS_MAX);
+            }
+        }
+        for row in &rows {
+            for (cell, width) in row.iter().zip(self.widths) {
+                let _ = write!(self.text, "{cell:<width$}  ");
+            }
+            self.text.truncate(self.text.trim_end_matches(' ').len());
+            self.text.push('\n');
+        }
+    }
+}
+
+fn pairs(all: &BTreeMap<String, String>) -> String {
+    Vec::from_iter(all.iter().map(|(name, text)| format!("{name}={text}"))).join(", ")
+}

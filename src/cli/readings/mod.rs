@@ -1,0 +1,207 @@
+//! `headcount readings`: the readings behind a total, for one tenant or for all.
+//!
+//! Invariant: memory grows neither with the readings nor with the tenants. The exit status is 0
+//! only if the list is complete, and as exact as asked for. A hint never changes it.
+
+mod args;
+mod layout;
+pub(super) mod pages;
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::sync::Arc;
+
+use headcount_client::{ClientError, MeterRequest, PublicClient, ReadingsPage};
+use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use thiserror::Error;
+
+pub use self::args::{ReadingsArgs, ReadingsFormat};
+use self::layout::Layout;
+use self::pages::{ListReader, Pages};
+use super::export::{progress_bar, read_page};
+use super::print::print;
+use super::retry::{remedy, warn};
+use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
+
+/// Why a list of readings is not what was asked for.
+#[derive(Debug, Error)]
+pub enum ReadingsError {
+    /// Nothing was printed.
+    #[error("{0}{remedy}", remedy = remedy(.0))]
+    Client(#[from] ClientError),
+    /// A page failed after this number of readings.
+    #[error("the list is incomplete after {0} readings: {1}{remedy}", remedy = remedy(.1))]
+    Incomplete(u64, ClientError),
+    /// A page was not exact.
+    #[error(
+        "the list is not exact: readings may be missing or outdated; see `headcount status`, then \
+         run the command again"
+    )]
+    NotExact,
+    /// A page lacked these partitions.
+    #[error(
+        "the list is not exact: it lacks the partitions {0:?}; see `headcount status`, then run \
+         the command again"
+    )]
+    Partial(Vec<u16>),
+}
+
+/// Prints the readings of a tenant, or of all. Returns whether all were written.
+///
+/// # Errors
+/// The list is incomplete, or less exact than asked for.
+pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
+    let mut list = List::new(args)?;
+    let printed = list.print().await;
+    list.progress.finish_and_clear();
+    match (printed, list.layout.listed()) {
+        (Ok(true), _) => {}
+        (Ok(false), _) => return Ok(false),
+        (Err(error), 0) => return Err(error.into()),
+        (Err(error), listed) => return Err(ReadingsError::Incomplete(listed, error)),
+    }
+    let is_written = print(&list.layout.tail(list.exact));
+    if let Some(hint) = list.hint().await {
+        warn(&hint, args.json);
+    }
+    if list.without_id > 0 && args.layout() == ReadingsFormat::Ndjson {
+        let count = HumanCount(list.without_id);
+        let why = "the service keeps only its hash, and load --readings refuses such rows";
+        warn(&format!("{count} readings have no id: {why}"), args.json);
+    }
+    let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
+    match (list.missing.is_empty(), list.exact || may_be_inexact) {
+        (false, _) => Err(ReadingsError::Partial(list.missing.into_iter().collect())),
+        (true, false) => Err(ReadingsError::NotExact),
+        (true, true) => Ok(is_written),
+    }
+}
+
+/// A list that is being printed, and what its pages have said.
+struct List<'a> {
+    args: &'a ReadingsArgs,
+    reader: Arc<ListReader>,
+    layout: Layout,
+    progress: ProgressBar,
+    /// Those whose lists have ended.
+    tenants: u64,
+    without_id: u64,
+    exact: bool,
+    missing: BTreeSet<u16>,
+    is_erased: bool,
+    is_warned: bool,
+}
+
+impl<'a> List<'a> {
+    fn new(args: &'a ReadingsArgs) -> Result<Self, ClientError> {
+        let progress = progress_bar();
+        let template = "{spinner} {human_pos} readings, {msg}{elapsed}";
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            progress.set_style(style);
+        }
+        let (bar, json) = (progress.clone(), args.json);
+        let reader = ListReader {
+            client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
+            request: args.request(),
+            retry: args.list.retry,
+            tell: Box::new(move |text| bar.suspend(|| warn(text, json))),
+        };
+        Ok(Self {
+            args,
+            reader: Arc::new(reader),
+            layout: Layout::new(args.layout(), std::io::stdout().is_terminal()),
+            progress,
+            tenants: 0,
+            without_id: 0,
+            exact: true,
+            missing: BTreeSet::new(),
+            is_erased: false,
+            is_warned: false,
+        })
+    }
+
+    /// Prints all pages. Returns whether they were written.
+    async fn print(&mut self) -> Result<bool, ClientError> {
+        if let Some(tenant) = &self.args.tenant {
+            return self.print_tenants(vec![tenant.as_str().to_owned()]).await;
+        }
+        let (reader, mut request) = (Arc::clone(&self.reader), self.args.list.request());
+        loop {
+            let page = read_page(&reader.client, &mut request, reader.retry, &reader.tell).await?;
+            self.exact &= page.exact;
+            self.missing.extend(page.missing_partitions);
+            let tenants = page.tenants.into_iter().map(|it| it.tenant);
+            let is_written = self.print_tenants(tenants.collect()).await?;
+            request.cursor = page.next_cursor;
+            if !is_written || request.cursor.is_none() {
+                return Ok(is_written);
+            }
+        }
+    }
+
+    async fn print_tenants(&mut self, tenants: Vec<String>) -> Result<bool, ClientError> {
+        let mut pages = Pages::new(&self.reader, tenants);
+        while let Some(page) = pages.next().await? {
+            self.note(&page);
+            if !print(self.layout.page(&page)?) {
+                return Ok(false);
+            }
+            self.progress.set_position(self.layout.listed());
+        }
+        Ok(true)
+    }
+
+    fn note(&mut self, page: &ReadingsPage) {
+        self.exact &= page.exact;
+        self.missing.extend(&page.missing_partitions);
+        self.is_erased |= page.erased;
+        let without_id = page.json().filter(|it| it.starts_with("{\"id\":null"));
+        self.without_id += without_id.count() as u64;
+        // They are about the period, and so the same in all pages.
+        if !std::mem::replace(&mut self.is_warned, true) {
+            page.warnings.iter().for_each(|it| (self.reader.tell)(it));
+        }
+        if page.next_cursor.is_none() && self.args.tenant.is_none() {
+            self.tenants += 1;
+            let tenants = HumanCount(self.tenants);
+            self.progress.set_message(format!("{tenants} tenants, "));
+        }
+    }
+
+    /// Why readings may be missing: a mistyped name selects none.
+    async fn hint(&self) -> Option<String> {
+        let (args, is_empty) = (self.args, self.layout.listed() == 0);
+        let unknown = match &args.tenant {
+            _ if !self.exact => return None,
+            Some(_) if self.is_erased => Some(ERASED_READINGS.to_owned()),
+            Some(tenant) => self.unknown_name(tenant.as_str(), is_empty).await,
+            None => (is_empty && !args.meters.is_empty()).then(|| NO_TENANTS.to_owned()),
+        };
+        let is_blank = is_empty && args.layout() == ReadingsFormat::Table;
+        unknown.or_else(|| is_blank.then(|| "there are no such readings".to_owned()))
+    }
+
+    async fn unknown_name(&self, tenant: &str, is_empty: bool) -> Option<String> {
+        let (asked, filters) = (&self.args.meters, &self.args.filters);
+        // One of several meters may be mistyped although the list has readings.
+        if asked.len() < 2 && !is_empty || asked.is_empty() && filters.is_empty() {
+            return None;
+        }
+        let meters = self.reader.client.meters(tenant).await.ok()?;
+        let of_meter = |meter: &String| {
+            let request = MeterRequest {
+                meter: meter.clone(),
+                ..MeterRequest::default()
+            };
+            unknown_name(&request, &meters)
+        };
+        asked.iter().find_map(of_meter).or_else(|| {
+            let known = BTreeSet::from_iter(meters.iter().flat_map(|it| &it.dimensions));
+            let (name, _) = (filters.iter()).find(|(name, _)| is_empty && !known.contains(name))?;
+            let known = names(known.into_iter());
+            Some(format!(
+                "the tenant has no dimension {name:?}; it has {known}"
+            ))
+        })
+    }
+}
