@@ -106,6 +106,14 @@ pub struct Reading<'a> {
     pub dimensions: &'a [Cow<'a, str>],
 }
 
+/// What a row in the form of a post has besides its id, tenant, time and revision.
+#[derive(Default)]
+pub(crate) struct Posted {
+    pub columns: ReadingOptions,
+    pub values: Vec<Option<Decimal>>,
+    pub dimensions: Vec<Cow<'static, str>>,
+}
+
 /// What the amounts of one column have shown so far.
 #[derive(Clone, Default)]
 pub(crate) struct Spelling {

@@ -8,10 +8,9 @@ use headcount_model::{CheckedTenant, NameError, check_item_id};
 
 use crate::columns::parts;
 use crate::event::shown;
-use crate::json::posted::Posted;
 use crate::names::is_named;
 use crate::path_columns::PathColumns;
-use crate::reading::Spelling;
+use crate::reading::{Posted, Spelling};
 use crate::source::{Earlier, Source};
 use crate::time::Times;
 use crate::value::{NOT_TEXT, Value};

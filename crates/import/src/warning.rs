@@ -77,6 +77,7 @@ const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong
     load the file with --revision";
 const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
     events. To take them for readings, add --readings";
+const GARBLED: &str = "looks like UTF-8 that --encoding garbles; omit the flag for this file";
 const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
     one of the load, the ids are others: add the load's --time-column";
 
@@ -241,9 +242,7 @@ impl Warning {
             Self::OtherHeader => {
                 "is taken for another header; if it is a row, use --skip-lines and --no-header"
             }
-            Self::Garbled => {
-                "looks like UTF-8 that --encoding garbles; omit the flag for this file"
-            }
+            Self::Garbled => GARBLED,
             Self::Title => {
                 "is above the header and not loaded; if it is a row, move the header to the top"
             }

@@ -14,10 +14,10 @@ use super::object::{Members, members, of_role};
 use crate::amount::TOO_LARGE;
 use crate::event::shown;
 use crate::options::Role;
-use crate::reading::NO_DIMENSION;
+use crate::reading::{NO_DIMENSION, Posted};
 use crate::rows::Rows;
 use crate::value::Value;
-use crate::{NamedColumn, Problem, ReadError, ReadingOptions};
+use crate::{NamedColumn, Problem, ReadError};
 
 const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
 
@@ -31,14 +31,6 @@ const NO_ID: &str = "has no id, so it would count again if it were posted again;
 const NO_NAME: &str = "needs a name of 1 to 64 bytes, without control characters and any of ,:/=";
 const NO_NUMBER: &str = "must be a number like 820, \"-0.0125\" or 1.5e3";
 const TWICE: &str = "occurs more than once";
-
-/// What such a row has besides its id, tenant, time and revision.
-#[derive(Default)]
-pub(crate) struct Posted {
-    pub columns: ReadingOptions,
-    pub values: Vec<Option<Decimal>>,
-    pub dimensions: Vec<Cow<'static, str>>,
-}
 
 /// Whether a row looks like one.
 pub(super) fn has_values(object: &Members<'_>) -> bool {
