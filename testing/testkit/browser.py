@@ -7,6 +7,7 @@ browser.py cluster URL NAME             waits for a line before the counter NAME
 browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
 browser.py all-usage URL                an empty service without keys
 browser.py meters URL                   an empty service without keys
+browser.py readings URL                 an empty service without keys
 browser.py sub-paths URL OTHER A B      nginx as in tests/it/dashboard/sub_paths.conf, and two keys
 browser.py sub-path-docs URL            the same nginx
 browser.py taking-back URL              an empty service without keys
@@ -23,6 +24,7 @@ import urllib.request
 from browser_all_usage import run_all_usage
 from browser_flagged import run_flagged
 from browser_meters import run_meters
+from browser_readings import run_readings
 from browser_sub_paths import run_sub_path_docs, run_sub_paths
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys
@@ -216,7 +218,8 @@ def run_keys(browser, url, write, read, admin):
     expect(page.get_by_text("This key is wrong, revoked or expired.")).to_be_visible()
     sign_in(page, read)
     expect(page.get_by_text("Bearer $HEADCOUNT_KEY")).to_be_visible()
-    page.get_by_role("link", name="Overview").click()
+    expect(page.locator("header nav a:visible")).to_have_text(["Usage", "Tenants"])
+    page.goto(f"{url}/#/")
     expect(page.get_by_text("does not have the scope metrics")).to_be_visible()
     page.get_by_role("link", name="Tenants").click()
     expect(page.get_by_text("No tenant has items yet.")).to_be_visible()
@@ -325,7 +328,7 @@ with sync_playwright() as playwright:
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
                  "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters,
-                 "sub-paths": run_sub_paths, "sub-path-docs": run_sub_path_docs}
+                 "readings": run_readings, "sub-paths": run_sub_paths, "sub-path-docs": run_sub_path_docs}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

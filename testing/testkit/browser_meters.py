@@ -51,7 +51,7 @@ def stacks_exact_amounts(page: Page, url: str) -> None:
     expect(page.locator(".legend li")).to_have_text(legend)
     assert page.url.endswith("&meter=cost&measure=sum&by=model"), page.url
     page.get_by_text("Table", exact=True).click()
-    expect(page.locator("tbody tr").last.locator(".number")).to_have_text("-34.7 0 0 0 -40 3 2 0.3".split())
+    expect(page.locator(".bars tbody tr").last.locator(".number")).to_have_text("-34.7 0 0 0 -40 3 2 0.3".split())
     head, *rows = saved(page)
     assert head == "tenant meter measure model from to value exact".split(), head
     amounts = [(row[3], row[6]) for row in rows if row[6] != "0"]
@@ -65,7 +65,7 @@ def stacks_exact_amounts(page: Page, url: str) -> None:
 
 def stacks_only_what_adds_up(page: Page) -> None:
     page.get_by_label("Measure").select_option("max")
-    expect(page.locator("tbody tr").last.locator(".number")).to_have_text("3 – – – -40 3 2 0.2".split())
+    expect(page.locator(".bars tbody tr").last.locator(".number")).to_have_text("3 – – – -40 3 2 0.2".split())
     page.get_by_label("Measure").select_option("latest")
     expect(page.get_by_text("each is a line. Groups that are only in the download: 2.")).to_be_visible()
     expect(page.locator(".total")).to_have_text("0.2")

@@ -52,6 +52,12 @@ fn people_stack_and_download_the_exact_amounts_of_a_meter() {
 }
 
 #[test]
+fn people_go_from_a_number_to_its_readings() {
+    let node = Node::start(&[]);
+    Browser::start("readings", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn people_void_erase_and_reopen_after_a_confirmation() {
     let node = Node::start(&[]);
     Browser::start("taking-back", &[node.url()]).expect("ok");

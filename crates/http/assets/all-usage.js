@@ -63,10 +63,10 @@ function results(session) {
   });
   const chart = bars();
   const [headline, compared] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
-  const summary = h("div", { class: "box" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, chart.element);
+  const summary = h("div", { class: "box summary" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, chart.element);
   const [empty, table] = [h("div", { class: "box", role: "status" }), h("div")];
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
-  const element = h("div", { hidden: true }, summary, empty, table, pages);
+  const element = h("div", { class: "results", hidden: true }, summary, empty, table, pages);
   /** @type {(totals: Totals, selection: Selection) => void} */
   const show = (totals, selection) => {
     shown = { totals, selection };

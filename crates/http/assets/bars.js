@@ -1,5 +1,6 @@
 // The buckets of a period: bars that the pointer and the arrow keys read, and a table.
 
+import { paddingFor } from "./decimal.js";
 import { count, h, setText } from "./dom.js";
 import { axisLabels, spanLabel } from "./period.js";
 
@@ -16,6 +17,7 @@ import { axisLabels, spanLabel } from "./period.js";
  * @property {(at: number) => string[]} cells
  * @property {(at: number) => string} text A bucket in words.
  */
+/** @typedef {{at: number, pick: (at: number) => void}} Picking The bucket that is picked, or -1, and who is told of a click. */
 
 /** The chart's height, and the least distance of labels, in pixels. */
 const HEIGHT = 240;
@@ -23,6 +25,7 @@ const LABEL_SPACE = 64;
 /** @type {Record<string, number[]>} Round numbers of buckets between labels. The last is multiplied as needed. */
 const STRIDES = { "15m": [1, 2, 4, 8, 12, 24, 48, 96], hour: [1, 2, 3, 6, 12, 24], day: [1, 2, 7], month: [1, 2, 3, 6, 12] };
 const HINT = "Point at a bar, or use the arrow keys.";
+const PICKING_HINT = "Click a bar for its readings, or use the arrow keys and Enter.";
 
 /** @param {Span} bucket */
 function labelOf(bucket) {
@@ -56,6 +59,9 @@ export function bars() {
   let chosen = 0;
   /** @type {import("uplot") | undefined} */
   let drawn;
+  /** @type {Picking | null} */
+  let picking = null;
+  const hint = () => (picking ? PICKING_HINT : HINT);
   const plot = h("div", { class: "plot", tabindex: 0, role: "slider", "aria-label": "Bars", "aria-valuemin": 1 });
   const reading = h("p", { class: "reading" }, HINT);
   const [heads, rows] = [h("tr"), h("tbody")];
@@ -64,8 +70,12 @@ export function bars() {
       h("table", { class: "list" }, h("thead", {}, heads), rows)));
 
   // There may be 10,000 rows, so they are made only to be seen.
-  const list = () => rows.replaceChildren(...(table.open ? buckets : []).map((bucket, at) =>
-    h("tr", {}, h("td", {}, labelOf(bucket)), content.cells(at).map((cell) => h("td", { class: "number" }, cell)))));
+  const list = () => {
+    const lines = (table.open ? buckets : []).map((_, at) => content.cells(at));
+    const paddings = content.heads.map((_, column) => paddingFor(lines.map((cells) => cells[column])));
+    rows.replaceChildren(...lines.map((cells, at) => h("tr", {}, h("td", {}, labelOf(buckets[at])),
+      cells.map((cell, column) => h("td", { class: "number", "data-padding": paddings[column](cell) }, cell)))));
+  };
   const choose = (/** @type {number} */ index) => {
     chosen = Math.max(0, Math.min(index, buckets.length - 1));
     plot.ariaValueNow = String(chosen + 1);
@@ -96,6 +106,14 @@ export function bars() {
     const incrs = Array.from({ length: 48 }, (_, at) => [1, 2, 5][at % 3] * 10 ** Math.floor(at / 3));
     // Gaps would leave nothing of thin bars.
     const paths = uPlot.paths.bars?.({ size: [buckets.length * 5 > plot.clientWidth ? 1 : 0.8, 96, 1] });
+    const shade = (/** @type {import("uplot")} */ chart) => {
+      if (!picking || picking.at < 0) return;
+      const [left, right] = [picking.at - 0.5, picking.at + 0.5].map((at) => chart.valToPos(at, "x", true));
+      chart.ctx.save();
+      chart.ctx.fillStyle = color("--picked");
+      chart.ctx.fillRect(left, chart.bbox.top, Math.max(right - left, 1), chart.bbox.height);
+      chart.ctx.restore();
+    };
     drawn = new uPlot({
       width: plot.clientWidth,
       height: HEIGHT,
@@ -103,7 +121,8 @@ export function bars() {
       legend: { show: false },
       cursor: {
         y: false,
-        drag: { x: false, y: false },
+        // `move` makes uPlot take every click for the end of a drag, which it would swallow.
+        drag: { x: false, y: false, click: () => {} },
         points: { show: false },
         move: (chart, left, y) => [left < 0 ? left : chart.valToPos(chart.posToIdx(left), "x"), y],
       },
@@ -115,12 +134,16 @@ export function bars() {
       series: [{}, ...layers.map((it) => (it.isLine
         ? { stroke: color(it.color), width: 2, points: { show: true, size: 5, fill: color(it.color) } }
         : { fill: color(it.color), width: 0, paths, points: { show: false } }))],
-      hooks: { setCursor: [({ cursor: { idx } }) => setText(reading, idx == null ? HINT : choose(idx))] },
+      hooks: { drawClear: [shade], setCursor: [({ cursor: { idx } }) => setText(reading, idx == null ? hint() : choose(idx))] },
     }, [[...buckets.keys()], ...layers.map((layer) => layer.values)], plot);
   };
 
   plot.addEventListener("focus", () => plot.matches(":focus-visible") && point(chosen));
+  plot.addEventListener("click", ({ target, clientX }) => {
+    if (drawn && target === drawn.over) picking?.pick(drawn.posToIdx(clientX - drawn.over.getBoundingClientRect().left));
+  });
   plot.addEventListener("keydown", (event) => {
+    if (event.key === "Enter") picking?.pick(chosen);
     const by = { ArrowLeft: -1, ArrowDown: -1, ArrowRight: 1, ArrowUp: 1, Home: -Infinity, End: Infinity }[event.key];
     if (!by || event.altKey || event.metaKey) return;
     event.preventDefault();
@@ -140,9 +163,17 @@ export function bars() {
       heads.replaceChildren(h("th", { scope: "col" }, "Period"), ...content.heads.map((head) => h("th", { scope: "col", class: "number" }, head)));
       plot.ariaValueMax = String(buckets.length);
       choose(chosen);
-      setText(reading, HINT);
+      setText(reading, hint());
       draw();
       list();
+    },
+    /** @param {Picking | null} next Lets the user pick a bucket, or no longer. */
+    offer(next) {
+      const [before, isHinting] = [picking?.at ?? -1, reading.textContent === hint()];
+      picking = next;
+      plot.classList.toggle("picking", next != null);
+      if (isHinting) setText(reading, hint());
+      if (before !== (next?.at ?? -1)) drawn?.redraw(false);
     },
     close() {
       resized.disconnect();

@@ -28,3 +28,21 @@ export function textOf(units) {
 
 /** @type {(text: string | null) => string} An amount for people: every digit, with commas between thousands. */
 export const amount = (text) => text?.replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ",")) ?? "–";
+
+/**
+ * What each amount of a column lacks of the longest fraction. style.css leaves that much room, so the points align.
+ * @param {(string | null)[]} column
+ * @returns {(text: string | null) => string | null}
+ */
+export function paddingFor(column) {
+  const lengthOf = (/** @type {string | null} */ text) => text?.match(/\.\d+$/)?.[0].length ?? 0;
+  const longest = column.reduce((most, it) => Math.max(most, lengthOf(it)), 0);
+  return (text) => ".".padEnd(longest, "0").slice(lengthOf(text), longest) || null;
+}
+
+/**
+ * An answer with its revisions as strings: they go up to 2^63. No user's text matches, because its quotes are escaped
+ * and no meter or dimension has a bare number.
+ * @type {(json: string) => unknown}
+ */
+export const parseExactly = (json) => JSON.parse(json.replace(/"revision":\s*(\d+)/g, '"revision":"$1"'));

@@ -1,6 +1,7 @@
 // The types of what checked modules use of dom.js, which is not checked itself.
 
 type Child = Node | string | null | Child[];
+type Parse = (json: string) => unknown;
 
 export function h<Tag extends keyof HTMLElementTagNameMap>(
   tag: Tag,
@@ -13,8 +14,8 @@ export function name(text: string): HTMLElement;
 export function count(value: number | null): string;
 export function trouble(title: string, detail?: string): HTMLElement;
 export function urlOf(path: string): string;
-export function request(path: string, options?: RequestInit): Promise<unknown>;
-export function read<Answer>(path: string, signal: AbortSignal): Promise<Answer>;
+export function request(path: string, options?: RequestInit & { parse?: Parse }): Promise<unknown>;
+export function read<Answer>(path: string, signal: AbortSignal, parse?: Parse): Promise<Answer>;
 export function refreshing(work: () => Promise<number | null>, signal: AbortSignal): Promise<void>;
 export function mayPass(failure: Failure): boolean;
 

@@ -88,14 +88,14 @@ export const urlOf = (path) => new URL(path, location.origin + location.pathname
 const PLACE = (location.port || (location.protocol === "https:" ? 443 : 80)) + location.pathname.replace(/[^/]*$/, "");
 
 /** Sends a request and returns the JSON of its answer, which may take as long as a read may wait. */
-export async function request(path, { limitMs = 35_000, headers, ...options } = {}) {
+export async function request(path, { limitMs = 35_000, headers, parse = JSON.parse, ...options } = {}) {
   let response;
   try {
     response = await fetch(urlOf(path), { signal: AbortSignal.timeout(limitMs), headers: { ...headers, "Headcount-Page": PLACE }, ...options });
   } catch {
     throw new Failure(0, "The service does not answer", "This page tries again.");
   }
-  const body = response.status === 204 ? null : await response.json().catch(() => null);
+  const body = response.status === 204 ? null : await response.text().then(parse).catch(() => null);
   if (response.ok) return body;
   // Behind basic authentication it comes with 403, so that the browser keeps the proxy's password.
   const needsKey = body?.type === "urn:headcount:problem:key-required";
@@ -111,8 +111,8 @@ export async function request(path, { limitMs = 35_000, headers, ...options } = 
 const READ_MS = 100_000;
 
 /** A request that may scan, and that `signal` ends. */
-export async function read(path, signal) {
-  const options = { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
+export async function read(path, signal, parse) {
+  const options = { parse, signal: AbortSignal.any([signal, AbortSignal.timeout(READ_MS)]) };
   const answer = await request(path, options).finally(() => signal.throwIfAborted());
   if (!answer) throw new Failure(0, "The answer broke off", "This page tries again.");
   return answer;

@@ -4,14 +4,16 @@
 import { saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, setText, trouble } from "./dom.js";
 
-/** @typedef {{tenants: unknown[], exact: boolean, next_cursor?: string}} Page */
+/** @typedef {{tenants?: unknown[], readings?: unknown[], exact: boolean, next_cursor?: string}} Page */
 /**
  * @typedef {object} Listing
  * @property {string} route
  * @property {URLSearchParams} query Without `limit` and `cursor`.
- * @property {number[]} limits The tenants of a request, the most first. After a failure, the next is tried.
+ * @property {"tenant" | "reading"} [unit] What is listed, by default tenants.
+ * @property {(json: string) => unknown} [parse]
+ * @property {number[]} limits The entries of a request, the most first. After a failure, the next is tried.
  * @property {string} head
- * @property {(tenant: never) => string} row
+ * @property {(entry: never) => string} row
  * @property {string} name Of the file.
  * @property {string} command What saves a list that is too large.
  * @property {string} [remark] What to know about the saved file.
@@ -26,13 +28,13 @@ const RETRY_MS = 1000;
 const RECOVERY_PAGES = 20;
 
 /** @type {(listing: Listing, signal: AbortSignal) => AsyncGenerator<Page>} */
-async function* pagesOf({ route, query: first, limits }, signal) {
+async function* pagesOf({ route, query: first, limits, parse }, signal) {
   const query = new URLSearchParams(first);
   for (let [level, failed, passed] = [0, 0, 0]; ;) {
     query.set("limit", String(limits[level]));
     try {
       /** @type {Page} */
-      const page = await read(`${route}?${query}`, signal);
+      const page = await read(`${route}?${query}`, signal, parse);
       yield page;
       if (!page.next_cursor) return;
       query.set("cursor", page.next_cursor);
@@ -54,11 +56,12 @@ async function save(listing, signal, progress) {
   const parts = [new Blob([`${listing.head}\n`])];
   let [listed, size] = [0, 0];
   progress(listed);
-  for await (const { tenants, exact } of pagesOf(listing, signal)) {
-    if (!exact) throw new Failure(null, "The counts are not exact", "See the overview, then try again.");
-    const part = new Blob([tenants.map((tenant) => `${listing.row(/** @type {never} */ (tenant))}\n`).join("")]);
+  for await (const { tenants, readings, exact } of pagesOf(listing, signal)) {
+    const entries = tenants ?? readings ?? [];
+    if (!exact) throw new Failure(null, `The ${readings ? "readings" : "counts"} are not exact`, "See the overview, then try again.");
+    const part = new Blob([entries.map((entry) => `${listing.row(/** @type {never} */ (entry))}\n`).join("")]);
     parts.push(part);
-    [listed, size] = [listed + tenants.length, size + part.size];
+    [listed, size] = [listed + entries.length, size + part.size];
     if (size > FILE_BYTES_MAX) throw new Failure(null, "The list is too large for a browser", `Use ${listing.command}.`);
     progress(listed);
   }
@@ -92,8 +95,9 @@ export function download(label, listingOf) {
     setText(button, "Cancel download");
     try {
       const listing = listingOf();
-      const listed = await save(listing, signal, (listed) => say(`Reading tenants: ${count(listed)}`));
-      say(`Downloaded ${count(listed)} ${listed === 1 ? "tenant" : "tenants"}.${listing.remark ? ` ${listing.remark}` : ""}`);
+      const { unit = "tenant" } = listing;
+      const listed = await save(listing, signal, (listed) => say(`${unit === "tenant" ? "Reading tenants" : "Listing readings"}: ${count(listed)}`));
+      say(`Downloaded ${count(listed)} ${unit}${listed === 1 ? "" : "s"}.${listing.remark ? ` ${listing.remark}` : ""}`);
     } catch (error) {
       if (signal.aborted) return;
       const failure = error instanceof Failure ? error : new Failure(null, String(error));

@@ -76,6 +76,13 @@ function show({ focus }) {
   view.close = () => [end(), close?.()];
 }
 
+/** Hides the tabs that the key cannot use. */
+function offerTabs() {
+  for (const link of document.querySelectorAll("header nav a")) {
+    link.hidden = !session || !may(session, ["#/usage", "#/tenants"].includes(link.hash) ? "read" : "metrics");
+  }
+}
+
 function setConnection(state, text) {
   connection.dataset.state = state;
   setText(connection, text);
@@ -118,6 +125,7 @@ function signIn() {
   stop();
   view?.close?.();
   view = live = session = null;
+  offerTabs();
   setConnection("", "");
   account.replaceChildren();
   const key = h("input", { type: "password", id: "key", required: true, autocomplete: "current-password", spellcheck: "false" });
@@ -165,6 +173,7 @@ async function begin() {
   }
   const isSame = view != null && JSON.stringify(found) === JSON.stringify(session);
   session = found;
+  offerTabs();
   follow();
   // What the user has typed stays.
   if (isSame) return;

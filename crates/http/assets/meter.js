@@ -7,6 +7,8 @@ import { count, h, trouble } from "./dom.js";
 import { addDays, addressOf, spanLabel, spanOf, todayIn } from "./period.js";
 import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
 
+export { readings } from "./readings.js";
+
 /** @typedef {import("./stacks.js").Group} Group */
 /** @typedef {{total: string | null, buckets: (import("./period.js").Span & {value: string | null})[]}} Totals */
 /**
@@ -18,6 +20,9 @@ import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
 /** The groups that a request asks for, and the requests of one read. A page has at most 100,000 buckets. */
 const PAGE_GROUPS = 10_000;
 const PAGES_MAX = 5;
+/** The parameters `where` that the service takes, and their bytes in a URL: a proxy may refuse one of 8 KiB. */
+const WHERE_MAX = 256;
+const WHERE_BYTES_MAX = 4096;
 
 /** @type {Record<string, string>} */
 const MEANINGS = {
@@ -69,6 +74,15 @@ function download(answer, by, groups) {
   saveCsv([`${head.join()}\n`, ...rows], `${name}-${buckets[0].from.slice(0, 10)}.csv`);
 }
 
+/** @type {(groups: Group[], by: string[]) => string[] | null} What selects exactly these groups, if a request can. */
+function whereOf(groups, by) {
+  // With several dimensions, it would also select the other combinations of their values.
+  if (groups.length > (by.length === 1 ? WHERE_MAX : 1)) return null;
+  const where = groups.flatMap(({ names }) => names.map((name, at) => `${by[at]}:${name ?? ""}`));
+  const bytes = String(new URLSearchParams(where.map((it) => ["where", it]))).length;
+  return groups.length === 1 || bytes <= WHERE_BYTES_MAX ? where : null;
+}
+
 /** @type {(answer: Answer) => (HTMLElement | string)[]} */
 const headlineOf = ({ total, meter, measure, exact, buckets, tz }) => [
   h("span", { class: "total" }, amount(total)),
@@ -102,7 +116,8 @@ export async function readMeter(ask, query) {
     notice: isCut ? trouble(`There are more than ${count(groups.length)} groups`, remedy) : null,
     headline: headlineOf(answer),
     meaning: meaning.filter(Boolean).join(" "),
-    legend: legendOf(series),
+    legend: legendOf(series, (some) => whereOf(some, asked)),
+    source: { tenant: answer.tenant, meter: answer.meter, tz: answer.tz, buckets },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => download(answer, isCut ? [] : asked, groups),

@@ -116,7 +116,7 @@ function fittingStep({ from, to, measure, window }) {
  * @param {Choice} choice
  */
 export function queryOf({ range, ...rest }) {
-  if (range && !RANGES.has(range)) throw new Failure(null, "The address has an unknown range", "Choose one above.");
+  if (range && !RANGES.has(range)) throw new Failure(null, "The address has an unknown range", "Choose another.");
   return given({ ...rest, step: rest.step === "none" ? "" : rest.step || fittingStep(rest) });
 }
 

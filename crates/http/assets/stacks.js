@@ -6,7 +6,7 @@ import { count, h } from "./dom.js";
 
 /** @typedef {{total: string | null, values: (string | null)[]}} Amounts Of the period, and of each bucket. */
 /** @typedef {Amounts & {names: (string | null)[]}} Group `names` has its value of each dimension. */
-/** @typedef {Amounts & {label: string, isOwn: boolean, color: string}} Series `isOwn`: the label is the page's. */
+/** @typedef {Amounts & {label: string, isOwn: boolean, color: string, groups: Group[]}} Series `isOwn`: the label is the page's. */
 
 /** The groups that are told apart; style.css has a colour for each. */
 const COLORS = 6;
@@ -34,19 +34,20 @@ export function seriesOf(groups, measure) {
     (addsUp(measure) ? values : [total]).reduce((sum, it) => sum + magnitude(unitsOf(it ?? "0")), 0n);
   const ranked = groups.map((group) => ({ group, size: room(group) })).sort((a, b) => Number(b.size - a.size));
   const largest = new Set(ranked.slice(0, COLORS).map(({ group }) => group));
-  const series = groups.filter((group) => largest.has(group)).map(({ names, total, values }, at) => ({
-    label: names.map((name) => name ?? "(none)").join(", "),
-    isOwn: names.every((name) => name == null),
+  const series = groups.filter((group) => largest.has(group)).map((group, at) => ({
+    label: group.names.map((name) => name ?? "(none)").join(", "),
+    isOwn: group.names.every((name) => name == null),
     color: `--chart-${at + 1}`,
-    total,
-    values,
+    total: group.total,
+    values: group.values,
+    groups: [group],
   }));
   const rest = groups.filter((group) => !largest.has(group));
   // An answer does not say which group's latest value is the latest of all.
   if (rest.length === 0 || measure === "latest") return series;
   const total = combine(rest.map((group) => group.total), measure);
   const values = rest[0].values.map((_, at) => combine(rest.map((group) => group.values[at]), measure));
-  return [...series, { label: `other (${count(rest.length)})`, isOwn: true, color: "--chart-other", total, values }];
+  return [...series, { label: `other (${count(rest.length)})`, isOwn: true, color: "--chart-other", total, values, groups: rest }];
 }
 
 /** @type {(amounts: Amounts) => (number | null)[]} */
@@ -65,9 +66,17 @@ const stacked = (series) => [Math.max, Math.min].flatMap((part) => {
 /** @type {(series: Series) => HTMLElement} */
 const nameOf = ({ label, isOwn }) => (isOwn ? h("i", {}, label) : h("bdi", { class: "name" }, label));
 
-/** @type {(series: Series[]) => HTMLElement | null} */
-export const legendOf = (series) => (series.length === 0 ? null : h("ul", { class: "legend", "aria-label": "Groups" },
-  series.map((it) => h("li", { "data-color": it.color }, nameOf(it), " ", h("span", { class: "quiet" }, amount(it.total))))));
+/**
+ * @param {Series[]} series
+ * @param {(groups: Group[]) => string[] | null} whereOf What selects the readings of a series. With that, it is a button.
+ */
+export function legendOf(series, whereOf) {
+  const entry = (/** @type {Series} */ it) => {
+    const [where, label] = [whereOf(it.groups), [nameOf(it), " ", h("span", { class: "quiet" }, amount(it.total))]];
+    return h("li", { "data-color": it.color }, where ? h("button", { "data-where": JSON.stringify(where) }, label) : h("span", {}, label));
+  };
+  return series.length === 0 ? null : h("ul", { class: "legend", "aria-label": "Groups" }, series.map(entry));
+}
 
 /**
  * @param {Amounts} whole
@@ -83,7 +92,7 @@ export function contentOf(whole, series, measure) {
   const parts = (/** @type {number} */ at) =>
     series.filter((it) => isSaid(it.values[at])).map((it) => `\u2068${it.label}\u2069: ${amount(it.values[at])}`);
   return {
-    key: JSON.stringify([measure, whole.values, series]),
+    key: JSON.stringify([measure, whole.values, series.map((it) => ({ ...it, groups: null }))]),
     layers: series.length ? grouped() : [{ color: "--chart-1", values: heights(whole) }],
     isWhole: measure === "count",
     tick: (value) => short.format(value || 0),

@@ -3,6 +3,8 @@
 import { csvField } from "./csv.js";
 import { count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
+import { lookUp } from "./look-up.js";
+import { figuresOf, followSums, phrasesOf } from "./sums.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -19,11 +21,22 @@ function listHref(parameters) {
   return given.length ? `#/tenants?${new URLSearchParams(given)}` : "#/tenants";
 }
 
+const whyUnsummed = (failure) => `Sums of readings may be old or missing. ${failure.message}.`;
+
 /** A row whose count can change. */
 function row({ tenant, count: value }) {
   const cell = h("td", { class: "number" }, count(value));
-  const element = h("tr", {}, h("td", {}, h("a", { href: hrefOf(tenant) }, name(tenant))), cell);
-  return { element, set: (value) => setText(cell, count(value)) };
+  const sums = h("td", { class: "sums" });
+  const element = h("tr", {}, h("td", {}, h("a", { href: hrefOf(tenant) }, name(tenant))), sums, cell);
+  const set = (next) => {
+    value = next;
+    setText(cell, value === 0 && sums.firstChild ? "" : count(value));
+  };
+  const setSums = (found) => {
+    refill(sums, found ? phrasesOf(found) : null);
+    set(value);
+  };
+  return { element, set, setSums };
 }
 
 /** All tenants with a prefix, as `headcount export` writes them. */
@@ -53,11 +66,15 @@ export function tenants(parameters) {
     location.hash = listHref({ prefix, cursor, order: by.value });
   });
   const rows = h("tbody", {});
-  const table = h("table", { class: "list", hidden: true },
-    h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Tenant"), h("th", { scope: "col", class: "number" }, "Count"))),
+  const table = h("table", { class: "list tenants", hidden: true },
+    h("thead", {}, h("tr", {},
+      h("th", { scope: "col" }, "Tenant"),
+      h("th", { scope: "col", class: "sums" }, "Readings, all time"),
+      h("th", { scope: "col", class: "number" }, "Ids"))),
     rows);
   const note = h("div", { role: "status" }, h("p", { class: "quiet" }, "Loading…"));
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
+  const unsummed = h("div", { role: "status" });
   const saving = download("Download CSV", () => listing(prefix));
   const element = h("div", {},
     h("h1", {}, "Tenants"),
@@ -66,9 +83,24 @@ export function tenants(parameters) {
       h("button", {}, "Search"),
       h("label", { for: "order" }, "Order"), by,
       saving.button),
-    saving.status, note, table, pages);
+    saving.status, note, unsummed, table, pages);
 
   let shown = new Map();
+  // By tenant. They outlast the rows, which are made anew whenever the order changes.
+  let sums = new Map();
+  let [stopSums, hasLeft] = [null, false];
+  const sumUp = (listed) => {
+    if (hasLeft || (listed.length === sums.size && listed.every(({ tenant }) => sums.has(tenant)))) return;
+    stopSums?.();
+    // New tenants first, and among them those that have nothing else to show.
+    const rank = ({ tenant, count }) => (sums.get(tenant) ? 2 : Math.sign(count));
+    const names = listed.toSorted((a, b) => rank(a) - rank(b)).map(({ tenant }) => tenant);
+    sums = new Map(names.map((tenant) => [tenant, sums.get(tenant)]));
+    stopSums = followSums(names, (tenant, found) => {
+      sums.set(tenant, found);
+      shown.get(tenant).setSums(found);
+    }, (failure) => refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null));
+  };
   const close = repeat(async () => {
     try {
       const query = new URLSearchParams({ prefix, cursor, limit: PAGE });
@@ -79,6 +111,8 @@ export function tenants(parameters) {
       if (names.join("\n") !== [...shown.keys()].join("\n")) {
         shown = new Map(answer.tenants.map((tenant) => [tenant.tenant, row(tenant)]));
         replace(rows, [...shown.values()].map((row) => row.element));
+        for (const [tenant, row] of shown) row.setSums(sums.get(tenant));
+        sumUp(answer.tenants);
       }
       for (const { tenant, count } of answer.tenants) shown.get(tenant).set(count);
       table.hidden = names.length === 0;
@@ -96,6 +130,8 @@ export function tenants(parameters) {
   }, REFRESH_MS);
   const leave = () => {
     close();
+    hasLeft = true;
+    stopSums?.();
     saving.cancel();
   };
   return { element, close: leave };
@@ -109,7 +145,7 @@ function idForm(label, action, work) {
   const submit = async (event) => {
     event.preventDefault();
     try {
-      setText(answer, await work(field.value));
+      refill(answer, await work(field.value));
     } catch (failure) {
       const isSilent = failure.status === 0;
       const text = [failure.message, failure.detail].filter(Boolean).join(". ");
@@ -158,6 +194,24 @@ export function tenant(tenant, parameters, session) {
   const named = `tenant=${encodeURIComponent(tenant)}`;
   const value = h("p", { class: "big" }, "–");
   const detail = h("p", { class: "quiet" }, "Loading…");
+  const [ids, sums, unsummed] = [h("div", {}, value, detail), h("div", { class: "sums" }), h("div", { role: "status" })];
+  let [counted, stopSums] = [null, null];
+  let isSummed = !may(session, "read");
+  // A count of 0 is shown only once it is known that the tenant has nothing else.
+  const lead = () => {
+    ids.hidden = counted?.count === 0 && counted.exact && sums.firstChild != null;
+    if (counted && (counted.count > 0 || isSummed)) setText(value, count(counted.count));
+  };
+  const sumUp = () => {
+    stopSums?.();
+    if (!may(session, "read") || hasLeft) return;
+    stopSums = followSums([tenant], (_, found) => refill(sums, figuresOf(tenant, found)), (failure) => {
+      refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null);
+      isSummed = true;
+      lead();
+    });
+  };
+  let hasLeft = false;
   let before = null;
   let speed = "different ids";
   let [asked, shown] = [0, 0];
@@ -169,6 +223,7 @@ export function tenant(tenant, parameters, session) {
       if (turn < shown) return;
       shown = turn;
       if (open.hidden && !answer.erased) used?.reload();
+      if (open.hidden !== (answer.erased === true)) sumUp();
       open.hidden = answer.erased === true;
       refill(erased, open.hidden ? trouble("This tenant is erased", "Its items are refused.") : null);
       back?.show?.(open.hidden);
@@ -178,20 +233,17 @@ export function tenant(tenant, parameters, session) {
         if (before) speed = `different ids, ${rate((Math.max(answer.count - before.count, 0) / passed) * 1000)} new`;
         before = { count: answer.count, at };
       }
-      setText(value, count(answer.count));
+      counted = answer;
+      lead();
       setText(detail, answer.exact ? speed : `${speed}. The count may lack items: see the overview.`);
     } catch (failure) {
+      counted = null;
+      lead();
       setText(detail, [failure.message, failure.detail].filter(Boolean).join(". "));
     }
   };
   const find = (id) => request(`tenant/item?${named}&id=${encodeURIComponent(id)}`);
   const voided = (id) => `${id} is voided, and never counts.`;
-  const look = async (id) => {
-    const answer = await find(id);
-    if (answer.voided) return voided(id);
-    if (!answer.counted && !answer.exact) return `${id} may be counted: the answer is not exact.`;
-    return answer.counted ? `${id} is counted.` : `${id} is not counted.`;
-  };
   const add = async (id) => {
     const headers = { "Content-Type": "application/json" };
     const body = JSON.stringify({ id, tenant });
@@ -207,15 +259,18 @@ export function tenant(tenant, parameters, session) {
   const erased = h("div", { role: "status" });
   const open = h("div", {}, used?.element,
     h("div", { class: "boxes" },
-      may(session, "read") ? idForm("Is an id counted?", "Look up", look) : null,
+      may(session, "read") ? idForm("Is an id counted?", "Look up", (id) => lookUp(tenant, id)) : null,
       may(session, "write") ? idForm("Count an id", "Add", add) : null));
   const element = h("div", {},
     h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
     h("h1", {}, name(tenant)),
-    value, detail, erased, open, back?.element);
+    h("div", { class: "figures" }, ids, sums), unsummed, erased, open, back?.element);
+  sumUp();
   const stop = repeat(refresh, REFRESH_MS);
   const close = () => {
     stop();
+    hasLeft = true;
+    stopSums?.();
     used?.close();
   };
   return { element, close };

@@ -2,7 +2,7 @@
 // Invariant: names stay text, floats give only heights, and tenants are ranked and charted only if the page has all.
 
 import { changeOf } from "./change.js";
-import { amount, textOf, unitsOf } from "./decimal.js";
+import { amount, paddingFor, textOf, unitsOf } from "./decimal.js";
 import { count, h, name } from "./dom.js";
 import { addressOf, spanLabel, spanOf } from "./period.js";
 import { addsUp, contentOf, seriesOf } from "./stacks.js";
@@ -72,11 +72,12 @@ const ranked = (rows) => rows.toSorted((a, b) =>
 
 /** @type {(rows: Row[], colorOf: (row: Row) => string, choice: Choice) => HTMLElement} */
 function tableOf(rows, colorOf, choice) {
+  const [ofTotal, ofBefore] = [paddingFor(rows.map((row) => row.total)), paddingFor(rows.map((row) => row.before))];
   const line = (/** @type {Row} */ row) => h("tr", {},
     h("th", { scope: "row" }, h("a", { href: `#/tenants/${encodeURIComponent(row.tenant)}?${addressOf(choice)}` }, name(row.tenant))),
     h("td", { class: "trend" }, spark(row.values, colorOf(row))),
-    h("td", { class: "number" }, amount(row.total)),
-    h("td", { class: "number before" }, amount(row.before)),
+    h("td", { class: "number", "data-padding": ofTotal(row.total) }, amount(row.total)),
+    h("td", { class: "number before", "data-padding": ofBefore(row.before) }, amount(row.before)),
     h("td", { class: "number" }, changeOf(row.total, row.before)));
   const heads = [["Tenant", ""], ["Trend", "trend"], ["Total", "number"], ["Before", "number before"], ["Change", "number"]];
   return h("table", { class: "list totals" },

@@ -17,6 +17,7 @@ import { usageForm } from "./usage-form.js";
 /**
  * @typedef {Exactness & {headline: (Node | string)[], meaning: string, isEmpty: boolean, save: () => void,
  *   legend?: Node | null, notice?: Node | null, buckets?: Span[], content?: import("./bars.js").Content,
+ *   source?: import("./readings.js").Source, readings?: typeof import("./readings.js").readings,
  *   explain: () => Promise<HTMLElement[]>}} Report The parts of the page for an answer. `explain` says why it is empty.
  */
 /**
@@ -109,10 +110,10 @@ async function ofCohorts(reading, query) {
 
 /** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
 async function ofMeter(reading, query) {
-  const { readMeter, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
+  const { readMeter, readings, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
   /** @type {import("./meter.js").Ask} */
   const ask = (asked) => get(reading, "tenant/meter", asked);
-  return { ...await readMeter(ask, query), explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
+  return { ...await readMeter(ask, query), readings, explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
 }
 
 /** @type {(failure: Failure, reading: Reading) => HTMLElement | string} For too many cohorts, a link to fewer. */
@@ -121,15 +122,21 @@ function remedyOf({ status, detail }, { tenant, choice }) {
   return h("p", {}, h("a", { href: `${pageOf(tenant)}?${addressOf({ ...choice, step: "" })}` }, "Use a step that fits the range"));
 }
 
-/** The elements that show a report, or why there is none. */
-function results() {
+/**
+ * The elements that show a report, or why there is none.
+ * @param {Pick<import("./readings.js").Host, "narrowing" | "narrow">} address
+ */
+function results(address) {
+  /** @type {ReturnType<NonNullable<Report["readings"]>> | undefined} */
+  let list;
+  const below = h("div");
   /** @type {Report | undefined} */
   let shown;
   const chart = bars();
   const [total, meaning] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
   const [legend, empty, problem] = [h("div"), h("div", { role: "status" }), h("div", { role: "alert" })];
   const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
-  const result = h("div", { class: "box", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
+  const result = h("div", { class: "box summary", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
   /** @type {(report: Report, step: string) => Promise<void>} */
   const show = async (report, step) => {
     shown = report;
@@ -139,16 +146,23 @@ function results() {
     setText(meaning, report.meaning);
     // New numbers leave a heat map where its user has scrolled it.
     const { scrollLeft = 0, scrollTop = 0 } = legend.querySelector(".heat") ?? {};
+    const group = [...legend.querySelectorAll("button")].find((it) => it === document.activeElement)?.dataset.where;
     refill(legend, report.legend ?? null);
+    if (group) [...legend.querySelectorAll("button")].find((it) => it.dataset.where === group)?.focus({ preventScroll: true });
     legend.querySelector(".heat")?.scrollTo(scrollLeft, scrollTop);
     [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
     if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
+    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend })).element);
+    below.hidden = !report.source;
+    if (report.source) list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);
   };
   /** @type {(failure: Failure, reading: Reading) => void} */
   const fail = (failure, reading) => {
     if (!mayPass(failure)) shown = undefined;
     result.hidden = !shown;
+    below.hidden = !shown?.source;
+    if (!shown) list?.stop();
     const box = trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail);
     box.append(remedyOf(failure, reading));
     refill(problem, box, shown ? warning(shown) : null);
@@ -158,8 +172,9 @@ function results() {
     shown = undefined;
     save.disabled = true;
     empty.replaceChildren();
+    list?.stop();
   };
-  return { elements: [problem, result], show, fail, expire, close: chart.close };
+  return { elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), chart.close()] };
 }
 
 /**
@@ -189,7 +204,16 @@ async function findMeters(reading, address, form) {
  */
 export function usage(tenant, address, session) {
   let running = new AbortController();
-  const [months, view, loading] = [new Map(), results(), h("span", { class: "quiet", role: "status" })];
+  const view = results({
+    narrowing: () => ({ bar: address.get("bar") ?? "", where: address.getAll("where") }),
+    narrow: ({ bar, where }) => {
+      address = new URLSearchParams(addressOf(choiceOf(address)));
+      if (bar) address.set("bar", bar);
+      for (const it of where) address.append("where", it);
+      history.replaceState(null, "", `${pageOf(tenant)}?${address}`);
+    },
+  });
+  const [months, loading] = [new Map(), h("span", { class: "quiet", role: "status" })];
   /** @type {(signal: AbortSignal) => Promise<number | null>} */
   const load = async (signal) => {
     await findMeters({ tenant, signal }, address, form);

@@ -51,10 +51,12 @@ const FILES: &[File] = &[
     module!("decimal.js"),
     module!("dom.js"),
     module!("download.js"),
+    module!("look-up.js"),
     module!("notices.js"),
     module!("overview.js"),
     module!("period.js"),
     module!("stacks.js"),
+    module!("sums.js"),
     module!("tenants.js"),
     module!("totals.js"),
     module!("totals-view.js"),
@@ -74,8 +76,11 @@ const FILES: &[File] = &[
 /// The files that the page loads only when their part is shown.
 const LATER_FILES: &[File] = &[
     module!("cohorts.js"),
+    module!("entries.js"),
+    module!("entries-view.js"),
     module!("flagged.js"),
     module!("meter.js"),
+    module!("readings.js"),
     module!("taking-back.js"),
     module!("usage.js"),
 ];

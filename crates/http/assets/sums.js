@@ -1,0 +1,78 @@
+// What tenants have besides ids: the sums of their first meters over all time, for the head of a page and for a list.
+// Invariant: a tenant takes at most 1 + METERS_MAX requests, one at a time, and a sum that is not exact says so.
+
+import { amount } from "./decimal.js";
+import { Failure, count, h, name, read, refreshing } from "./dom.js";
+import { addDays, todayIn } from "./period.js";
+
+/** @typedef {{meter: string, total: string, exact: boolean}} Sum */
+/** @typedef {{sums: Sum[], more: number}} Sums `more` is the number of meters that are left out. */
+
+/** The meters of a tenant that are summed, and the tenants of one round. */
+const METERS_MAX = 3;
+const TENANTS_MAX = 50;
+/** The least pause between two rounds, in milliseconds, and as a multiple of the time that the first took. */
+const REFRESH_MS = 60_000;
+const PAUSE_FACTOR = 20;
+/** Before every reading. */
+const BEGINNING = "1979-12-01";
+
+/** @type {(tenant: string, signal: AbortSignal) => Promise<Sums>} */
+async function readSums(tenant, signal) {
+  /** @type {{meters: {meter: string}[]}} */
+  const { meters } = await read(`tenant/meters?${new URLSearchParams({ tenant })}`, signal);
+  const sums = [];
+  for (const { meter } of meters.slice(0, METERS_MAX)) {
+    const query = new URLSearchParams({ tenant, meter, from: BEGINNING, to: addDays(todayIn("UTC"), 3) });
+    /** @type {Sum} */
+    const sum = await read(`tenant/meter?${query}`, signal);
+    sums.push(sum);
+  }
+  return { sums, more: meters.length - sums.length };
+}
+
+/**
+ * Reads the sums of tenants again and again. A failure ends a round. Returns a function that ends all.
+ * @param {string[]} tenants
+ * @param {(tenant: string, sums: Sums) => void} show
+ * @param {(failure: Failure | null) => void} ended Is told how each round has ended.
+ */
+export function followSums(tenants, show, ended) {
+  const running = new AbortController();
+  const { signal } = running;
+  refreshing(async () => {
+    const began = performance.now();
+    try {
+      for (const tenant of tenants.slice(0, TENANTS_MAX)) show(tenant, await readSums(tenant, signal));
+      ended(null);
+    } catch (error) {
+      if (signal.aborted) return null;
+      if (!(error instanceof Failure)) throw error;
+      ended(error);
+    }
+    return Math.max(REFRESH_MS, (performance.now() - began) * PAUSE_FACTOR);
+  }, signal);
+  return () => running.abort();
+}
+
+/** @type {(tenant: string, sum: Sum) => (Node | string)[]} */
+const labelOf = (tenant, { meter, exact }) => [
+  h("a", { href: `#/tenants/${encodeURIComponent(tenant)}?${new URLSearchParams({ meter })}` }, name(meter)),
+  exact ? "" : " (not exact)",
+];
+
+/** @type {(more: number) => HTMLElement | null} */
+const restOf = (more) => (more ? h("span", { class: "quiet" }, `and ${count(more)} more ${more === 1 ? "meter" : "meters"}`) : null);
+
+/** @type {(tenant: string, sums: Sums) => (HTMLElement | null)[]} For the head of a tenant's page. */
+export const figuresOf = (tenant, { sums, more }) => [
+  ...sums.map((sum) => h("div", {}, h("p", { class: "big" }, amount(sum.total)), h("p", { class: "quiet" }, labelOf(tenant, sum), ", all time"))),
+  restOf(more),
+];
+
+/** @type {(sums: Sums) => (HTMLElement | string | null)[]} For a row of the list. */
+export const phrasesOf = ({ sums, more }) => [
+  ...sums.flatMap(({ meter, total, exact }) =>
+    [h("span", {}, `${amount(total)} `, h("span", { class: "quiet" }, name(meter), exact ? "" : " (not exact)")), " "]),
+  restOf(more),
+];
