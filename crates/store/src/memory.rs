@@ -20,9 +20,9 @@ use headcount_model::{
     Usage, Verdict,
 };
 
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::meters::answer::Begun;
-use crate::disk::meters::record::{Change, Record};
 use crate::disk::meters::records::Records;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;

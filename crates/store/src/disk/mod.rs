@@ -85,6 +85,12 @@
 //! an ingest derives them from the keys that it gets, and an opening from those of a store of an
 //! earlier release (`first_ledger`). Both sort these keys by id (`sorter`).
 //!
+//! # Readings
+//!
+//! A reading has a key, and rows in columnar `chunk`s: a record by id, and signed lines by time,
+//! with summaries (`meters`). A commit that displaces more than its memory holds, such as a large
+//! void, is made as an ingest. An opening converts the readings of release 0.4 (`first_lines`).
+//!
 //! # Filters
 //!
 //! Filters of full size take 1.5 bytes per key. During a compaction the filters of its inputs and
@@ -137,7 +143,7 @@
 //! next opening removes files that no manifest contains.
 //!
 //! An ingest runs on the writer's thread, so commits wait while it writes, merges or removes its
-//! runs. Posts do not: only counters of a cluster ingest, and their queues take the batches.
+//! runs. In a cluster posts do not, because the queues take the batches.
 //!
 //! The finish blocks commits, but not readers. It takes about as long as a compaction of the ingest
 //! runs, plus lookups for their keys. In a store that catches up, nearly all keys are known and
@@ -179,7 +185,7 @@
 //! # Costs
 //!
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
-//! An id with a time has a row of about 13, and a total takes 3.
+//! An id with a time has a row of about 13, and a total takes 3. docs/sizing.md has readings.
 //! A compaction needs the disk space of its inputs a second time until it ends. Memtables,
 //! filters and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent
 //! of the number of keys. The names in memtables, and while they are sorted, take at most half of

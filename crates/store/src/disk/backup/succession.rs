@@ -11,7 +11,7 @@ use super::index::Index;
 use super::{BackupError, BackupFile};
 use crate::data_dir::LOCAL_COUNTER;
 use crate::disk::DiskOptions;
-use crate::disk::meters::record::Record;
+use crate::disk::chunk::record::Record;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::{AllItems, Snapshot, StoreError, StoreReader};

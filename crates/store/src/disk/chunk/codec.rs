@@ -274,7 +274,8 @@ mod tests {
             let decoded = decode(&bytes, Kind::Line, Columns::Hashes).expect("decoded");
             prop_assert!(decoded.rows().eq(chunk.rows()));
             prop_assert!(decoded.rows().map(|it| it.version()).eq(rows.into_iter().map(|it| it.0)));
-            prop_assert!(decode(&bytes[..at.index(bytes.len())], Kind::Line, Columns::Ids).is_none());
+            let cut = &bytes[..at.index(bytes.len())];
+            prop_assert!(decode(cut, Kind::Line, Columns::Ids).is_none());
             *at.get_mut(&mut bytes) = byte;
             let damaged = decode(&bytes, Kind::Line, Columns::Hashes);
             damaged.iter().flat_map(Chunk::rows).for_each(|it| _ = it.version().parts());

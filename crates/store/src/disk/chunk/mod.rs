@@ -1,10 +1,12 @@
 //! A chunk: some hundred readings of one tenant, in columns. Records, lines and summaries are all
 //! kept in chunks, in memtables as in runs.
 //!
-//! Invariant: each row has an amount for each meter of its labels, and equal labels are stored once.
+//! Invariant: a row has an amount for each meter of its labels, and equal labels are stored once.
 
 pub(crate) mod amounts;
 pub(crate) mod codec;
+pub(crate) mod record;
+pub(crate) mod summary;
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -4,8 +4,8 @@
 //! conversion that is interrupted begins again.
 //!
 //! One new run gets all records, also those of the commits in the journal, with their lines. The
-//! manifest names the last of these commits, so that no replay adds their lines again. Each run that
-//! had readings is copied without them.
+//! manifest names the last of these commits, so that no replay adds their lines again. Each run
+//! that had readings is copied without them.
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
@@ -15,8 +15,8 @@ use super::first_ledger::{PROGRESS_EVERY, no_space};
 use super::ingest_keys::copy;
 use super::recovery::Recovered;
 use crate::StoreError;
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::files::manifest::{Manifest, RunEntry};
-use crate::disk::meters::record::{Change, Record};
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::disk::run::block::BLOCK_BYTES;
 use crate::disk::run::filters::RunFilter;

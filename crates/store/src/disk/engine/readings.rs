@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 
 use super::shared::{Shared, Version};
 use crate::disk::DiskStore;
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::Memtable;
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::facts::Facts;
 use crate::disk::meters::lookup::RecordLookup;
-use crate::disk::meters::record::{Change, Record};
 use crate::disk::meters::records::{IdRecord, Records};
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::disk::meters::staged::Outcome;

@@ -1,10 +1,8 @@
-//! Readers of earlier formats: that before names of tenants were in runs, and the `records` of
-//! release 0.4.
+//! Readers of the format from before names of tenants were in runs.
 //!
-//! Invariant: nothing here writes; `engine::migrate` and `engine::first_lines` convert what it reads.
+//! Invariant: nothing here writes; `engine::migrate` converts what it reads.
 
 pub(crate) mod checkpoint;
-pub(crate) mod records;
 pub(crate) mod run;
 
 use crate::Key;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::disk::chunk::summary::Summary;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
-use crate::disk::meters::summary::Summary;
 use crate::disk::run::row_merge::RowBuffer;
 use crate::disk::run::section::{Section, shape_key};
 use crate::util::bytes::put_signed;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
-use crate::disk::meters::record::{Change, Record};
 use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName};
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::list;
 use super::lookup::RecordLookup;
-use super::record::Record;
 use super::sums::MeterReader;
 use super::work::{GivesUp, Stop, Work};
 use crate::StoreError;
+use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::Run;

@@ -6,9 +6,9 @@
 //! tenant has a summary for each quarter-hour, and a period in any zone needs none of its lines. A
 //! tenant with fewer lines has no summary.
 
-use super::summary::Summary;
 use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::summary::Summary;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;

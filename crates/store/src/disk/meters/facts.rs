@@ -4,8 +4,8 @@
 //! one of the two, so anything else would corrupt their order.
 
 use super::lookup::RecordLookup;
-use super::record::{Change, Record};
 use crate::StoreError;
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
 use headcount_model::{GroupName, ItemHash, TenantName, Version};

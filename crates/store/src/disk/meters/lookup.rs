@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use super::record::Record;
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
+use crate::disk::chunk::record::Record;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;

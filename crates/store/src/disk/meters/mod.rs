@@ -12,7 +12,7 @@
 //! | shape | tenant, meter, names of dimensions | a signed count | addition |
 //!
 //! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its `facts`,
-//! finds their `record`s (`lookup`), and applies the `staged` changes to the memtable; an ingest
+//! finds their records (`lookup`), and applies the `staged` changes to the memtable; an ingest
 //! uses a `spill`. Flushes and compactions `merge` and `write`. An `answer` either adds up `sums`
 //! without merging, or merges a `list`.
 
@@ -23,11 +23,9 @@ mod groups;
 mod list;
 pub(crate) mod lookup;
 pub(crate) mod merge;
-pub(crate) mod record;
 pub(crate) mod records;
 pub(crate) mod spill;
 pub(crate) mod staged;
-pub(crate) mod summary;
 mod sums;
 pub(crate) mod work;
 pub(crate) mod write;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::merge::{ChunkMerge, MergedRow};
-use super::record::Record;
+use crate::disk::chunk::record::Record;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;

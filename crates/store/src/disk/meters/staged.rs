@@ -9,8 +9,8 @@ use std::hash::BuildHasher;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::facts::{Fact, FactsOfId};
-use super::record::{Change, Record};
 use crate::StoreError;
+use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
 use headcount_model::TenantName;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::groups::{Addend, Groups};
 use super::merge::ChunkMerge;
-use super::summary::{Detail, Stretch};
 use super::work::{Stop, Work};
 use crate::disk::chunk::codec::Columns;
+use crate::disk::chunk::summary::{Detail, Stretch};
 use crate::disk::chunk::{Chunk, Kind, SortKey, amounts};
 use crate::disk::memtable::excerpt::{Excerpt, LineChunk};
 use crate::disk::run::Run;

@@ -8,11 +8,11 @@ use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::disk::files::manifest::RunEntry;
-use crate::disk::legacy;
 use crate::disk::meters::chunk_writer::ChunkWriter;
 use crate::disk::meters::records::Records;
 use crate::disk::run::block::{self, BLOCK_BYTES};
 use crate::disk::run::chunk_rows::StoredChunk;
+use crate::disk::run::legacy_records;
 use crate::disk::run::row_block::RowCursor;
 use crate::disk::run::section::{Section, tenant_of};
 use crate::disk::run::writer::RunWriter;
@@ -54,8 +54,8 @@ impl Pieces {
             return None;
         }
         let (StoredChunk { key, value: joined }, mut chunk) = (&self.stored, Chunk::default());
-        if is_legacy && value.len() < legacy::records::PIECE_BYTES {
-            legacy::records::push(key.get(prefix.len()..)?, joined, &mut chunk)?;
+        if is_legacy && value.len() < legacy_records::PIECE_BYTES {
+            legacy_records::push(key.get(prefix.len()..)?, joined, &mut chunk)?;
         } else if !is_legacy && self.stored.is_whole() {
             (chunk, _) = (self.stored).decode(prefix.len(), Kind::Record, Columns::Hashes)?;
         }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
+use crate::disk::chunk::summary::{Detail, Stretch};
 use crate::disk::chunk::{ChunkRow, Kind, SortKey, amounts};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::meters::merge::ChunkMerge;
 use crate::disk::meters::records::{BLOCKS_AHEAD, Records};
-use crate::disk::meters::summary::{Detail, Stretch};
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::disk::run::row_merge::RowMerge;

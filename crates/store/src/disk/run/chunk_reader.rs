@@ -11,7 +11,7 @@ use super::section::{Section, past, tenant_of};
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::{Chunk, Kind, SortKey};
-use crate::disk::legacy;
+use crate::disk::run::legacy_records;
 use headcount_model::TenantName;
 
 /// See the module documentation.
@@ -144,7 +144,7 @@ impl<'r> ChunkReader<'r> {
         };
         self.stored.restart(key, value);
         let (chunk, bounds) = match self.is_legacy() {
-            true => legacy::records::read_chunk(&mut self.rows, &self.prefix)?,
+            true => legacy_records::read_chunk(&mut self.rows, &self.prefix)?,
             false => self.read_pieces()?,
         };
         self.passed.clone_from(&self.stored.key);

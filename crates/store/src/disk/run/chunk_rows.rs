@@ -67,7 +67,7 @@ impl Bounds {
     }
 }
 
-/// A chunk as the key and the value of a row, before it is cut into pieces or after they are joined.
+/// A chunk as the key and the value of a row, before it is cut into pieces or once it is whole.
 #[derive(Default)]
 pub(crate) struct StoredChunk {
     pub(crate) key: Vec<u8>,

@@ -20,6 +20,7 @@ pub(crate) mod filters;
 pub(crate) mod head;
 pub(crate) mod index;
 pub(crate) mod kinds;
+pub(crate) mod legacy_records;
 pub(crate) mod lookup;
 pub(crate) mod merge_iter;
 pub(crate) mod name_heads;

@@ -110,7 +110,7 @@ pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<(
     Some(())
 }
 
-/// Whether such a row says nothing, and need not be kept: a total or a shape of 0. No other has that
+/// Whether such a row says nothing, and can be dropped: a total or a shape of 0. No other has that
 /// value.
 #[inline]
 pub(crate) fn is_blank(value: &[u8]) -> bool {

@@ -3,9 +3,9 @@
 //!
 //! Invariant: a record is passed on whole or not at all.
 //!
-//! A record is a row. Its key is 0xF8, the tenant, a zero byte and the hash of the id. Its value has
-//! the texts of its versions, with zero bytes between them. A value of [`PIECE_BYTES`] continues in
-//! the next row, whose key ends with the number of the piece, a big-endian u32.
+//! A record is a row. Its key is 0xF8, the tenant, a zero byte and the hash of the id. Its value
+//! has the texts of its versions, with zero bytes between them. A value of [`PIECE_BYTES`]
+//! continues in the next row, whose key ends with the number of the piece, a big-endian u32.
 
 use crate::StoreError;
 use crate::disk::chunk::{Chunk, ChunkRow, SortKey};
