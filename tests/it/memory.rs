@@ -3,8 +3,10 @@
 //! Invariant: at its peak, a service needs no more than the formula says, with each kind of data.
 
 use reqwest::Method;
+use serde_json::{Value, json};
 
-use crate::node::{ApiResponse, Node};
+use crate::api::meters::post;
+use crate::node::{ApiResponse, Node, items};
 
 const MIB: u64 = 1024 * 1024;
 /// What the program itself takes as users build it. A test build is more than twice as large.
@@ -139,4 +141,36 @@ async fn memory_is_within_the_formula_for_items() {
 async fn memory_is_within_the_formula_for_events_and_readings() {
     check(Kind::Events, 8, 300_000, 10).await;
     check(Kind::Readings, 16, 150_000, 10).await;
+}
+
+/// A void is a few bytes, but its commit reads and takes out all that it displaces.
+#[tokio::test]
+async fn one_post_that_voids_many_wide_readings_stays_within_the_formula() {
+    const IDS: u64 = 5_000;
+    let flags = ["--memory-mb", "16"];
+    let mut node = Node::start(&flags);
+    let wide = |id: u64| {
+        let values = (0..16).map(|at| (format!("meter_{at}"), json!(id + at)));
+        let text = |at| json!(format!("{:x<128}", (id + at) % 5));
+        json!({
+            "tenant": "a", "id": id, "time": 1_746_057_600 + id,
+            "values": Value::from_iter(values),
+            "dimensions": Value::from_iter((0..8).map(|at| (format!("d{at}"), text(at)))),
+        })
+    };
+    for first in (0..IDS).step_by(200) {
+        post(&node, "/readings", (first..first + 200).map(wide).collect()).await;
+    }
+    post(&node, "/readings/voids", items("a", 0, IDS)).await;
+    let load = Load {
+        kind: Kind::Readings,
+        memory_mb: 16,
+        ids: IDS,
+        tenants: 1,
+    };
+    load.assert_peak(&node, "the void");
+    node.kill_and_restart(&flags);
+    let sum = node.get("/items/a/meters/meter_0?from=2025-05-01").await;
+    assert_eq!(sum.json["total"], "0");
+    load.assert_peak(&node, "recovery");
 }

@@ -278,7 +278,7 @@ impl Schedule {
         each.map(|it| it.min(Quarter::LAST.start_ms())).collect()
     }
 
-    /// The [period](Self::period) after the earlier buckets that a rolling window of so many steps needs.
+    /// The [period](Self::period) after the earlier buckets that a window of so many steps needs.
     ///
     /// # Errors
     /// [`ScheduleError`], whose message names the remedy.

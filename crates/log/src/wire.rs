@@ -63,7 +63,7 @@ pub const VERSION_DELETIONS: u8 = 4;
 pub const VERSION_READINGS: u8 = 5;
 
 /// The format version of batches with the ids of readings, or with readings beyond the limits of
-/// release 0.4. A cluster that has agreed on it also answers lists, and periods between any instants.
+/// release 0.4. A cluster that has agreed on it also answers lists, and periods of any instants.
 pub const VERSION_EXTENDED: u8 = 6;
 
 /// The newest format version that this release decodes.

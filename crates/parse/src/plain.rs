@@ -88,7 +88,7 @@ pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(&'a str, &'a s
 }
 
 impl<'a> Scanner<'a> {
-    /// Reads an object whose fields may be flat objects. Passes each name with the JSON of its value
+    /// Reads an object whose fields may be flat objects. Passes each name with its raw value
     /// to `take`, and gives up if that returns `None`.
     #[inline]
     pub(crate) fn nested_object(

@@ -119,7 +119,7 @@ fn other_values_are_refused_with_their_place_and_cause() {
             "/values/a values.a must be a number, not a boolean",
         ),
         (
-            r#""values":{"a":1e16}"#.to_owned(),
+            r#""values":{"a":1e20}"#.to_owned(),
             "/values/a values.a must be above -10^20",
         ),
         (

@@ -1,4 +1,4 @@
-//! Readings, corrections and voids of one tenant, and which sums are right for them.
+//! Readings, corrections and voids of one tenant, and which sums and lists are right for them.
 //!
 //! Invariant: in each meter an id counts with a version that was attempted, and in an exact strong
 //! answer with none that an acknowledged one displaces. Once all are acknowledged, one sum is left.
@@ -20,6 +20,11 @@ const QUARTERS: u32 = 3;
 /// How many ids are in use at a time, and after how many posts they move on by one.
 const IDS_AT_ONCE: u64 = 12;
 const POSTS_PER_ID: usize = 3;
+
+/// The kinds of reads: the sum of each meter, and then its list.
+pub const READ_TURNS: u64 = 2 * SUM_TURNS;
+/// Those of them that ask for a sum.
+pub const SUM_TURNS: u64 = METERS.len() as u64;
 
 /// Its fields are in the order of the rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +71,7 @@ pub struct Readings {
 pub struct MeterRead {
     pub path: String,
     meter: &'static str,
+    is_list: bool,
     required: BTreeSet<usize>,
 }
 
@@ -136,50 +142,107 @@ impl Readings {
             .collect()
     }
 
-    /// Call this before a read is sent. Its `turn` chooses the meter.
+    /// Call this before a read is sent. Its `turn` is one of [`READ_TURNS`].
     pub fn begin(&self, turn: u64) -> MeterRead {
-        let (meter, to) = (
-            METERS[turn as usize % METERS.len()],
-            ORIGIN_S + (QUARTERS - 1) * QUARTER_S,
-        );
-        let query = format!("from={ORIGIN_S}&to={to}&by=model&consistency=strong");
+        let (meter, is_list) = (METERS[(turn % SUM_TURNS) as usize], turn >= SUM_TURNS);
+        let to = ORIGIN_S + (QUARTERS - 1) * QUARTER_S;
+        let query = format!("from={ORIGIN_S}&to={to}&consistency=strong");
         MeterRead {
-            path: format!("/items/{METERED}/meters/{meter}?{query}"),
+            path: match is_list {
+                true => format!("/items/{METERED}/readings?{query}&meter={meter}&limit=10000"),
+                false => format!("/items/{METERED}/meters/{meter}?{query}&by=model"),
+            },
             meter,
+            is_list,
             required: self.acknowledged.clone(),
         }
     }
 
-    /// The least and the greatest sum of a group.
-    fn bounds(&self, read: &MeterRead, group: Option<&str>) -> (i64, i64) {
+    /// For each id, the versions that may count in the meter of a read. A void stands for none.
+    fn possible(&self, read: &MeterRead) -> BTreeMap<u64, Vec<&Version>> {
         let mut ids = BTreeMap::<u64, Vec<_>>::new();
         for (number, post) in self.posts.iter().enumerate() {
-            for (id, version) in post {
+            for (id, version) in post
+                .iter()
+                .filter(|it| it.1.share(read.meter, None).is_some())
+            {
                 let is_required = read.required.contains(&number);
-                let share = version.share(read.meter, group);
-                ids.entry(*id)
-                    .or_default()
-                    .extend(share.map(|it| (version, is_required, it)));
+                ids.entry(*id).or_default().push((version, is_required));
             }
         }
-        ids.into_values()
-            .fold((0, 0), |(least, most), mut versions| {
-                versions.sort();
-                let shares = versions.iter().map(|it| it.2).chain([0]);
-                let last = versions
-                    .iter()
-                    .position(|it| it.1)
-                    .unwrap_or(versions.len());
-                let shares = shares.take(last + 1);
-                (
-                    least + shares.clone().min().unwrap_or(0),
-                    most + shares.max().unwrap_or(0),
-                )
-            })
+        let possible = ids.into_iter().map(|(id, mut versions)| {
+            versions.sort();
+            let last = versions.iter().position(|it| it.1);
+            let count = last.unwrap_or(versions.len()) + 1;
+            let versions = versions.iter().map(|it| it.0).chain([&Version::Void]);
+            (id, versions.take(count).collect())
+        });
+        possible.collect()
+    }
+
+    /// The least and the greatest sum of a group.
+    fn bounds(&self, read: &MeterRead, group: Option<&str>) -> (i64, i64) {
+        let possible = self.possible(read).into_values();
+        possible.fold((0, 0), |(least, most), versions| {
+            let shares = versions.iter().filter_map(|it| it.share(read.meter, group));
+            (
+                least + shares.clone().min().unwrap_or(0),
+                most + shares.max().unwrap_or(0),
+            )
+        })
     }
 
     /// Checks the body of an answer with the status 200.
     pub fn judge(&self, read: &MeterRead, answer: &Value) -> Result<(), String> {
+        match read.is_list {
+            true => self.judge_list(read, answer),
+            false => self.judge_sum(read, answer),
+        }
+    }
+
+    /// An entry without an id is one that an earlier release took. It only counts in the sums.
+    fn judge_list(&self, read: &MeterRead, answer: &Value) -> Result<(), String> {
+        let entries = answer["readings"].as_array();
+        let entries = entries.filter(|_| answer["exact"] == true);
+        let entries = entries.ok_or(format!("{} answers {answer}", read.path))?;
+        if !entries.is_sorted_by_key(|it| it["time"].as_str()) {
+            return Err(format!("the times do not ascend in {answer}"));
+        }
+        let (mut possible, mut sums) = (self.possible(read), BTreeMap::new());
+        for entry in entries {
+            let value = entry["values"][read.meter].as_str();
+            let value = value.and_then(|it| it.parse::<i64>().ok());
+            let model = entry["dimensions"]["model"].as_str();
+            *sums.entry(model).or_insert(0) += value.ok_or(format!("{entry} has no value"))?;
+            let Some(id) = entry["id"].as_str() else {
+                continue;
+            };
+            let is_it = |version: &&Version| {
+                let Version::Reading { revision, .. } = version else {
+                    return false;
+                };
+                entry["revision"] == revision.0 && version.share(read.meter, model) == value
+            };
+            let versions = id.parse().ok().and_then(|id| possible.remove(&id));
+            if !versions.is_some_and(|it| it.iter().any(is_it)) {
+                return Err(format!(
+                    "{entry} is repeated, displaced or was never posted"
+                ));
+            }
+        }
+        let is_wrong = |model: &Option<&str>| {
+            let (least, most) = self.bounds(read, *model);
+            !(least..=most).contains(sums.get(model).unwrap_or(&0))
+        };
+        match MODELS.into_iter().find(is_wrong) {
+            Some(model) if answer["next_cursor"].is_null() => {
+                Err(format!("{model:?} has a wrong sum in {answer}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn judge_sum(&self, read: &MeterRead, answer: &Value) -> Result<(), String> {
         let total = |of: &Value| of["total"].as_str().and_then(|it| it.parse::<i64>().ok());
         let groups = answer["groups"]
             .as_array()
@@ -226,5 +289,14 @@ mod tests {
         assert_eq!(right(&readings), [5, 7]);
         readings.acknowledge(1);
         assert_eq!(right(&readings), [5]);
+        let is_list = |entries: &[(u64, &str)]| {
+            let entry =
+                |it: &(u64, &str)| json!({"id": "1", "revision": it.0, "values": {"a": it.1}});
+            let entries = Value::from_iter(entries.iter().map(entry));
+            let answer = json!({"exact": true, "readings": entries});
+            readings.judge(&readings.begin(SUM_TURNS), &answer).is_ok()
+        };
+        assert!(is_list(&[(1, "5")]));
+        assert!(!is_list(&[]) && !is_list(&[(0, "5")]) && !is_list(&[(1, "5"), (1, "0")]));
     }
 }

@@ -3,7 +3,7 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::{Decimal, GroupName, PageEnd, Version, item_count};
+use headcount_model::{Decimal, EntryKey, GroupName, Order, PageEnd, Version, item_count};
 use headcount_parse::{
     Dated, Format, Invalid, Layout, Mapping, ReadingRules, parse_readings, structured,
 };
@@ -58,4 +58,7 @@ pub(crate) fn run(body: &[u8]) {
     }
     assert!(Version::read(&text).is_none_or(|it| it.as_str() == text));
     assert!(PageEnd::of_cursor(&text).is_none_or(|it| it.cursor() == text));
+    for order in [Order::Asc, Order::Desc] {
+        assert!(EntryKey::of_cursor(&text, order).is_none_or(|it| it.cursor(order) == text));
+    }
 }

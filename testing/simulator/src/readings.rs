@@ -1,7 +1,7 @@
-//! Clients that post readings, correct and void them, and read their sums.
+//! Clients that post readings, correct and void them, and read their sums and lists.
 //!
 //! Invariant: at the end every post is acknowledged, every store has the same versions and the
-//! tallies of these, and every coordinator answers the one sum that is right.
+//! lines and summaries of these, and every coordinator answers the one sum and list that are right.
 
 use serde_json::Value;
 use tokio::time::timeout;
@@ -10,6 +10,7 @@ use crate::clients::POST_TIMEOUT;
 use crate::cluster::SimCluster;
 use crate::deletions::request;
 use crate::plan::Plan;
+use headcount_checker::READ_TURNS;
 use headcount_store::StoreReader;
 use headcount_store::disk::{count_orphans, is_ledger_right};
 
@@ -25,7 +26,7 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
             world.pause(PAUSE_MS).await;
             let face = dice.below(plan.coordinators as u64) as usize;
             let done = if dice.below(3) == 0 {
-                read(cluster, face, dice.below(2)).await
+                read(cluster, face, dice.below(READ_TURNS)).await
             } else {
                 let number = world.ledger.lock().readings.draw(&mut dice);
                 // Also a late retry of any post.
@@ -86,8 +87,10 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
     for number in open {
         post(cluster, 0, number).await?;
     }
-    for turn in 0..2 * faces {
-        read(cluster, turn / 2, turn as u64).await?;
+    for face in 0..faces {
+        for turn in 0..READ_TURNS {
+            read(cluster, face, turn).await?;
+        }
     }
     let mut common = None;
     for name in cluster.names() {

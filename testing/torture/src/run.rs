@@ -199,9 +199,12 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     let impossible = args.only.iter().find(|kind| !possible.contains(kind));
     assert_eq!(impossible, None, "this fault can't be chosen here");
     if !is_left_out(&Kind::Upgraded) {
+        if scene.cluster.get(0, "/items/a/meters").await.status != 404 {
+            scene.load.add_readings_without_lists();
+        }
         nemesis::upgrade(&mut scene, history).await;
     }
-    // Not earlier: a node of the earlier release has no such routes.
+    // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();
     scene.load.add_readings();
     scene.load.flows().await;

@@ -46,7 +46,7 @@ pub(crate) async fn measures(node: &Node, tenant: &str, rest: &str) -> Value {
 }
 
 /// All pages of a read.
-async fn pages(node: &Node, path: &str, key: &str) -> Vec<Value> {
+pub(crate) async fn pages(node: &Node, path: &str, key: &str) -> Vec<Value> {
     let (mut pages, mut cursor) = (Vec::new(), String::new());
     loop {
         let request = node

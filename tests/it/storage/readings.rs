@@ -1,12 +1,13 @@
 //! Readings through backups, `repartition`, `verify`, `salvage`, erasure and purge.
 //!
-//! Invariant: no tool changes a meter, and a purge leaves no value or dimension in any file.
+//! Invariant: no tool changes a meter or a list, and a purge leaves no id or dimension in any file.
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::backup::{shell, tells};
 use crate::api::meters::{measures, post, reading};
+use crate::api::reading_list::listed;
 use crate::node::{Node, items};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,35 +32,28 @@ async fn meters_survive_every_tool_and_go_with_their_tenant() {
     post(&node, "/readings/voids", items("a", 198, 1)).await;
     run(&node, "backup --to backup");
     let expected = json!(["19503.5", "199", "197", "0.5"]);
+    let list = listed(&node, "a", "").await;
+    assert_eq!((list.len(), &list[198]["id"]), (199, &json!("199")));
     node.kill();
-    tells(dir.path(), "verify --data-dir data", 0, "all counts agree");
-    tells(
-        dir.path(),
-        "restore --from backup --data-dir restored",
-        0,
-        "Restored",
-    );
-    tells(
-        dir.path(),
-        "repartition --data-dir data --to one --into 1",
-        0,
-        "",
-    );
-    tells(
-        dir.path(),
-        "salvage --data-dir one --to salvaged",
-        0,
-        "nothing is missing",
-    );
+    for (line, said) in [
+        ("verify --data-dir data", "all counts agree"),
+        ("restore --from backup --data-dir restored", "Restored"),
+        ("repartition --data-dir data --to one --into 1", ""),
+        ("salvage --data-dir one --to salvaged", "nothing is missing"),
+    ] {
+        tells(dir.path(), line, 0, said);
+    }
     for name in ["restored", "one", "salvaged", "data"] {
         let mut node = start(name);
         assert_eq!(measures(&node, "a", "").await, expected, "{name}");
+        assert_eq!(listed(&node, "a", "").await, list, "{name}");
         shell(dir.path(), &format!("grep -rq secret {name}"));
         run(&node, "erase --prefix g --yes");
         assert_eq!(
             measures(&node, "gone", "").await,
             json!(["0", "0", null, null])
         );
+        assert!(listed(&node, "gone", "").await.is_empty());
         run(&node, "purge");
         node.kill();
         shell(dir.path(), &format!("! grep -rq secret {name}"));

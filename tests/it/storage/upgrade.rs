@@ -316,7 +316,9 @@ async fn old_readings_have_no_ids_until_they_are_posted_again() {
         assert_eq!(ids(&service.node).await, [None].into());
         // An outranked revision, a voided id, and a later retry.
         let again = ["3", "15", "140"].map(|id| {
-            json!({"tenant": "acme", "id": id, "time": "2025-05-09T00:00:00Z", "values": {"cost": 7}})
+            json!({
+                "tenant": "acme", "id": id, "time": "2025-05-09T00:00:00Z", "values": {"cost": 7},
+            })
         });
         let post = service.node.request(Method::POST, "/readings").json(&again);
         assert_eq!(ApiResponse::of(post).await.status, 200);

@@ -46,6 +46,41 @@ fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
 }
 
 #[test]
+fn readings_have_boundaries_on_any_millisecond_and_finer_digits_are_cut() {
+    let zone = &zone("Europe/London").expect("a zone");
+    let at = |from, to, step| {
+        let to = Some(to);
+        Schedule::new_at(
+            Resolution::Millisecond,
+            Asked {
+                from,
+                to,
+                step,
+                zone,
+            },
+            NOW,
+        )
+    };
+    let months = at("2025-03-14T09:23:41.2509", "2025-05-01", Some(Step::Month));
+    assert_eq!(
+        months.expect("valid").boundaries(),
+        [
+            "2025-03-14T09:23:41.250Z",
+            "2025-04-14T09:23:41.250+01:00",
+            "2025-05-01T00:00:00+01:00"
+        ]
+    );
+    let unix = at("1746100800.0019", "1746100800002999", None).expect("valid");
+    assert_eq!(unix.boundaries_ms(), [1_746_100_800_001, 1_746_100_800_002]);
+    let empty = at(
+        "2025-05-01T12:00:00.0011Z",
+        "2025-05-01T12:00:00.0019Z",
+        None,
+    );
+    assert!(matches!(empty, Err(ScheduleError::Empty { .. })));
+}
+
+#[test]
 fn a_window_begins_whole_steps_before_from() {
     let with = |[from, to, step, tz]: [&str; 4], window: u16| {
         let schedule = schedule(from, to, step, tz).expect("valid");

@@ -4,7 +4,7 @@
 
 use super::scripted::SCAN_TIME;
 use super::*;
-use headcount_model::{Measure, Period, Quarter};
+use headcount_model::{CheckedTenant, GroupName, Measure, Period, Quarter, Version};
 use headcount_rpc::{Scanned, UsageQuery};
 
 async fn total(world: &World) -> Result<(u64, bool), ReadError> {
@@ -85,5 +85,28 @@ async fn events_and_deletions_are_rejected_until_all_nodes_have_agreed() {
         assert_eq!(coordinator.erase(&tenant()).await.is_ok(), version == 4);
         assert_eq!(coordinator.erased().is_some(), version == 4);
         assert!(coordinator.write(items(2).into()).await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_an_older_node_takes_is_taken_before_all_have_agreed_to_keep_ids() {
+    let world = World::new(1);
+    let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
+    let reading = |dimension_bytes: usize| {
+        let mut dimensions = [("d", "x".repeat(dimension_bytes))];
+        let version = Version::new((0, 1 << 40), &mut [("m", 1.into())], &mut dimensions);
+        let (mut items, tenant) = (items(1), CheckedTenant::new("t").expect("valid"));
+        items[0].tenant = GroupName::of_reading(tenant, &version.expect("valid"), Some("1"));
+        items.into()
+    };
+    let names = vec!["c0".to_owned()];
+    for (version, awaited) in [(5, Some(names)), (6, None)] {
+        world.coordinator.set_agreement(headcount_log::Agreement {
+            version,
+            awaited: awaited.clone().unwrap_or_default(),
+        });
+        assert_eq!(coordinator.awaited_for_lists(), awaited);
+        assert!(coordinator.write(reading(128)).await.is_ok());
+        assert_eq!(coordinator.write(reading(129)).await.is_ok(), version == 6);
     }
 }

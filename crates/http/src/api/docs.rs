@@ -132,8 +132,8 @@ mod tests {
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
         ALL_METER_PARAMS, ALL_USAGE_PARAMS, COHORTS_PARAMS, COUNT_PARAMS, COUNTS_PARAMS,
-        ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, METER_PARAMS, POST_PARAMS, READINGS_PARAMS,
-        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
+        ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS, METER_PARAMS, POST_PARAMS,
+        READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -195,7 +195,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 33);
+        assert_eq!(paths.len(), 35);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -223,6 +223,8 @@ mod tests {
                 "/items" | "/voids" | "/readings/voids" => POST_PARAMS,
                 "/readings" => READINGS_PARAMS,
                 "/items/{tenant}/readings/{id}" if method == "get" => ITEM_PARAMS,
+                "/items/{tenant}/readings" => LIST_PARAMS,
+                "/tenant/readings" => &[&["tenant"], LIST_PARAMS].concat(),
                 "/items/{tenant}/meters" => COUNT_PARAMS,
                 "/items/{tenant}/meters/{meter}" => METER_PARAMS,
                 "/meters/{meter}" => ALL_METER_PARAMS,

@@ -1,10 +1,11 @@
 //! Asks a question about readings, within the limits on reads and on their memory.
 //!
-//! Invariant: a read that may build more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that memory
-//! until its answer is written.
+//! Invariant: a read that may build more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that
+//! memory until its answer is written.
 //!
 //! Each partition builds a whole page, so a page shrinks with their number. Most pages are far
-//! smaller than their limits, and should not wait for large ones. So a first page is tried small.
+//! smaller than their limits, and should not wait for large ones. So a tenant's first page is tried
+//! small.
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -89,7 +90,8 @@ impl MeterReads<'_> {
             [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX].map(|it| shrunk(asked, partitions, it));
         let bytes = page_bytes(&large, partitions);
         let is_unweighed = page_bytes(&small, partitions) <= UNWEIGHED_BYTES_MAX;
-        if bytes > UNWEIGHED_BYTES_MAX && is_unweighed && asked.after.is_none() {
+        let is_first_of_one = asked.limits().0 == 1 && asked.after.is_none();
+        if bytes > UNWEIGHED_BYTES_MAX && is_unweighed && is_first_of_one {
             let held = self.weighed(small.into(), 0, options.clone()).await?;
             // One that is not exact has used up its time.
             let is_late = !held.read.exact && options.consistency != Consistency::Eventual;

@@ -79,11 +79,20 @@ impl Load {
         self.world.has_events.store(true, Ordering::SeqCst);
     }
 
-    /// Adds a client of readings. Every node must know them.
+    /// Adds a client of readings. Every node must know them, and their lists.
     pub fn add_readings(&mut self) {
+        self.add_reader(crate::checker::READ_TURNS);
+    }
+
+    /// Adds one that asks for no lists, as release 0.4 has none.
+    pub fn add_readings_without_lists(&mut self) {
+        self.add_reader(crate::checker::SUM_TURNS);
+    }
+
+    fn add_reader(&mut self, turns: u64) {
         self.has_readings = true;
-        self.tasks
-            .push(tokio::spawn(Arc::clone(&self.world).meter_until_done()));
+        let client = Arc::clone(&self.world).meter_until_done(turns);
+        self.tasks.push(tokio::spawn(client));
     }
 
     /// The number of exact answers to these clients so far.

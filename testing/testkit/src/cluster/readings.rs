@@ -1,4 +1,4 @@
-//! A client that posts readings, corrects and voids them, and reads their sums.
+//! A client that posts readings, corrects and voids them, and reads their sums and lists.
 //!
 //! Invariant: the checker accepts every answer, and at the end only one sum is right.
 
@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::traffic::World;
-use crate::checker::Dice;
+use crate::checker::{Dice, READ_TURNS};
 use crate::node::ApiResponse;
 use crate::wait;
 
 impl World {
-    /// Posts and reads in turn until the world is done.
-    pub async fn meter_until_done(self: Arc<Self>) {
+    /// Posts and reads in turn until the world is done. It makes the first `turns` kinds of reads.
+    pub async fn meter_until_done(self: Arc<Self>, turns: u64) {
         let mut dice = Dice::new();
         while !self.done.load(Ordering::SeqCst) {
             let number = self.ledger.lock().readings.draw(&mut dice);
             let faces = self.faces.len() as u64;
             let _ = self.post_readings(dice.below(faces) as usize, number).await;
             let _ = self
-                .read_meter(dice.below(faces) as usize, dice.below(2))
+                .read_meter(dice.below(faces) as usize, dice.below(turns))
                 .await;
             tokio::time::sleep(10 * self.pace()).await;
         }
@@ -70,11 +70,10 @@ impl World {
         for number in open {
             wait::until("readings", async || self.post_readings(0, number).await).await;
         }
-        for turn in 0..2 * self.faces.len() {
-            wait::until("a sum", async || {
-                self.read_meter(turn / 2, turn as u64).await
-            })
-            .await;
+        for face in 0..self.faces.len() {
+            for turn in 0..READ_TURNS {
+                wait::until("a sum", async || self.read_meter(face, turn).await).await;
+            }
         }
     }
 }

@@ -1,0 +1,127 @@
+//! Lists of readings over HTTP, and periods between any instants.
+//!
+//! Invariant: a list adds up to the sum and the count of its period.
+
+use serde_json::{Value, json};
+
+use super::meters::{pages, post, reading};
+use crate::node::{Node, items};
+
+/// The entries of all pages.
+pub(crate) async fn listed(node: &Node, tenant: &str, query: &str) -> Vec<Value> {
+    let pages = pages(node, &format!("/items/{tenant}/readings?{query}"), "").await;
+    let entries = pages.iter().map(|page| {
+        assert_eq!(page["exact"], true);
+        page["readings"].as_array().expect("entries").clone()
+    });
+    entries.flatten().collect()
+}
+
+fn ids(entries: &[Value]) -> Value {
+    entries.iter().map(|it| it["id"].clone()).collect()
+}
+
+fn with(mut reading: Value, field: &str, value: Value) -> Value {
+    reading[field] = value;
+    reading
+}
+
+#[tokio::test]
+async fn a_list_has_the_versions_and_values_that_count() {
+    let node = Node::start(&["--partitions", "3"]);
+    let both = json!({"cost": "0.01250", "tokens": 9});
+    let all = json!([
+        reading("a", 1, 9, 1, "s"),
+        reading("a", 1, 2, 1, "s"),
+        reading("a", 2, 3, 2, "s"),
+        with(reading("a", 3, 4, 0, "s"), "values", both),
+        with(reading("a", 3, 5, 4, "l"), "revision", json!(1)),
+    ]);
+    post(&node, "/readings", all).await;
+    post(&node, "/readings/voids", items("a", 2, 1)).await;
+    let entry = |id, day: u8, revision, values, model| {
+        json!({
+            "id": id, "time": format!("2025-05-0{day}T12:00:00Z"), "revision": revision,
+            "values": values, "dimensions": {"model": model},
+        })
+    };
+    let expected = [
+        entry("1", 2, 0, json!({"cost": "1"}), "s"),
+        entry("3", 4, 0, json!({"tokens": "9"}), "s"),
+        entry("3", 5, 1, json!({"cost": "4"}), "l"),
+    ];
+    assert_eq!(listed(&node, "a", "limit=1").await, expected);
+    assert_eq!(listed(&node, "a", "meter=tokens").await, expected[1..2]);
+    assert_eq!(listed(&node, "a", "where=model:l").await, expected[2..]);
+    assert_eq!(listed(&node, "a", "to=2025-05-03").await, expected[..1]);
+    let by_query = node.get("/tenant/readings?tenant=a&order=desc").await;
+    assert_eq!(by_query.json["readings"][0], expected[2]);
+    for query in ["limit=10001", "order=up", "step=day", "cursor=x"] {
+        let refused = node.get(&format!("/items/a/readings?{query}")).await;
+        refused.assert_problem(400, "invalid-parameter");
+    }
+}
+
+#[tokio::test]
+async fn pages_of_one_millisecond_have_each_entry_once_in_both_orders_and_after_a_kill() {
+    let flags = ["--partitions", "3"];
+    let mut node = Node::start(&flags);
+    let all = (0..300).map(|id| reading("a", id, 2 + id / 250, id, "s"));
+    post(&node, "/readings", all.collect()).await;
+    let ascending = listed(&node, "a", "").await;
+    assert_eq!(ascending.len(), 300);
+    node.kill_and_restart(&flags);
+    assert_eq!(listed(&node, "a", "limit=47").await, ascending);
+    let mut descending = listed(&node, "a", "limit=47&order=desc").await;
+    descending.reverse();
+    assert_eq!(descending, ascending);
+}
+
+#[tokio::test]
+async fn adjacent_periods_between_any_milliseconds_add_up_like_their_lists() {
+    let node = Node::start(&[]);
+    let times = ["40.999", "41", "41.0019", "59"].map(|it| format!("2025-05-14T09:23:{it}Z"));
+    let at =
+        |(id, time): (u64, &String)| with(reading("a", id, 1, 1 << id, "s"), "time", json!(time));
+    post(&node, "/readings", (0..).zip(&times).map(at).collect()).await;
+    let cuts = [
+        "2025-05-01",
+        &times[1],
+        "2025-05-14T09:23:41.002Z",
+        "2025-06-01",
+    ];
+    let expected = [
+        ("1", json!(["0"])),
+        ("6", json!(["1", "2"])),
+        ("8", json!(["3"])),
+    ];
+    for ([from, to], (sum, entries)) in cuts.array_windows().zip(expected) {
+        let period = format!("from={from}&to={to}");
+        let meter = node.get(&format!("/items/a/meters/cost?{period}")).await;
+        assert_eq!(meter.json["total"], sum, "{period}");
+        assert_eq!(ids(&listed(&node, "a", &period).await), entries);
+    }
+    let events = node.get(&format!("/items/a/usage?from={}", times[1])).await;
+    events.assert_problem(400, "invalid-parameter");
+}
+
+#[tokio::test]
+async fn a_reading_without_its_id_gains_it_from_any_repeat() {
+    let mut node = Node::start(&["--reading-ids", "hash"]);
+    let revised = |id| with(reading("a", id, 1 + id, 5, "s"), "revision", json!(1));
+    post(&node, "/readings", (0..3).map(revised).collect()).await;
+    assert_eq!(
+        ids(&listed(&node, "a", "").await),
+        json!([null, null, null])
+    );
+    node.kill_and_restart(&[]);
+    post(
+        &node,
+        "/readings",
+        json!([revised(0), reading("a", 1, 9, 70, "l")]),
+    )
+    .await;
+    let entries = listed(&node, "a", "").await;
+    assert_eq!(ids(&entries), json!(["0", "1", null]));
+    assert!(entries.iter().all(|it| it["values"]["cost"] == "5"));
+}
