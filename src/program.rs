@@ -95,6 +95,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Usage(args) => asked(cli::usage(&args).await, format),
         Command::Cohorts(args) => asked(cli::cohorts(&args).await, format),
         Command::Readings(args) => asked(cli::readings(&args).await, format),
+        Command::Close(args) => asked(cli::close(&args).await, format),
         Command::Health(args) => asked(cli::health(args).await, format),
         Command::Status(args) => asked(cli::status(&args).await, format),
         Command::Load(args) => match cli::load(&args).await {

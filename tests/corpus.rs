@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 #[path = "../testing/fuzz/fuzz_targets"]
 mod targets {
     pub(crate) mod decode_batch;
+    pub(crate) mod decode_closing;
     pub(crate) mod decode_exchange;
     pub(crate) mod decode_small;
     pub(crate) mod decode_snapshot;
@@ -30,8 +31,9 @@ mod targets {
 /// A function that panics if an input breaks a promise.
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 10] = [
+const TARGETS: [(&str, Target); 11] = [
     ("decode_batch", targets::decode_batch::run),
+    ("decode_closing", targets::decode_closing::run),
     ("decode_exchange", targets::decode_exchange::run),
     ("decode_small", targets::decode_small::run),
     ("decode_snapshot", targets::decode_snapshot::run),

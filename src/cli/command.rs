@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand};
 
 use super::add::AddArgs;
 use super::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
+use super::close::CloseArgs;
 use super::demo::DemoArgs;
 use super::export::{ExportArgs, TenantsArgs};
 use super::keys::KeyCommand;
@@ -156,6 +157,21 @@ The newest ones:
 Copy all readings to another service:
   headcount readings --format ndjson | headcount load --readings --url other:3000")]
     Readings(ReadingsArgs),
+    /// Close a billing period into a folder; safe to run again.
+    ///
+    /// A closing has the period's readings and totals, and adjustments for what has changed in
+    /// earlier periods: late readings, corrections and voids. So each reading is billed once across
+    /// all closings, and none is rewritten. Folders must not share a tenant.
+    ///
+    /// The command stops if the service has lost what is billed, as after a restore. With the --to
+    /// of an earlier closing, it prints that again.
+    #[command(after_help = "\
+Close May:
+  headcount close books --meter tokens --by model --from 2025-05-01 --to 2025-06-01
+
+Close June, with what has changed in May:
+  headcount close books --from 2025-06-01 --to 2025-07-01")]
+    Close(CloseArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.

@@ -8,9 +8,7 @@ use std::fmt::Write;
 use super::queries::exactness;
 use crate::telemetry::terminal::{escaped, turns_text};
 use headcount_client::TenantCount;
-
-/// What begins a formula. Spreadsheets in East Asian locales also take the full-width forms.
-const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+pub(super) use headcount_model::csv_field;
 
 /// A format of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,17 +62,4 @@ impl Layout {
 /// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
 pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
     escaped(text, |it| it.is_control() || terminal && turns_text(it))
-}
-
-/// A name as a field of CSV. `csvField` of the dashboard's `csv.js` has the same rules.
-pub(super) fn csv_field(name: &str) -> Cow<'_, str> {
-    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
-    let start = name.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
-    let is_formula = start.starts_with(FORMULA_SIGNS);
-    // Spreadsheets in many locales split at semicolons, and a formula could follow one.
-    if !is_formula && !name.contains([',', ';', '"']) && name.trim() == name {
-        return name.into();
-    }
-    let mark = if is_formula { "'" } else { "" };
-    format!("\"{mark}{}\"", name.replace('"', "\"\"")).into()
 }

@@ -11,6 +11,7 @@
 mod add;
 mod backup;
 mod client_args;
+mod close;
 mod command;
 mod demo;
 mod doubts;
@@ -39,6 +40,7 @@ mod usage;
 pub use add::{AddArgs, AddError, add};
 pub use backup::{backup, restore, salvage};
 pub use client_args::*;
+pub use close::{CloseArgs, CloseError, close};
 pub use command::*;
 pub use demo::DemoArgs;
 pub(crate) use demo::{Demo, DemoError};

@@ -3,13 +3,18 @@
 //! Invariant: the checker accepts every answer about usage, and no counter gets events before all
 //! have announced that they read them.
 
+use std::path::Path;
+
 use headcount_log::wire::VERSION_READ_MAX;
+use headcount_testkit::checker::{METERED, ORIGIN_S, QUARTER_S};
+use headcount_testkit::cluster::ending;
 use lapin::options::ExchangeDeleteOptions;
-use serde_json::json;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
-use crate::node::{ApiResponse, items};
+use crate::node::{ApiResponse, items, run};
 use crate::wait;
 
 async fn post_event(cluster: &mut Cluster, id: &str) -> ApiResponse {
@@ -42,7 +47,34 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     cluster.coordinator(0).process.kill();
     cluster.coordinator(0).process.restart();
     load.flows().await;
-    load.finish(&mut cluster).await;
+    // The load goes on to correct, move and void the readings of the first closing.
+    let (books, to) = (TempDir::new().expect("made"), ORIGIN_S + 3 * QUARTER_S);
+    let flags = format!(
+        "--meter a --by model --from {ORIGIN_S} --to {}",
+        ORIGIN_S + 1
+    );
+    let first = close(&mut cluster, books.path(), &flags);
+    load.flows().await;
+    let ledger = load.settle(&cluster).await;
+    let billed = first + close(&mut cluster, books.path(), &format!("--to {to}"));
+    let sum = format!("/items/{METERED}/meters/a?from={ORIGIN_S}&to={to}&consistency=strong");
+    assert_eq!(cluster.get(0, &sum).await.json["total"], billed.to_string());
+    assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
+    let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
+    cluster.stop_and_verify(attempted().count(), attempted().sum());
+}
+
+/// Closes a period. Returns the sum of all that it bills.
+fn close(cluster: &mut Cluster, books: &Path, flags: &str) -> i64 {
+    let (books, url) = (books.display(), cluster.coordinator(0).process.url());
+    let command = format!("close {books} --url {url} --json --retry-for-s 2min {flags}");
+    let ran = run(&Vec::from_iter(command.split(' ')));
+    assert!(ran.status.success(), "{}", ran.stderr);
+    let value = |total: &str| {
+        let total: Value = serde_json::from_str(total).unwrap();
+        total["value"].as_str().unwrap().parse::<i64>().unwrap()
+    };
+    ran.stdout.lines().map(value).sum()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,6 +97,10 @@ async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
     cluster.start_counter("c1", &[]);
     let refused = post_until(&mut cluster, "refused", "not heard: c2.").await;
     refused.assert_problem(503, "older-counter");
+    let list = cluster.get(0, "/items/asd/readings").await;
+    list.assert_problem(503, "older-counter");
+    let nodes = cluster.get(0, "/counters").await;
+    assert!(nodes.json["older_format"].to_string().contains(": c2."));
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.start_counter("c2", &[]);
     post_until(&mut cluster, "bob", "token").await;

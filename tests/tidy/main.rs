@@ -46,7 +46,7 @@ const CONCRETE: [&str; 6] = [
 const PROGRAM: [(&str, &str); 3] = [
     (
         "cli",
-        "cli config node telemetry auth calendar client import keys loadgen model net rpc \
+        "cli config node telemetry auth books calendar client import keys loadgen model net rpc \
          rpc_client store units",
     ),
     (

@@ -1,7 +1,12 @@
-//! Conventions for texts from other programs and from settings.
+//! Conventions for texts from and for other programs, and from settings.
 //!
 //! Invariant: each rule applies to the whole text, independent of its source. An ambiguous address
 //! is rejected: a wrong reading would take a part of the password for the host and show it.
+
+use std::borrow::Cow;
+
+/// What begins a formula. Spreadsheets in East Asian locales also take the full-width forms.
+const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// The mark that some editors and programs write before UTF-8 text. It is not part of the text.
 /// JSON parsers may ignore it (RFC 8259, section 8.1).
@@ -29,6 +34,28 @@ pub fn is_unambiguous(address: &str) -> bool {
     let (authority, behind) = rest.split_at(authority_bytes);
     let at_once = authority.matches('@').count() <= 1;
     at_once && !behind.contains(['@', '#']) && is_percent_encoded(rest)
+}
+
+/// A user's text as a field of CSV on one line, which no spreadsheet computes. `csvField` of the
+/// dashboard's `csv.js` has the same rules.
+#[must_use]
+pub fn csv_field(text: &str) -> Cow<'_, str> {
+    if text.contains(char::is_control) {
+        let escaped = text.chars().map(|it| match it.is_control() {
+            true => format!("\\u{:04x}", u32::from(it)),
+            false => it.to_string(),
+        });
+        return csv_field(&String::from_iter(escaped)).into_owned().into();
+    }
+    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
+    let start = text.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
+    let is_formula = start.starts_with(FORMULA_SIGNS);
+    // Spreadsheets in many locales split at semicolons, and a formula could follow one.
+    if !is_formula && !text.contains([',', ';', '"']) && text.trim() == text {
+        return text.into();
+    }
+    let mark = if is_formula { "'" } else { "" };
+    format!("\"{mark}{}\"", text.replace('"', "\"\"")).into()
 }
 
 #[cfg(test)]

@@ -114,7 +114,7 @@ fn parts(amount: Option<&str>) -> (&str, &str) {
     amount.split_at(amount.find('.').unwrap_or(amount.len()))
 }
 
-fn with_commas(whole: &str) -> String {
+pub(in crate::cli) fn with_commas(whole: &str) -> String {
     let mut text = String::new();
     for (at, char) in whole.char_indices() {
         if text.ends_with(|it: char| it.is_ascii_digit()) && (whole.len() - at).is_multiple_of(3) {

@@ -26,6 +26,8 @@ pub(super) use self::args::{filter, name};
 pub use self::cohorts::{CohortsArgs, cohorts};
 use self::layout::Layout;
 pub(super) use self::meter::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
+pub(super) use self::meter_table::with_commas;
+pub(super) use self::table::date;
 use super::export::progress_bar;
 use super::print::print;
 use super::retry::{Retry, remedy, warn};

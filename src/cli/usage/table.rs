@@ -85,7 +85,7 @@ pub(super) fn span(ends: [&str; 2], step: Option<&str>, tz: &str) -> String {
 }
 
 /// The date of a boundary that is at midnight.
-pub(super) fn date(boundary: &str) -> Option<&str> {
+pub(in crate::cli) fn date(boundary: &str) -> Option<&str> {
     let (date, rest) = boundary.split_once("T00:00:00")?;
     (!rest.starts_with('.')).then_some(date)
 }

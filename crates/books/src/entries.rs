@@ -1,0 +1,266 @@
+//! `entries.ndjson.gz`: the signed entries of a closing.
+//!
+//! Invariant: the file is plain gzip to every reader, and yet one tenant's entries are found
+//! without inflating the others'. It is a series of gzip members (RFC 1952), here called blocks.
+//! Each has lines of one tenant and period, and says so in the subfield `HC` of its header:
+//!
+//! | bytes | content, little-endian |
+//! |---|---|
+//! | 4 | the length of the whole block |
+//! | 4 | the number of its period in the folder, from 0 |
+//! | 1 | 1 if a line is voided, otherwise 0 |
+//! | rest | the tenant |
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::Path;
+
+use flate2::read::GzDecoder;
+use flate2::{Compression, GzBuilder};
+use headcount_calendar::{Numbers, parse_instant_ms};
+use headcount_model::{Decimal, Version, VersionParts};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize, Serializer};
+
+/// The size of its lines at which a block is full.
+pub(crate) const BLOCK_BYTES: usize = 1 << 20;
+/// The bytes of a block before the data of its subfield.
+const HEAD_BYTES: usize = 16;
+const SUBFIELD: &[u8; 2] = b"HC";
+/// The bytes of that data before the tenant.
+const NUMBERS_BYTES: usize = 9;
+/// Level 1 has no Huffman codes of its own, which ids in hex need; later levels gain little.
+const LEVEL: u32 = 2;
+
+/// An entry of a list, or a line of the books.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Line {
+    pub id: Option<String>,
+    pub version: Version,
+    /// 1 if it is billed, -1 if it is refunded, 0 in a list.
+    pub sign: i8,
+    pub voided: bool,
+}
+
+/// A string that is borrowed unless it has escapes.
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+#[derive(Deserialize)]
+struct Decoded<'a> {
+    id: Option<String>,
+    time: &'a str,
+    revision: u64,
+    #[serde(borrow)]
+    values: BTreeMap<Text<'a>, &'a str>,
+    #[serde(borrow)]
+    dimensions: BTreeMap<Text<'a>, Text<'a>>,
+    #[serde(default)]
+    sign: i8,
+    #[serde(default)]
+    voided: bool,
+}
+
+#[derive(Serialize)]
+struct Encoded<'a> {
+    tenant: &'a str,
+    id: Option<&'a str>,
+    time: String,
+    revision: u64,
+    #[serde(serialize_with = "values")]
+    values: VersionParts<'a>,
+    #[serde(serialize_with = "dimensions")]
+    dimensions: VersionParts<'a>,
+    sign: i8,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    voided: bool,
+}
+
+fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.value_texts())
+}
+
+fn dimensions<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.dimensions())
+}
+
+/// Unix milliseconds as a list writes them.
+pub(crate) fn time_text(ms: u64) -> String {
+    let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
+    let digits = if ms.is_multiple_of(1_000) { 0 } else { 3 };
+    format!("{time:.digits$}")
+}
+
+pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
+    let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|it| format!("time {it}"))?;
+    Ok(ms.cast_unsigned())
+}
+
+impl Line {
+    pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
+        let json = str::from_utf8(json).map_err(|it| it.to_string())?;
+        let line: Decoded<'_> = serde_json::from_str(json).map_err(|it| it.to_string())?;
+        let values = line.values.iter().map(|(meter, text)| {
+            let value = Decimal::value(text).map_err(|it| format!("a value {it}"))?;
+            Ok((&meter.0, value))
+        });
+        let mut values = values.collect::<Result<Vec<_>, String>>()?;
+        let mut dimensions = Vec::from_iter(line.dimensions.iter().map(|it| (&it.0.0, &it.1.0)));
+        let rank = (line.revision, time_ms(line.time)?);
+        let version = Version::new(rank, &mut values, &mut dimensions);
+        Ok(Self {
+            version: version.map_err(|it| format!("a reading {it}"))?,
+            id: line.id,
+            sign: line.sign,
+            voided: line.voided,
+        })
+    }
+
+    pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
+        let parts = self.version.parts();
+        let line = Encoded {
+            tenant,
+            id: self.id.as_deref(),
+            time: time_text(parts.time_ms),
+            revision: parts.revision,
+            values: parts,
+            dimensions: parts,
+            sign: self.sign,
+            voided: self.voided,
+        };
+        // Writing strings to memory can't fail.
+        let _ = serde_json::to_writer(&mut *lines, &line);
+        lines.push(b'\n');
+    }
+}
+
+/// What the header of a block says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Header<'a> {
+    pub tenant: &'a str,
+    pub period: usize,
+    pub has_voids: bool,
+}
+
+impl Header<'_> {
+    /// The block with these lines.
+    pub(crate) fn block(self, lines: &[u8]) -> io::Result<Vec<u8>> {
+        let mut extra = SUBFIELD.to_vec();
+        extra.extend(((NUMBERS_BYTES + self.tenant.len()) as u16).to_le_bytes());
+        extra.extend([0, self.period as u32].map(u32::to_le_bytes).as_flattened());
+        extra.push(self.has_voids.into());
+        extra.extend(self.tenant.as_bytes());
+        let builder = GzBuilder::new().extra(extra);
+        let mut encoder = builder.write(Vec::new(), Compression::new(LEVEL));
+        encoder.write_all(lines)?;
+        let mut block = encoder.finish()?;
+        let length = (block.len() as u32).to_le_bytes();
+        block[HEAD_BYTES..][..length.len()].copy_from_slice(&length);
+        Ok(block)
+    }
+}
+
+/// A block, and where it is in its file.
+pub(crate) struct Indexed<'a> {
+    pub header: Header<'a>,
+    pub range: Range<u64>,
+}
+
+/// Visits the blocks of a file.
+pub(crate) fn index(
+    mut file: impl Read + Seek,
+    mut each: impl FnMut(Indexed<'_>),
+) -> io::Result<()> {
+    let invalid = || io::Error::new(ErrorKind::InvalidData, "a block has no valid header");
+    let (end, mut start) = (file.seek(SeekFrom::End(0))?, 0);
+    while start < end {
+        let mut head = [0; HEAD_BYTES];
+        file.seek(SeekFrom::Start(start))?;
+        file.read_exact(&mut head)?;
+        let mut data = vec![0; u16::from_le_bytes([head[14], head[15]]).into()];
+        file.read_exact(&mut data)?;
+        let (length, rest) = data.split_first_chunk().ok_or_else(invalid)?;
+        let (period, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+        let (has_voids, tenant) = rest.split_first().ok_or_else(invalid)?;
+        let length = u64::from(u32::from_le_bytes(*length));
+        if head[12..14] != *SUBFIELD || length < HEAD_BYTES as u64 {
+            return Err(invalid());
+        }
+        let header = Header {
+            tenant: str::from_utf8(tenant).map_err(|_| invalid())?,
+            period: u32::from_le_bytes(*period) as usize,
+            has_voids: *has_voids == 1,
+        };
+        let range = start..start + length;
+        start = range.end;
+        each(Indexed { header, range });
+    }
+    Ok(())
+}
+
+/// The lines of the block at a place in a file.
+pub(crate) fn read_block(
+    path: &Path,
+    range: &Range<u64>,
+) -> io::Result<impl Iterator<Item = io::Result<Line>> + use<>> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(range.start))?;
+    let lines = BufReader::new(GzDecoder::new(file.take(range.end - range.start))).split(b'\n');
+    Ok(lines.map(|json| Line::decode(&json?).map_err(io::Error::other)))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn line() -> impl Strategy<Value = Line> {
+        let id = prop::option::of("\\PC{1,5}");
+        let rank = (0..=i64::MAX as u64, 1_u64 << 39..1 << 41);
+        (id, rank, any::<i64>(), "[^\0]{0,9}", any::<bool>()).prop_map(
+            |(id, rank, value, text, voided)| Line {
+                id,
+                version: Version::new(rank, &mut [("m\"", value.into())], &mut [("d", text)])
+                    .expect("valid"),
+                sign: if voided { -1 } else { 1 },
+                voided,
+            },
+        )
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 40,
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn blocks_are_found_by_their_headers_and_are_one_gzip_file(
+            blocks in vec(("\\PC{1,9}", vec(line(), 0..4)), 1..4)
+        ) {
+            let (mut file, mut plain) = (tempfile::NamedTempFile::new()?, Vec::new());
+            for (period, (tenant, lines)) in blocks.iter().enumerate() {
+                let (start, has_voids) = (plain.len(), period == 1);
+                lines.iter().for_each(|it| it.encode(tenant, &mut plain));
+                file.write_all(&Header { tenant, period, has_voids }.block(&plain[start..])?)?;
+            }
+            let mut found = Vec::new();
+            index(file.reopen()?, |Indexed { header, range }| {
+                assert_eq!((header.period, header.has_voids), (found.len(), found.len() == 1));
+                let lines = read_block(file.path(), &range).expect("opened");
+                found.push((header.tenant.to_owned(), lines.map(Result::unwrap).collect()));
+            })?;
+            prop_assert_eq!(found, blocks);
+            let mut inflated = Vec::new();
+            flate2::read::MultiGzDecoder::new(file.reopen()?).read_to_end(&mut inflated)?;
+            prop_assert_eq!(inflated, plain);
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! The folder of closings: reads and checks them, and adds one atomically.
+//!
+//! Invariant: a closing gets its name by a rename, after its files are synced, and while the folder
+//! is locked. Until then its name begins with a dot.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use data_encoding::HEXLOWER;
+use ring::digest::{Context, SHA256};
+use tempfile::TempDir;
+
+use crate::entries::Header;
+use crate::error::{At, Error};
+use crate::manifest::{Manifest, sha256};
+use crate::totals::{self, Total};
+
+pub(crate) const ENTRIES: &str = "entries.ndjson.gz";
+const TOTALS: &str = "totals.ndjson";
+const TOTALS_CSV: &str = "totals.csv";
+const MANIFEST: &str = "closing.json";
+/// The files that the manifest has hashes of.
+const HASHED: [&str; 3] = [ENTRIES, TOTALS, TOTALS_CSV];
+/// How the name of an unfinished closing begins.
+const UNFINISHED: &str = ".unfinished-";
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A closing on disk.
+#[derive(Debug)]
+pub struct Closing {
+    /// Its folder.
+    pub dir: PathBuf,
+    /// Its `closing.json`.
+    pub manifest: Manifest,
+    /// The SHA-256 of that file.
+    pub(crate) hash: String,
+    /// Deletes that of a dry run.
+    _temporary: Option<TempDir>,
+}
+
+fn missing_is_damage<T>(result: io::Result<T>, path: &Path) -> Result<T, Error> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(Error::damaged(path, "it is missing"))
+        }
+        result => result.at(path),
+    }
+}
+
+fn hash_file(path: &Path) -> io::Result<String> {
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+    let mut hash = Context::new(&SHA256);
+    while let read @ [_, ..] = file.fill_buf()? {
+        hash.update(read);
+        let bytes = read.len();
+        file.consume(bytes);
+    }
+    Ok(HEXLOWER.encode(hash.finish().as_ref()))
+}
+
+impl Closing {
+    /// Its totals, by tenant, period, meter and group.
+    ///
+    /// # Errors
+    /// If they can't be read.
+    pub fn totals(&self) -> Result<impl Iterator<Item = Result<Total, Error>> + use<>, Error> {
+        let path = self.dir.join(TOTALS);
+        Ok(totals::read(&path).at(&path)?.map(move |it| it.at(&path)))
+    }
+
+    /// Compares its files with their hashes.
+    pub(crate) fn verify(&self) -> Result<(), Error> {
+        HASHED.into_iter().try_for_each(|name| {
+            let path = &self.dir.join(name);
+            let hash = missing_is_damage(hash_file(path), path)?;
+            let is_intact = self.manifest.files.get(name) == Some(&hash);
+            (is_intact.then_some(())).ok_or_else(|| Error::damaged(path, "it was changed"))
+        })
+    }
+
+    fn open(dir: PathBuf, previous: Option<&Self>) -> Result<Self, Error> {
+        let path = &dir.join(MANIFEST);
+        let bytes = missing_is_damage(fs::read(path), path)?;
+        let manifest = Manifest::decode(&bytes).map_err(|why| Error::damaged(path, why))?;
+        let (name, from) = (manifest.period.name(), &manifest.period.from);
+        if !dir.ends_with(&name) {
+            return Err(Error::damaged(&dir, format!("its name must be {name}")));
+        } else if manifest.previous.as_ref() != previous.map(|it| &it.hash) {
+            return Err(match previous.filter(|it| it.manifest.period.to == *from) {
+                Some(it) => Error::damaged(&it.dir.join(MANIFEST), "it was replaced"),
+                None => Error::damaged(&dir, format!("the closing that ends at {from} is missing")),
+            });
+        }
+        Ok(Self {
+            hash: sha256(&bytes),
+            dir,
+            manifest,
+            _temporary: None,
+        })
+    }
+}
+
+/// The closings of a folder, in order, if their manifests form a chain. It may have other files.
+pub(crate) fn read(folder: &Path) -> Result<Vec<Closing>, Error> {
+    if folder.join(MANIFEST).exists() {
+        let why = format!(
+            "{} is one closing; name the folder above it",
+            folder.display()
+        );
+        return Err(Error::Flags(why));
+    }
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.at(folder)?,
+    };
+    let mut dirs = Vec::new();
+    for entry in entries {
+        let entry = entry.at(folder)?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_renamed = !name.starts_with('.') && entry.path().join(MANIFEST).exists();
+        if is_renamed || is_name_of_closing(&name) {
+            dirs.push(entry.path());
+        }
+    }
+    dirs.sort();
+    let mut closings = Vec::new();
+    for dir in dirs {
+        closings.push(Closing::open(dir, closings.last())?);
+    }
+    Ok(closings)
+}
+
+fn is_name_of_closing(name: &str) -> bool {
+    name.replace(|it: char| it.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
+}
+
+fn sync(path: &Path) -> Result<(), Error> {
+    File::open(path).and_then(|it| it.sync_all()).at(path)
+}
+
+/// Makes the folder if it is missing, locks it, and deletes what killed runs have left.
+pub(crate) fn lock(folder: &Path) -> Result<File, Error> {
+    fs::create_dir_all(folder).at(folder)?;
+    let lock = File::open(folder).at(folder)?;
+    match lock.try_lock() {
+        Err(TryLockError::WouldBlock) => return Err(Error::Locked(folder.to_owned())),
+        locked => locked.at(folder)?,
+    }
+    for entry in fs::read_dir(folder).at(folder)? {
+        let entry = entry.at(folder)?;
+        if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
+            fs::remove_dir_all(entry.path()).at(&entry.path())?;
+        }
+    }
+    Ok(lock)
+}
+
+/// A closing that is being written. It is deleted unless it is finished.
+pub(crate) struct Unfinished {
+    dir: TempDir,
+    /// Where it belongs; `None` in a dry run.
+    folder: Option<PathBuf>,
+    entries: BufWriter<File>,
+    totals: BufWriter<File>,
+}
+
+fn create(dir: &Path, name: &str) -> Result<BufWriter<File>, Error> {
+    let path = &dir.join(name);
+    let file = File::create_new(path).at(path)?;
+    Ok(BufWriter::with_capacity(BUFFER_BYTES, file))
+}
+
+impl Unfinished {
+    pub(crate) fn begin(folder: Option<&Path>) -> Result<Self, Error> {
+        let parent = folder.map_or_else(std::env::temp_dir, Path::to_owned);
+        let mut builder = tempfile::Builder::new();
+        if folder.is_none() {
+            builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+        }
+        let dir = builder.prefix(UNFINISHED).tempdir_in(&parent).at(&parent)?;
+        Ok(Self {
+            entries: create(dir.path(), ENTRIES)?,
+            totals: create(dir.path(), TOTALS)?,
+            folder: folder.map(Path::to_owned),
+            dir,
+        })
+    }
+
+    /// Its folder, which also takes temporary files.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Adds the blocks and the totals of a tenant.
+    pub(crate) fn add(&mut self, mut blocks: impl io::Read, totals: &[Total]) -> Result<(), Error> {
+        let dir = self.dir.path();
+        io::copy(&mut blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
+        let written = totals.iter().try_for_each(|total| {
+            serde_json::to_writer(&mut self.totals, total)?;
+            self.totals.write_all(b"\n")
+        });
+        written.at(&dir.join(TOTALS))
+    }
+
+    pub(crate) fn finish(mut self, mut manifest: Manifest) -> Result<Closing, Error> {
+        let dir = &self.dir.path().to_owned();
+        // An empty file is no gzip file.
+        let last = Header::default().block(&[]).at(dir)?;
+        self.add(&last[..], &[])?;
+        self.entries.flush().at(&dir.join(ENTRIES))?;
+        self.totals.flush().at(&dir.join(TOTALS))?;
+        let mut csv = create(dir, TOTALS_CSV)?;
+        let written = totals::write_csv(&dir.join(TOTALS), &manifest.period.by, &mut csv);
+        written
+            .and_then(|()| csv.flush())
+            .at(&dir.join(TOTALS_CSV))?;
+        for name in HASHED {
+            let hash = hash_file(&dir.join(name)).at(&dir.join(name))?;
+            manifest.files.insert(name.to_owned(), hash);
+        }
+        let bytes = manifest.encode();
+        fs::write(dir.join(MANIFEST), &bytes).at(&dir.join(MANIFEST))?;
+        let (dir, _temporary) = match &self.folder {
+            Some(folder) => (publish(self.dir, folder, &manifest.period.name())?, None),
+            None => (dir.clone(), Some(self.dir)),
+        };
+        Ok(Closing {
+            dir,
+            manifest,
+            hash: sha256(&bytes),
+            _temporary,
+        })
+    }
+}
+
+fn publish(dir: TempDir, folder: &Path, name: &str) -> Result<PathBuf, Error> {
+    for name in HASHED.into_iter().chain([MANIFEST, "."]) {
+        sync(&dir.path().join(name))?;
+    }
+    let closed = folder.join(name);
+    fs::rename(dir.path(), &closed).at(&closed)?;
+    let _ = dir.keep();
+    sync(folder)?;
+    // The folder may be new. Its parent need not be readable.
+    let _ = sync(&folder.join(".."));
+    Ok(closed)
+}

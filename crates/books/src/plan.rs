@@ -1,0 +1,199 @@
+//! Decides what a run closes, from its flags and the earlier closings.
+//!
+//! Invariant: the periods of a folder have neither gaps nor overlaps, and share one zone and one
+//! selection of tenants.
+
+use headcount_calendar::{Asked, Resolution, Schedule, zone};
+use headcount_model::DIMENSIONS_MAX;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use crate::manifest::{Manifest, Period, Tenants, VERSION, instant};
+
+/// The most meters of a folder: the limit of a list.
+const METERS_MAX: usize = 256;
+/// Before and after every boundary, in every zone.
+const ALL_TIME: [&str; 2] = ["1969-01-01", "9999-01-01"];
+
+/// The flags of a run. What is absent is as in the previous closing.
+#[derive(Debug, Clone, Default)]
+pub struct Request {
+    /// The beginning: a date in the zone, or an instant.
+    pub from: Option<String>,
+    /// The end, which is excluded.
+    pub to: String,
+    /// The zone; UTC in a new folder.
+    pub tz: Option<TimeZone>,
+    /// The tenants; all in a new folder.
+    pub tenants: Option<Tenants>,
+    /// Further meters.
+    pub meters: Vec<String>,
+    /// The dimensions to group by.
+    pub by: Option<Vec<String>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Plan {
+    /// The closing with this index has that end already.
+    Repeat(usize),
+    /// A new closing, without its results and hashes.
+    New(Box<Manifest>),
+}
+
+/// Writes a flag's boundary as the service would. The other one is that of all time.
+fn boundary(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<String, String> {
+    let asked = Asked {
+        from: from.unwrap_or(ALL_TIME[0]),
+        to: Some(to.unwrap_or(ALL_TIME[1])),
+        step: None,
+        zone,
+    };
+    let schedule = Schedule::new_at(Resolution::Millisecond, asked, 0);
+    let schedule = schedule.map_err(|error| format!("--{error}"))?;
+    Ok(schedule.boundaries().swap_remove(to.is_some().into()))
+}
+
+fn each_once(names: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut all = Vec::new();
+    for name in names {
+        all.extend((!all.contains(&name)).then_some(name));
+    }
+    all
+}
+
+impl Request {
+    /// The folder's zone and tenants, which flags may only repeat.
+    fn fixed(&self, first: Option<&Manifest>) -> Result<(TimeZone, Tenants), String> {
+        let Some(first) = first else {
+            let all = Tenants::Prefix(String::new());
+            let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
+            return Ok((zone, self.tenants.clone().unwrap_or(all)));
+        };
+        let differs = |flag: &str, fixed: &dyn std::fmt::Display| {
+            format!("{flag} differs from this folder's {fixed}; omit it, or use another folder")
+        };
+        if (self.tz.as_ref()).is_some_and(|it| it.iana_name() != Some(&first.tz)) {
+            return Err(differs("--tz", &first.tz));
+        } else if let Some(given) = self.tenants.as_ref().filter(|it| **it != first.tenants) {
+            return Err(differs(&given.to_string(), &first.tenants));
+        }
+        let zone = zone(&first.tz).map_err(|error| error.to_string())?;
+        Ok((zone, first.tenants.clone()))
+    }
+
+    /// What to do after these closings, when the clock shows `now`.
+    pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
+        let (zone, tenants) = self.fixed(closings.first().copied())?;
+        let to = boundary(None, Some(&self.to), &zone)?;
+        let given = self.from.as_deref();
+        let given = given
+            .map(|it| boundary(Some(it), None, &zone))
+            .transpose()?;
+        let repeated = (closings.iter()).position(|it| instant(&it.period.to) == instant(&to));
+        let last = closings.last().map(|it| &it.period);
+        let due = repeated.map(|at| &closings[at].period.from);
+        let from = match (due.or(last.map(|it| &it.to)), given) {
+            (Some(due), Some(given)) if instant(due) != instant(&given) => {
+                return Err(format!(
+                    "--from is {given}, but this closing begins at {due}. Correct --from; if it is \
+                     right, a closing is missing from the folder"
+                ));
+            }
+            (Some(due), _) => due.clone(),
+            (None, given) => given.ok_or("the first closing of a folder needs --from")?,
+        };
+        if let Some(at) = repeated {
+            return Ok(Plan::Repeat(at));
+        } else if instant(&to) <= instant(&from) {
+            return Err(format!("--to is {to}, but must be after {from}"));
+        } else if instant(&to) > now {
+            return Err(format!("--to is {to}, which is not in the past yet"));
+        }
+        Ok(Plan::New(Box::new(Manifest {
+            version: VERSION,
+            period: self.period(from, to, last)?,
+            tz: zone.iana_name().unwrap_or("UTC").to_owned(),
+            tenants,
+            closed_at: format!("{now:.0}"),
+            erased: Vec::new(),
+            busy: Vec::new(),
+            missing: 0,
+            files: Default::default(),
+            previous: None,
+        })))
+    }
+
+    fn period(&self, from: String, to: String, last: Option<&Period>) -> Result<Period, String> {
+        let kept = last.iter().flat_map(|it| &it.meters);
+        let meters = each_once(kept.chain(&self.meters).cloned());
+        let by = self.by.as_ref().or(last.map(|it| &it.by));
+        let by = each_once(by.into_iter().flatten().cloned());
+        match (meters.len(), by.len()) {
+            (0, _) => Err("the first closing of a folder needs --meter".to_owned()),
+            (1..=METERS_MAX, ..=DIMENSIONS_MAX) => Ok(Period {
+                from,
+                to,
+                meters,
+                by,
+            }),
+            _ => Err(format!(
+                "a closing has at most {METERS_MAX} meters, and {DIMENSIONS_MAX} dimensions in --by"
+            )),
+        }
+    }
+
+    /// Whether the flags ask for meters or groups that a closed period does not have.
+    pub(crate) fn asks_beyond(&self, closed: &Period) -> bool {
+        let by = self.by.clone().map(each_once);
+        self.meters.iter().any(|it| !closed.meters.contains(it))
+            || by.is_some_and(|it| it != closed.by)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::tests::manifest;
+
+    fn plan(change: impl Fn(&mut Request)) -> Result<Plan, String> {
+        let may = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00+02:00");
+        let mut request = Request {
+            to: "2025-07-01".to_owned(),
+            ..Request::default()
+        };
+        change(&mut request);
+        request.plan(&[&may], instant("2025-08-01T00:00:00Z"))
+    }
+
+    #[test]
+    fn a_later_closing_keeps_the_zone_adds_meters_and_replaces_dimensions() {
+        let planned = plan(|it| {
+            it.from = Some("2025-05-31T22:00:00Z".to_owned());
+            it.meters = vec!["cost".to_owned(), "tokens".to_owned()];
+            it.by = Some(Vec::new());
+        });
+        let Ok(Plan::New(june)) = planned else {
+            panic!("{planned:?}");
+        };
+        assert_eq!(june.period.from, "2025-06-01T00:00:00+02:00");
+        assert_eq!(june.period.name(), "2025-06-30T220000.000Z");
+        assert_eq!(june.period.meters, ["tokens", "cost"]);
+        assert!(june.period.by.is_empty());
+        assert_eq!(plan(|it| it.to = "2025-06-01".into()), Ok(Plan::Repeat(0)));
+    }
+
+    #[test]
+    fn gaps_overlaps_and_other_parameters_are_refused() {
+        let refused = |change: fn(&mut Request), start: &str| {
+            let error = plan(change).expect_err(start);
+            assert!(error.starts_with(start), "{error}");
+        };
+        refused(|it| it.from = Some("2025-06-02".into()), "--from is");
+        refused(|it| it.from = Some("June".into()), "--from must be");
+        refused(|it| it.to = "2025-05-20".into(), "--to is 2025-05-20");
+        refused(|it| it.to = "2025-08-02".into(), "--to is 2025-08-02");
+        refused(|it| it.tz = Some(TimeZone::UTC), "--tz differs");
+        let one = |it: &mut Request| it.tenants = Some(Tenants::Tenant("eu-".into()));
+        refused(one, "--tenant \"eu-\" differs");
+    }
+}

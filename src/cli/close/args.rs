@@ -1,0 +1,101 @@
+//! The arguments of `headcount close`.
+//!
+//! Invariant: a flag that is absent means what the folder has.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headcount_books::{Options, Request, Tenants};
+use headcount_calendar::zone;
+use headcount_model::TenantName;
+use jiff::tz::TimeZone;
+
+use crate::cli::usage::name;
+use crate::cli::{KeyArgs, RetryArgs, UrlArgs};
+
+const FIXED: &str = "Fixed by the first closing";
+
+/// The arguments of `headcount close`.
+#[derive(Debug, Args)]
+pub struct CloseArgs {
+    /// Folder of the closings. It is made if it is missing.
+    #[arg(value_name = "DIRECTORY")]
+    pub folder: PathBuf,
+    /// End of the period, which is excluded: a date such as 2025-06-01, or any past instant.
+    #[arg(long, value_name = "DATE")]
+    pub to: String,
+    /// Beginning, which the first closing needs. Later it must be the end of the last closing, so
+    /// it reveals a deleted one.
+    #[arg(long, value_name = "DATE")]
+    pub from: Option<String>,
+    /// Meter to bill from this period on, besides those of the previous closing. Repeatable.
+    #[arg(long = "meter", value_name = "NAME", value_parser = name)]
+    pub meters: Vec<String>,
+    /// Dimensions to group by from this period on, with commas between them; '' for none. By
+    /// default those of the previous closing.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = name_or_none)]
+    pub by: Option<Vec<String>>,
+    /// List all earlier periods again, also those whose totals are as billed.
+    #[arg(long)]
+    pub recheck: bool,
+    /// Go on if the service has lost billed readings or voids, and bill what it has now.
+    #[arg(long)]
+    pub refund_missing: bool,
+    /// Print the totals, and write nothing into the folder.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Print the lines of totals.ndjson, with warnings and errors in JSON too.
+    #[arg(long)]
+    pub json: bool,
+    /// The coordinator.
+    #[command(flatten)]
+    pub node: UrlArgs,
+    /// The API key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+    /// How long to retry.
+    #[command(flatten)]
+    pub retry: RetryArgs,
+    /// Zone of the dates, such as Europe/Berlin. By default UTC.
+    #[arg(long, value_name = "ZONE", help_heading = FIXED, value_parser = zone)]
+    pub tz: Option<TimeZone>,
+    /// Close only this tenant. By default all.
+    #[arg(long, value_name = "NAME", help_heading = FIXED, conflicts_with = "prefix",
+          allow_hyphen_values = true, value_parser = TenantName::new)]
+    pub tenant: Option<TenantName>,
+    /// Close only tenants whose names begin with this text.
+    #[arg(long, value_name = "TEXT", help_heading = FIXED, allow_hyphen_values = true)]
+    pub prefix: Option<String>,
+}
+
+fn name_or_none(text: &str) -> Result<String, String> {
+    match text {
+        "" => Ok(String::new()),
+        _ => name(text),
+    }
+}
+
+impl CloseArgs {
+    pub(super) fn options(&self) -> Options {
+        let one = self.tenant.as_ref().map(|it| it.as_str().to_owned());
+        let named =
+            |names: &Vec<String>| names.iter().filter(|it| !it.is_empty()).cloned().collect();
+        Options {
+            folder: self.folder.clone(),
+            url: self.node.url.clone(),
+            key: self.key.key.clone(),
+            retry_for: self.retry.retry_for_s,
+            request: Request {
+                from: self.from.clone(),
+                to: self.to.clone(),
+                tz: self.tz.clone(),
+                tenants: (one.map(Tenants::Tenant)).or(self.prefix.clone().map(Tenants::Prefix)),
+                meters: self.meters.clone(),
+                by: self.by.as_ref().map(named),
+            },
+            recheck: self.recheck,
+            refund_missing: self.refund_missing,
+            dry_run: self.dry_run,
+        }
+    }
+}

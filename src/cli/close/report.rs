@@ -1,0 +1,163 @@
+//! What a closing bills, as text.
+//!
+//! Invariant: an amount keeps all its digits. Rows are read from the closing's file for each
+//! table, and not kept.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+
+use headcount_books::{Closing, Error, Manifest, Total};
+use headcount_model::Decimal;
+use indicatif::HumanCount;
+
+use crate::cli::listing::visible;
+use crate::cli::print::print;
+use crate::cli::retry::warn;
+use crate::cli::usage::{date, names, with_commas};
+
+/// The text that is collected before it is written.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The most characters to which a column is padded: one long name must not widen all lines.
+const COLUMN_CHARS_MAX: usize = 48;
+
+/// Tenant, meter, group and period; then the amount before its point and from there, and the count.
+type Cells = [String; 7];
+
+pub(super) fn caution(text: &str, json: bool) {
+    let prefix = if json { "" } else { "warning: " };
+    warn(&format!("{prefix}{text}"), json);
+}
+
+/// What a closing has recorded besides its totals.
+pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
+    let Manifest {
+        erased,
+        busy,
+        missing,
+        ..
+    } = manifest;
+    let erased = (!erased.is_empty()).then(|| {
+        let erased = names(erased.iter());
+        format!("erased, so what is billed is final, and nothing is refunded: {erased}")
+    });
+    let busy = (!busy.is_empty()).then(|| {
+        let busy = names(busy.iter());
+        format!("still changing, so closed as last read; the next closing has the rest: {busy}")
+    });
+    let missing = (*missing > 0).then(|| {
+        let entries = HumanCount(*missing);
+        format!("--refund-missing has entered what the service had lost, in {entries} entries")
+    });
+    [erased, busy, missing].into_iter().flatten().collect()
+}
+
+/// Prints lines until one can't be read or written. Returns whether all were written.
+fn print_lines(lines: impl Iterator<Item = Result<String, Error>>) -> Result<bool, Error> {
+    let mut text = String::new();
+    for line in lines {
+        text.extend([&line?, "\n"]);
+        if text.len() >= CHUNK_BYTES && !print(&std::mem::take(&mut text)) {
+            return Ok(false);
+        }
+    }
+    Ok(print(&text))
+}
+
+pub(super) fn print_ndjson(closing: &Closing) -> Result<bool, Error> {
+    // Serializing fails only for maps with keys that are not strings.
+    let json = |total: Total| serde_json::to_string(&total).unwrap_or_default();
+    print_lines(closing.totals()?.map(|it| it.map(json)))
+}
+
+fn span(from: &str, to: &str) -> String {
+    match (date(from), date(to)) {
+        (Some(from), Some(to)) => format!("{from} to {to}"),
+        _ => format!("{from} to {to}"),
+    }
+}
+
+fn cells(texts: [String; 4], value: Decimal, count: i64) -> Cells {
+    let terminal = std::io::stdout().is_terminal();
+    let [tenant, meter, group, period] = texts.map(|it| visible(&it, terminal).into_owned());
+    let value = value.to_string();
+    let (whole, fraction) = value.split_at(value.find('.').unwrap_or(value.len()));
+    let [whole, count] = [whole, &count.to_string()].map(with_commas);
+    [tenant, meter, group, period, whole, fraction.into(), count]
+}
+
+fn cells_of(total: Total) -> Cells {
+    let part = |(name, text): (&String, &Option<String>)| match text {
+        Some(text) => format!("{name}={text}"),
+        None => format!("no {name}"),
+    };
+    let group = Vec::from_iter(total.dimensions.iter().map(part)).join(", ");
+    let period = total.adjustment.then(|| span(&total.from, &total.to));
+    let texts = [total.tenant, total.meter, group, period.unwrap_or_default()];
+    cells(texts, total.value, total.count)
+}
+
+/// The widths of a table's columns.
+#[derive(Default)]
+struct Widths([usize; 7]);
+
+impl Widths {
+    fn fit(&mut self, cells: &Cells) {
+        for (width, cell) in self.0.iter_mut().zip(cells) {
+            *width = cell.chars().count().clamp(*width, COLUMN_CHARS_MAX);
+        }
+    }
+
+    fn line(&self, cells: &Cells) -> String {
+        let [texts @ .., whole, fraction, count] = cells;
+        let [widths @ .., left, right, last] = self.0;
+        let texts = texts.iter().zip(widths).filter(|(_, width)| *width > 0);
+        let texts = String::from_iter(texts.map(|(text, width)| format!("{text:<width$}  ")));
+        let noun = if count.trim_start_matches('-') == "1" {
+            ""
+        } else {
+            "s"
+        };
+        format!("  {texts}{whole:>left$}{fraction:<right$}  {count:>last$} reading{noun}")
+    }
+}
+
+/// Prints the totals of the period, or the adjustments; after several tenants, their sums.
+fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<bool, Error> {
+    let is_shown =
+        |it: &Result<Total, _>| !it.as_ref().is_ok_and(|it| it.adjustment != is_adjustment);
+    let (mut widths, mut sums) = (Widths::default(), BTreeMap::<_, (Decimal, i64)>::new());
+    let (mut first, mut has_several) = (None, false);
+    for total in closing.totals()?.filter(is_shown) {
+        let total = total?;
+        has_several |= *first.get_or_insert_with(|| total.tenant.clone()) != total.tenant;
+        let (value, count) = sums.entry(total.meter.clone()).or_default();
+        (*value, *count) = (*value + total.value, *count + total.count);
+        widths.fit(&cells_of(total));
+    }
+    let sums = sums
+        .into_iter()
+        .filter(|_| has_several)
+        .map(|(meter, (value, count))| {
+            let texts = ["all tenants".into(), meter, String::new(), String::new()];
+            cells(texts, value, count)
+        });
+    let sums = Vec::from_iter(sums);
+    sums.iter().for_each(|it| widths.fit(it));
+    let none = if first.is_none() { " none" } else { "" };
+    let rows = closing
+        .totals()?
+        .filter(is_shown)
+        .map(|it| it.map(cells_of));
+    let rows = rows.chain(sums.into_iter().map(Ok));
+    Ok(print(&format!("{heading}:{none}\n")) && print_lines(rows.map(|it| Ok(widths.line(&it?))))?)
+}
+
+pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {
+    let Manifest { period, tz, .. } = &closing.manifest;
+    let heading = format!("Totals of {} ({tz})", span(&period.from, &period.to));
+    Ok(
+        (is_dry_run || print(&format!("Closed in {}\n", closing.dir.display())))
+            && print_table(closing, &heading, false)?
+            && print_table(closing, "Adjustments", true)?,
+    )
+}

@@ -1,0 +1,381 @@
+//! `headcount close` against real nodes.
+//!
+//! Invariant: the closings of a folder add up to what counts, and a run that fails leaves them as
+//! they were.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use flate2::read::MultiGzDecoder;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::export::{at, output, parsed};
+use super::load::server;
+use crate::api::meters::post;
+use crate::api::reading_list::listed;
+use crate::checker::Dice;
+use crate::node::{Node, Ran, headcount, items};
+use crate::security::keys::add;
+use headcount_testkit::process;
+
+const MAY: &str = "--meter cost --from 2025-05-01 --to 2025-06-01";
+const FILES: [&str; 4] = [
+    "closing.json",
+    "entries.ndjson.gz",
+    "totals.csv",
+    "totals.ndjson",
+];
+
+/// `day` is like `05-14`.
+fn reading(tenant: &str, id: u64, day: &str, cost: i64, revision: u64) -> Value {
+    json!({
+        "tenant": tenant, "id": id, "time": format!("2025-{day}T12:00:00Z"), "revision": revision,
+        "values": {"cost": cost}, "dimensions": {"model": if cost % 2 == 0 { "l" } else { "=s" }},
+    })
+}
+
+struct Books(TempDir);
+
+impl Books {
+    fn new() -> Self {
+        Self(TempDir::new().expect("made"))
+    }
+
+    fn run(&self, url: &str, flags: &str) -> Ran {
+        at(url, &format!("close {} {flags}", self.0.path().display()))
+    }
+
+    #[track_caller]
+    fn close(&self, url: &str, flags: &str) -> Ran {
+        let ran = self.run(url, flags);
+        assert!(ran.status.success(), "{flags}: {}", ran.stderr);
+        ran
+    }
+
+    #[track_caller]
+    fn refuses(&self, url: &str, flags: &str, why: &str) {
+        let (before, ran) = (self.closings(), self.run(url, flags));
+        assert!(ran.stderr.contains(why), "{flags}: {}", ran.stderr);
+        assert_eq!((ran.status.code(), self.closings()), (Some(1), before));
+    }
+
+    /// Unfinished ones too.
+    fn closings(&self) -> Vec<PathBuf> {
+        let all = fs::read_dir(self.0.path()).expect("listed");
+        let mut all = Vec::from_iter(all.map(|it| it.expect("listed").path()));
+        all.sort();
+        all
+    }
+
+    /// The lines of a file of all closings.
+    fn lines(&self, name: &str) -> Vec<Value> {
+        let mut text = String::new();
+        for closing in self.closings() {
+            let mut file = fs::File::open(closing.join(name)).expect("opened");
+            let read = match name.ends_with(".gz") {
+                true => MultiGzDecoder::new(file).read_to_string(&mut text),
+                false => file.read_to_string(&mut text),
+            };
+            read.expect("read");
+        }
+        text.lines().map(parsed).collect()
+    }
+
+    /// The last closing's rows of CSV, without times of day and years.
+    fn csv(&self) -> Vec<String> {
+        let last = self.closings().pop().expect("a closing");
+        let csv = fs::read_to_string(last.join("totals.csv")).expect("read");
+        let csv = csv.replace("T00:00:00Z", "").replace("2025-", "");
+        csv.lines().map(str::to_owned).collect()
+    }
+
+    /// What all closings leave of a tenant, as [`by_value`] has it.
+    fn billed(&self, tenant: &str) -> BTreeMap<String, i64> {
+        let lines = self.lines("entries.ndjson.gz").into_iter();
+        by_value(&Vec::from_iter(lines.filter(|it| it["tenant"] == tenant)))
+    }
+}
+
+/// How often each value of an entry is there, by the sum of its signs.
+fn by_value(entries: &[Value]) -> BTreeMap<String, i64> {
+    let mut times = BTreeMap::new();
+    for it in entries {
+        for value in it["values"].as_object().expect("values") {
+            let key = json!([
+                it["id"],
+                it["time"],
+                it["revision"],
+                it["dimensions"],
+                value
+            ]);
+            *times.entry(key.to_string()).or_default() += it["sign"].as_i64().unwrap_or(1);
+        }
+    }
+    times.retain(|_, times| *times != 0);
+    times
+}
+
+/// Sends a request as it is, and returns the whole response.
+fn exchange(url: &str, line: &str, body: &str) -> String {
+    let mut node = TcpStream::connect(url.trim_start_matches("http://")).expect("connected");
+    let (line, length) = (line.trim_end(), body.len());
+    let head =
+        format!("{line}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}");
+    write!(node, "{head}\r\n\r\n{body}").expect("sent");
+    let mut response = String::new();
+    node.read_to_string(&mut response).expect("read");
+    response
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
+    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let may = [("a", 1, 2), ("a", 2, 9), ("a", 3, 4), ("still", 1, 6)];
+    let may = may.map(|(tenant, id, cost)| reading(tenant, id, "05-10", cost, 0));
+    post(&node, "/readings", json!(may)).await;
+    let first = format!("{MAY} --by model");
+    let dry = books
+        .close(node.url(), &format!("{first} --dry-run"))
+        .stdout;
+    assert!(books.closings().is_empty());
+    let printed = books.close(node.url(), &first).stdout;
+    assert!(
+        printed.ends_with(&dry) && dry.contains("model==s   9  1 reading\n"),
+        "{dry}"
+    );
+    let changes = [
+        ("a", 2, "06-02", 1),
+        ("a", 4, "05-30", 0),
+        ("new", 1, "06-02", 0),
+    ];
+    let changes = changes.map(|(tenant, id, day, revision)| reading(tenant, id, day, 8, revision));
+    post(&node, "/readings", json!(changes)).await;
+    post(&node, "/readings/voids", items("a", 3, 1)).await;
+    assert_eq!(
+        books.close("localhost:1", "--to 2025-06-01").stdout,
+        printed
+    );
+    let url = node.url().to_owned();
+    let proxy = server(move |(line, _), _| exchange(&url, line, ""));
+    books.close(&proxy.url, "--to 2025-07-01 --by=");
+    let expected = [
+        "tenant,meter,model,from,to,value,count,adjustment",
+        "a,cost,\"'=s\",05-01,06-01,-9,-1,true",
+        "a,cost,l,05-01,06-01,4,0,true",
+        "a,cost,,06-01,07-01,8,1,false",
+        "new,cost,,06-01,07-01,8,1,false",
+    ];
+    assert_eq!(books.csv(), expected);
+    let voided = books
+        .lines("entries.ndjson.gz")
+        .into_iter()
+        .filter(|it| it["voided"] == true);
+    assert_eq!(Vec::from_iter(voided.map(|it| it["id"].clone())), ["3"]);
+    for (line, _) in proxy.requests.lock().iter() {
+        assert!(
+            line.contains("consistency=strong") && !line.contains("/still/"),
+            "{line}"
+        );
+    }
+    books.refuses(
+        node.url(),
+        "--to 2025-08-01 --meter cots",
+        "no tenant has the meter",
+    );
+    for name in FILES {
+        // Nothing else has a hash of the last manifest.
+        let path = books.closings()[1].join(name);
+        let bytes = fs::read(&path).expect("read");
+        fs::write(&path, [&bytes[..], b"\n"].concat()).expect("written");
+        books.refuses(
+            node.url(),
+            "--to 2025-08-01",
+            &format!("{name}: it was changed"),
+        );
+        fs::remove_file(&path).expect("removed");
+        books.refuses(
+            node.url(),
+            "--to 2025-08-01",
+            &format!("{name}: it is missing"),
+        );
+        fs::write(&path, bytes).expect("written");
+    }
+    fs::remove_dir_all(&books.closings()[0]).expect("removed");
+    books.refuses(
+        node.url(),
+        "--to 2025-08-01",
+        "2025-06-01T00:00:00Z is missing",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
+    let node = Node::start(&["--partitions", "2"]);
+    for seed in 0..4 {
+        let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
+        for month in 6..=10 {
+            let readings = Vec::from_iter((0..25).map(|_| {
+                let day = format!("{:02}-0{}", 4 + dice.below(7), 1 + dice.below(2));
+                let cost = dice.below(5) as i64 - 1;
+                let mut it = reading(tenant, dice.below(40), &day, cost, dice.below(month - 4));
+                let values = [
+                    json!({"cost": cost}),
+                    json!({"cost": cost, "ms": 1}),
+                    json!({"ms": 2}),
+                ];
+                it["values"] = dice.of(&values);
+                it
+            }));
+            post(&node, "/readings", readings.into()).await;
+            post(&node, "/readings/voids", items(tenant, dice.below(40), 2)).await;
+            let recheck = if month == 10 { " --recheck" } else { "" };
+            let by = dice.of(&["", " --by=", " --by model"]);
+            let flags = format!("--tenant {tenant} --meter cost --meter ms{by}{recheck}");
+            let (from, to) = (
+                format!("2025-{:02}-01", month - 1),
+                format!("2025-{month:02}-01"),
+            );
+            books.close(node.url(), &format!("{flags} --from {from} --to {to}"));
+            let totals = books.lines("totals.ndjson");
+            let costs = totals.iter().filter(|it| it["meter"] == "cost");
+            let costs = costs.map(|it| it["value"].as_str().unwrap().parse::<i64>().unwrap());
+            let path = format!("/items/{tenant}/meters/cost?from=2025-05-01&to={to}");
+            let total = node.get(&path).await.json["total"].clone();
+            assert_eq!(total, costs.sum::<i64>().to_string(), "seed {seed}, {to}");
+        }
+        let list = listed(&node, tenant, "from=2025-05-01&to=2025-10-01").await;
+        assert_eq!(books.billed(tenant), by_value(&list), "seed {seed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_has_lost_readings_corrections_or_voids_is_refused() {
+    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let old = json!([1, 2].map(|id| reading("a", id, "05-10", 5, 0)));
+    let new = json!([
+        reading("a", 1, "05-10", 6, 1),
+        reading("a", 3, "05-10", 7, 0)
+    ]);
+    post(&restored, "/readings", old.clone()).await;
+    post(&live, "/readings", old).await;
+    post(&live, "/readings", new.clone()).await;
+    books.close(live.url(), MAY);
+    post(&live, "/readings/voids", items("a", 2, 1)).await;
+    books.close(live.url(), "--to 2025-07-01");
+    for remedy in ["post \"1\" again", "void \"2\" again", "post \"3\" again"] {
+        books.refuses(restored.url(), "--to 2025-08-01", remedy);
+    }
+    let accepted = books.close(restored.url(), "--to 2025-08-01 --refund-missing");
+    assert!(
+        accepted.stderr.contains("in 3 entries"),
+        "{}",
+        accepted.stderr
+    );
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-3,0,true"]);
+    post(&restored, "/readings", new).await;
+    books.close(restored.url(), "--to 2025-09-01");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,8,1,true"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let both = ["gone", "hidden"].map(|tenant| reading(tenant, 1, "05-10", 5, 0));
+    post(&node, "/readings", json!(both)).await;
+    books.close(node.url(), MAY);
+    output(node.url(), "erase gone --yes");
+    let named = books.close(node.url(), "--to 2025-07-01").stderr;
+    assert!(named.contains("nothing is refunded: \"gone\""), "{named}");
+    assert_eq!(books.csv().len(), 1);
+    post(&node, "/tenants/gone/reopen", json!({})).await;
+    let again = [(1, "06-10"), (2, "07-10")].map(|(id, day)| reading("gone", id, day, 3, 0));
+    post(&node, "/readings", json!(again)).await;
+    assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
+    assert_eq!(books.csv()[1..], ["gone,cost,07-01,08-01,3,1,false"]);
+    let key = add(
+        node.data_dir(),
+        "one",
+        &["--scope", "read", "--tenant", "gone"],
+    );
+    headcount_testkit::wait::until("the key is needed", async || {
+        let status = node.get("/tenants").await.status;
+        (status == 401).then_some(()).ok_or(status)
+    })
+    .await;
+    let flags = format!("--to 2025-09-01 --refund-missing --key {key}");
+    books.refuses(node.url(), &flags, "the tenant \"hidden\" can't be read");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_keeps_changing_is_closed_as_last_read_with_each_id_once() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let all = (0..6).map(|id| reading("a", id, &format!("05-1{id}"), 2, 0));
+    post(&node, "/readings", all.collect()).await;
+    let (url, first_pages) = (node.url().to_owned(), Arc::new(AtomicU64::new(0)));
+    let counted = Arc::clone(&first_pages);
+    let proxy = server(move |(line, _), _| {
+        let is_list = line.contains("/readings?");
+        let limit = if is_list { "limit=3" } else { "limit=10000" };
+        let response = exchange(&url, &line.replace("limit=10000", limit), "");
+        if is_list && !line.contains("cursor") {
+            // One of that page moves ahead of the cursor, and another arrives behind it.
+            let turn = counted.fetch_add(1, Ordering::SeqCst);
+            let moved = reading("a", if turn == 0 { 0 } else { 9 + turn }, "05-31", 2, 1);
+            let body = json!([moved, reading("a", 10 + turn, "05-01", 2, 0)]);
+            exchange(&url, "POST /readings HTTP/1.1", &body.to_string());
+        }
+        response
+    });
+    let warned = books.close(&proxy.url, MAY).stderr;
+    assert!(warned.contains("closed as last read"), "{warned}");
+    assert_eq!(first_pages.load(Ordering::SeqCst), 3);
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,16,8,false"]);
+    books.close(node.url(), "--to 2025-07-01");
+    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_write_a_kill_and_a_second_run_leave_no_part_of_a_closing() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let all = (0..2_000).map(|id| reading("a", id * 7_919_317, "05-10", 1, 0));
+    post(&node, "/readings", all.collect()).await;
+    let program = headcount().get_program().display().to_string();
+    let close = format!("{program} close {} {MAY} --url", books.0.path().display());
+    let small_disk = format!("trap '' XFSZ; ulimit -f 4; exec {close} {}", node.url());
+    let failed = process::run(process::command("sh").args(["-c", &small_disk]), "");
+    assert!(
+        failed.stderr.contains("nothing was closed"),
+        "{}",
+        failed.stderr
+    );
+    assert!(books.closings().is_empty());
+
+    let (url, (asked, is_asked)) = (node.url().to_owned(), std::sync::mpsc::channel());
+    let hanging = server(move |(line, _), _| {
+        while line.contains("/readings?") && asked.send(()).is_ok() {
+            std::thread::park();
+        }
+        exchange(&url, line, "")
+    });
+    let script = format!("exec {close} {}", hanging.url);
+    let mut first = process::command("sh")
+        .args(["-c", &script])
+        .spawn()
+        .expect("started");
+    is_asked.recv().expect("it lists");
+    books.refuses(node.url(), MAY, "another run");
+    first.kill().and_then(|()| first.wait()).expect("killed");
+    assert_eq!(books.closings().len(), 1, "the unfinished one");
+    books.close(node.url(), MAY);
+    assert_eq!(
+        books.closings(),
+        [books.0.path().join("2025-06-01T000000.000Z")]
+    );
+    assert_eq!(books.billed("a").len(), 2_000);
+}
