@@ -143,6 +143,25 @@ def headcount(options: argparse.Namespace) -> Figures:
         return figures | ask_headcount(service, options.months - 1, answers(events))
 
 
+def closings(options: argparse.Namespace) -> Figures:
+    """Closes each month once it is posted. Nothing changes in earlier ones."""
+    took = []
+    with serve(options.program) as service:
+        for month in range(options.months):
+            events = draw(month, options.events, options.tenants)
+            service.post("/readings", bodies(events))
+            service.settle()
+            period = ["--from", str(START + month * MONTH), "--to", str(START + (month + 1) * MONTH)]
+            flags = ["--meter", "cost", "--meter", "input_tokens", "--by", "model", "--json", *period]
+            command = [options.program, "close", "books", "--url", f"127.0.0.1:{service.port}", *flags]
+            with Path("totals.ndjson").open("w+b") as rows:
+                took.append(seconds(partial(subprocess.run, command, stdout=rows, check=True)))
+                rows.seek(0)
+                costs = (it["value"] for it in map(json.loads, rows) if it["meter"] == "cost")
+                expect("the closed totals", units(costs), answers(events)["models"])
+    return {"first_closing_seconds": took[0], "last_closing_seconds": took[-1]}
+
+
 def in_sql(run: Callable[[str], str], table: str, day: str, options: argparse.Namespace) -> Figures:
     """Neither database gets inserts while it answers."""
     start = START + (options.months - 1) * MONTH
@@ -264,7 +283,7 @@ def postgres(options: argparse.Namespace) -> Figures:
 
 
 def main() -> None:
-    contenders = {"headcount": headcount, "clickhouse": clickhouse, "postgres": postgres}
+    contenders = {"headcount": headcount, "closings": closings, "clickhouse": clickhouse, "postgres": postgres}
     parser = argparse.ArgumentParser(description="Runs in an empty directory.")
     parser.add_argument("contender", choices=contenders)
     parser.add_argument("--program", default="headcount")

@@ -100,8 +100,10 @@ pub async fn close(
         Plan::New(manifest) => close_new(options, &closings, *manifest, &tell).await,
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
-            if options.request.asks_beyond(&closing.manifest.period) {
-                let why = "this period is closed already, and keeps its own --meter and --by";
+            let is_ignored = options.request.asks_beyond(&closing.manifest.period);
+            if is_ignored || options.recheck || options.refund_missing {
+                let why = "this period is closed already, so --meter, --by, --recheck and \
+                           --refund-missing change nothing";
                 tell(Event::Warning(why));
             }
             Ok(closing)
@@ -146,11 +148,11 @@ async fn close_new(
             Outcome::Drafted {
                 draft,
                 is_busy,
-                missing,
+                has_losses,
             } => {
-                unfinished.add(draft.blocks, &draft.totals)?;
+                unfinished.add(*draft)?;
+                manifest.missing.extend(has_losses.then(|| tenant.clone()));
                 manifest.busy.extend(is_busy.then_some(tenant));
-                manifest.missing += missing;
             }
             Outcome::Erased => manifest.erased.push(tenant),
             Outcome::Lost(remedies) => losses.extend(remedies),

@@ -28,6 +28,8 @@ pub(crate) enum Origin {
     Voided,
     /// The same in a period that is not listed, where only the void matters.
     VoidedElsewhere,
+    /// Any other line of such a period. After a void, it shows that its loss was accepted.
+    Elsewhere,
 }
 
 /// Why a change may show that the service has lost data.
@@ -78,7 +80,7 @@ impl Origin {
         match self {
             Self::Listed | Self::Refunded | Self::Voided => 1,
             Self::Billed => -1,
-            Self::VoidedElsewhere => 0,
+            Self::VoidedElsewhere | Self::Elsewhere => 0,
         }
     }
 }
@@ -312,6 +314,9 @@ mod tests {
             (Billed, "void 0 7 a=1"),
             (Voided, "void 0 7 a=1"),
             (VoidedElsewhere, "moved 0 0 a=1"),
+            (VoidedElsewhere, "accepted 0 0 b=1"),
+            (Elsewhere, "accepted 0 0 b=1"),
+            (Listed, "accepted 0 9 a=1"),
             (Listed, "lost 0 3 a=1"),
             (Listed, "later 0 4 a=1"),
             (Listed, "earlier 0 5 a=1"),

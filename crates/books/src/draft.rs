@@ -3,7 +3,7 @@
 //! Invariant: its totals are the sums of its lines.
 
 use std::collections::BTreeMap;
-use std::io::{self, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::mem;
 use std::path::Path;
 
@@ -36,7 +36,8 @@ pub(crate) struct Drafter<'a> {
 
 pub(crate) struct Draft {
     pub blocks: SpooledTempFile,
-    pub totals: Vec<Total>,
+    /// As NDJSON.
+    pub totals: SpooledTempFile,
     /// Those that the books will have with it.
     pub checksums: Checksums,
 }
@@ -62,7 +63,7 @@ impl<'a> Drafter<'a> {
             key: String::new(),
             draft: Draft {
                 blocks: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
-                totals: Vec::new(),
+                totals: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
                 checksums: booked.clone(),
             },
         }
@@ -111,6 +112,7 @@ impl<'a> Drafter<'a> {
     fn end_period(&mut self) -> io::Result<()> {
         let (number, period) = (self.header.period, &self.periods[self.header.period]);
         let sums = mem::take(&mut self.sums).into_iter();
+        let mut totals = BufWriter::new(&mut self.draft.totals);
         for (key, (value, count)) in sums.filter(|(_, sums)| *sums != (Decimal::ZERO, 0)) {
             let mut texts = key.split(JOINT).map(str::to_owned);
             let total = Total {
@@ -126,14 +128,17 @@ impl<'a> Drafter<'a> {
                 adjustment: number + 1 < self.periods.len(),
             };
             self.draft.checksums.add(number, &total);
-            self.draft.totals.push(total);
+            serde_json::to_writer(&mut totals, &total)?;
+            totals.write_all(b"\n")?;
         }
+        totals.into_inner()?;
         self.end_block()
     }
 
     pub(crate) fn finish(mut self) -> io::Result<Draft> {
         self.end_period()?;
         self.draft.blocks.rewind()?;
+        self.draft.totals.rewind()?;
         Ok(self.draft)
     }
 }

@@ -74,9 +74,14 @@ struct Encoded<'a> {
     values: VersionParts<'a>,
     #[serde(serialize_with = "dimensions")]
     dimensions: VersionParts<'a>,
+    #[serde(skip_serializing_if = "is_zero")]
     sign: i8,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     voided: bool,
+}
+
+fn is_zero(sign: &i8) -> bool {
+    *sign == 0
 }
 
 fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
@@ -88,7 +93,7 @@ fn dimensions<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S
 }
 
 /// Unix milliseconds as a list writes them.
-pub(crate) fn time_text(ms: u64) -> String {
+fn time_text(ms: u64) -> String {
     let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
     let digits = if ms.is_multiple_of(1_000) { 0 } else { 3 };
     format!("{time:.digits$}")

@@ -48,9 +48,9 @@ pub enum Error {
     NotExact,
     /// The service lacks what the books have. Each text says what to do about one reading.
     #[error(
-        "the service has lost what these books have, so nothing was closed. Check --url. After a \
-         restore, repeat the posts and voids since its backup; or use --refund-missing to bill \
-         what the service has now.\n  {}{}",
+        "the service lacks what these books have, so nothing was closed. Check --url. After a \
+         restore, repeat the posts and voids since its backup. If the service is right, as after \
+         erase --reopen, --refund-missing bills what it has now.\n  {}{}",
         .0[..LOSSES_MAX.min(.0.len())].join("\n  "),
         if .0.len() < LOSSES_MAX { "" } else { "\n  and perhaps more" }
     )]

@@ -11,6 +11,7 @@ use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 use tempfile::TempDir;
 
+use crate::draft::Draft;
 use crate::entries::Header;
 use crate::error::{At, Error};
 use crate::manifest::{Manifest, sha256};
@@ -192,23 +193,23 @@ impl Unfinished {
         self.dir.path()
     }
 
-    /// Adds the blocks and the totals of a tenant.
-    pub(crate) fn add(&mut self, mut blocks: impl io::Read, totals: &[Total]) -> Result<(), Error> {
+    /// Adds the part of a tenant.
+    pub(crate) fn add(&mut self, mut draft: Draft) -> Result<(), Error> {
         let dir = self.dir.path();
-        io::copy(&mut blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
-        let written = totals.iter().try_for_each(|total| {
-            serde_json::to_writer(&mut self.totals, total)?;
-            self.totals.write_all(b"\n")
-        });
-        written.at(&dir.join(TOTALS))
+        // Nobody reads the entries of a dry run, and one that is killed would leave them behind.
+        if self.folder.is_some() {
+            io::copy(&mut draft.blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
+        }
+        io::copy(&mut draft.totals, &mut self.totals).at(&dir.join(TOTALS))?;
+        Ok(())
     }
 
     pub(crate) fn finish(mut self, mut manifest: Manifest) -> Result<Closing, Error> {
         let dir = &self.dir.path().to_owned();
         // An empty file is no gzip file.
         let last = Header::default().block(&[]).at(dir)?;
-        self.add(&last[..], &[])?;
-        self.entries.flush().at(&dir.join(ENTRIES))?;
+        let ended = self.entries.write_all(&last);
+        (ended.and_then(|()| self.entries.flush())).at(&dir.join(ENTRIES))?;
         self.totals.flush().at(&dir.join(TOTALS))?;
         let mut csv = create(dir, TOTALS_CSV)?;
         let written = totals::write_csv(&dir.join(TOTALS), &manifest.period.by, &mut csv);

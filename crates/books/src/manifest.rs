@@ -80,8 +80,8 @@ pub struct Manifest {
     pub erased: Vec<String>,
     /// Tenants that kept changing, and are closed as last read.
     pub busy: Vec<String>,
-    /// Entries that only `--refund-missing` let pass.
-    pub missing: u64,
+    /// Tenants whose losses `--refund-missing` has accepted.
+    pub missing: Vec<String>,
     /// The SHA-256 of each other file, in hex.
     pub files: BTreeMap<String, String>,
     /// That of the previous `closing.json`.
@@ -158,7 +158,7 @@ pub(crate) mod tests {
             closed_at: to.to_owned(),
             erased: Vec::new(),
             busy: Vec::new(),
-            missing: 0,
+            missing: Vec::new(),
             files: BTreeMap::new(),
             previous: None,
         }

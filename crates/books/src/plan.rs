@@ -94,10 +94,11 @@ impl Request {
         let due = repeated.map(|at| &closings[at].period.from);
         let from = match (due.or(last.map(|it| &it.to)), given) {
             (Some(due), Some(given)) if instant(due) != instant(&given) => {
-                return Err(format!(
-                    "--from is {given}, but this closing begins at {due}. Correct --from; if it is \
-                     right, a closing is missing from the folder"
-                ));
+                let hint = match instant(&given) > instant(due) && repeated.is_none() {
+                    true => "if it is right, a closing is missing from the folder",
+                    false => "a period is closed only once",
+                };
+                return Err(format!("--from is {given}, but must be {due}; {hint}"));
             }
             (Some(due), _) => due.clone(),
             (None, given) => given.ok_or("the first closing of a folder needs --from")?,
@@ -117,7 +118,7 @@ impl Request {
             closed_at: format!("{now:.0}"),
             erased: Vec::new(),
             busy: Vec::new(),
-            missing: 0,
+            missing: Vec::new(),
             files: Default::default(),
             previous: None,
         })))

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use headcount_client::{
-    Client, ClientError, MeterRequest, MeterUsage, PublicClient, ReadingLookup, ReadingsPage,
-    ReadingsRequest, Retries, UsageRequest,
+    Client, ClientError, MeterGroup, MeterRequest, MeterTenants, PublicClient, ReadingLookup,
+    ReadingsPage, ReadingsRequest, Retries, UsageRequest,
 };
 use headcount_model::Decimal;
 
@@ -18,11 +18,12 @@ use crate::totals::Group;
 
 /// The tenants or totals that are read at once.
 pub(crate) const PARALLEL_MAX: usize = 4;
+const STRONG: &str = "strong";
 
 pub(crate) struct Service {
     client: Client,
-    /// For lists, whose entries it leaves undecoded.
-    lists: PublicClient,
+    /// For what comes in pages: the other client would collect a tenant's groups.
+    pages: PublicClient,
     retry_for: Duration,
 }
 
@@ -53,6 +54,7 @@ impl<'a> Question<'a> {
                 from: self.period.from.clone(),
                 to: Some(self.period.to.clone()),
                 measure: Some(self.measure.as_str().to_owned()),
+                consistency: Some(STRONG.to_owned()),
                 ..UsageRequest::default()
             },
             by: self.period.by.clone(),
@@ -60,20 +62,22 @@ impl<'a> Question<'a> {
         }
     }
 
-    fn checksum(self, usage: &MeterUsage) -> Result<Checksum, Error> {
-        let whole = (&Group::new(), &usage.total);
-        let groups = usage.groups.iter().map(|it| (&it.dimensions, &it.total));
+    fn checksum(self, group: &Group, total: Option<&str>) -> Result<Checksum, Error> {
+        let amount = Decimal::sum(total.unwrap_or_default());
+        let amount = amount.map_err(|why| ClientError::Unexpected(format!("a total {why}")))?;
+        Ok(Checksum::of(self.meter, group, self.measure, amount))
+    }
+
+    fn checksum_of_groups(self, groups: &[MeterGroup]) -> Result<Checksum, Error> {
         let mut sum = Checksum::default();
-        for (group, total) in groups.chain(self.period.by.is_empty().then_some(whole)) {
-            let amount = Decimal::sum(total.as_deref().unwrap_or_default());
-            let amount = amount.map_err(|why| ClientError::Unexpected(format!("a total {why}")))?;
-            sum += Checksum::of(self.meter, group, self.measure, amount);
+        for group in groups {
+            sum += self.checksum(&group.dimensions, group.total.as_deref())?;
         }
         Ok(sum)
     }
 }
 
-/// A tenant's part of the answer to a [`Question`].
+/// What one page of the answer to a [`Question`] has of a tenant.
 pub(crate) struct Answer {
     pub tenant: String,
     pub checksum: Checksum,
@@ -90,7 +94,7 @@ impl Service {
         };
         Ok(Self {
             client: Client::with_options([url], options)?,
-            lists: PublicClient::new(url)?.with_key(key)?,
+            pages: PublicClient::new(url)?.with_key(key)?,
             retry_for,
         })
     }
@@ -102,33 +106,60 @@ impl Service {
         question: Question<'_>,
         mut each: impl FnMut(Answer),
     ) -> Result<(), Error> {
-        let mut take = |usage: MeterUsage| {
-            each(Answer {
-                checksum: question.checksum(&usage)?,
-                tenant: usage.tenant,
-                warnings: usage.warnings,
-            });
-            Ok(())
+        let tenants = match tenants.clone() {
+            Tenants::Tenant(name) => MeterTenants::One(name),
+            Tenants::Prefix(prefix) => MeterTenants::All {
+                prefix,
+                at_least: None,
+            },
         };
-        let mut pages = match tenants {
-            Tenants::Tenant(name) => {
-                return take(self.client.meter(name, &question.request()).await?);
+        let (request, mut cursor) = (question.request(), None);
+        loop {
+            let read = || (self.pages).meter_page(&tenants, &request, cursor.as_deref());
+            let page = self.retried(read).await?;
+            page.exact.then_some(()).ok_or(Error::NotExact)?;
+            if let Some((tenant, groups)) = page.continued {
+                each(Answer {
+                    tenant,
+                    checksum: question.checksum_of_groups(&groups)?,
+                    warnings: Vec::new(),
+                });
             }
-            Tenants::Prefix(prefix) => {
-                (self.client).meter_by_tenant(prefix, None, &question.request())
+            for usage in page.tenants {
+                each(Answer {
+                    checksum: match request.by.is_empty() {
+                        true => question.checksum(&Group::new(), usage.total.as_deref())?,
+                        false => question.checksum_of_groups(&usage.groups)?,
+                    },
+                    tenant: usage.tenant,
+                    warnings: usage.warnings,
+                });
             }
-        };
-        while let Some(page) = pages.next_page().await? {
-            page.into_iter().try_for_each(&mut take)?;
+            let Some(next) = page.next_cursor else {
+                return Ok(());
+            };
+            cursor = Some(next);
         }
-        Ok(())
+    }
+
+    async fn retried<T, F>(&self, read: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut retries = Retries::new(self.retry_for);
+        loop {
+            match read().await {
+                Err(error) => tokio::time::sleep(retries.after(error)?).await,
+                answer => return answer,
+            }
+        }
     }
 
     /// The checksum of a tenant's totals in these periods together.
     pub(crate) async fn checksum(&self, tenant: &str, of: &[Period]) -> Result<Checksum, Error> {
-        let mut sum = Checksum::default();
+        let (tenant, mut sum) = (Tenants::Tenant(tenant.to_owned()), Checksum::default());
         for question in of.iter().flat_map(Question::all) {
-            sum += question.checksum(&self.client.meter(tenant, &question.request()).await?)?;
+            self.ask(&tenant, question, |it| sum += it.checksum).await?;
         }
         Ok(sum)
     }
@@ -149,16 +180,12 @@ impl Service {
             from: Some(period.from.clone()),
             to: Some(period.to.clone()),
             meters: period.meters.clone(),
-            consistency: Some("strong".to_owned()),
+            consistency: Some(STRONG.to_owned()),
             ..ReadingsRequest::default()
         };
-        let mut retries = Retries::new(self.retry_for);
-        loop {
-            match self.lists.readings_page(tenant, &request, cursor).await {
-                Ok(page) => return page.exact.then_some(page).ok_or(Error::NotExact),
-                Err(error) => tokio::time::sleep(retries.after(error)?).await,
-            }
-        }
+        let read = || self.pages.readings_page(tenant, &request, cursor);
+        let page = self.retried(read).await?;
+        page.exact.then_some(page).ok_or(Error::NotExact)
     }
 
     /// Looks up ids, all at once.

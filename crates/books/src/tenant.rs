@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use crate::accounts::{Account, Checksums};
 use crate::diff::{Change, Diff, Doubt, Origin, rank};
 use crate::draft::{Draft, Drafter};
-use crate::entries::{self, Line, time_ms, time_text};
+use crate::entries::{self, Line, time_ms};
 use crate::error::{At, Error, LOSSES_MAX};
 use crate::manifest::Period;
 use crate::service::Service;
@@ -48,8 +48,8 @@ pub(crate) enum Outcome {
         draft: Box<Draft>,
         /// Whether it differed from its totals also after the last attempt.
         is_busy: bool,
-        /// The number of losses that were accepted.
-        missing: u64,
+        /// Whether it accepts what the service has lost.
+        has_losses: bool,
     },
     Erased,
     /// What to do about each loss.
@@ -79,7 +79,8 @@ pub(crate) struct Tenant<'a> {
 /// The losses of an attempt.
 #[derive(Default)]
 struct Losses {
-    count: u64,
+    has_any: bool,
+    /// None if they are accepted.
     remedies: Vec<String>,
 }
 
@@ -92,16 +93,17 @@ fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
     })
 }
 
+/// It has the whole reading: posted again without its dimensions, that would win for ever.
 fn remedy(tenant: &str, line: &Line) -> String {
-    let parts = line.version.parts();
-    let values = Vec::from_iter(parts.values().map(|(meter, it)| format!("{meter} {it}")));
-    let (time, revision, values) = (time_text(parts.time_ms), parts.revision, values.join(", "));
-    let what = match &line.id {
-        Some(id) if line.sign > 0 => format!("void {id:?} again"),
-        Some(id) => format!("post {id:?} again"),
-        None => "a reading without an id is lost, corrected or voided".to_owned(),
+    let what = match line.id {
+        Some(_) if line.sign > 0 => "void again",
+        Some(_) => "post again",
+        None => "without an id, so lost, corrected or voided",
     };
-    format!("{tenant:?}: {what} ({time}, revision {revision}, {values})")
+    let (mut as_posted, mut json) = (line.clone(), Vec::new());
+    as_posted.sign = 0;
+    as_posted.encode(tenant, &mut json);
+    format!("{what}: {}", String::from_utf8_lossy(&json).trim_end())
 }
 
 /// The ranges in which the meters are billed, from the first of these periods on, without groups.
@@ -135,13 +137,13 @@ impl Tenant<'_> {
             let mut diff = Diff::new(&self.run.scratch, SORT_BYTES_MAX);
             self.read_books(&listed, &mut diff)?;
             let paged = self.read_lists(&listed, &mut diff)?;
-            let (draft, missing) = self.draft(diff)?;
+            let (draft, has_losses) = self.draft(diff)?;
             let is_busy = !self.agrees(&draft.checksums, &paged)?;
             if !is_busy || attempt == ATTEMPTS_MAX {
                 return Ok(Outcome::Drafted {
                     draft: Box::new(draft),
                     is_busy,
-                    missing,
+                    has_losses,
                 });
             }
             for period in self.account.final_periods..self.run.periods.len() {
@@ -154,8 +156,12 @@ impl Tenant<'_> {
     }
 
     fn read_books(&self, listed: &BTreeSet<usize>, diff: &mut Diff<'_>) -> Result<(), Error> {
-        let blocks = self.account.blocks.iter();
-        for block in blocks.filter(|it| it.has_voids || listed.contains(&it.period)) {
+        let mut with_voids = BTreeSet::new();
+        for block in &self.account.blocks {
+            with_voids.extend(block.has_voids.then_some(block.period));
+            if !listed.contains(&block.period) && !with_voids.contains(&block.period) {
+                continue;
+            }
             let path = &self.run.entry_files[block.closing];
             for line in entries::read_block(path, &block.range).at(path)? {
                 let line = line.at(path)?;
@@ -164,7 +170,7 @@ impl Tenant<'_> {
                     (true, false) if line.sign < 0 => Origin::Refunded,
                     (true, false) => Origin::Billed,
                     (false, true) => Origin::VoidedElsewhere,
-                    (false, false) => continue,
+                    (false, false) => Origin::Elsewhere,
                 };
                 diff.add(line, origin).at(&self.run.scratch)?;
             }
@@ -209,8 +215,8 @@ impl Tenant<'_> {
         }
     }
 
-    /// Returns the draft, and the number of losses that it accepts.
-    fn draft(&self, diff: Diff<'_>) -> Result<(Draft, u64), Halt> {
+    /// Returns the draft, and whether it accepts losses.
+    fn draft(&self, diff: Diff<'_>) -> Result<(Draft, bool), Halt> {
         let (run, scratch) = (self.run, &self.run.scratch);
         let mut drafter = Drafter::new(self.name, &run.periods, &self.account.checksums, scratch);
         let (mut changes, mut losses) = (diff.finish().at(scratch)?, Losses::default());
@@ -226,7 +232,7 @@ impl Tenant<'_> {
             }
         }
         match losses.remedies.is_empty() {
-            true => Ok((drafter.finish().at(scratch)?, losses.count)),
+            true => Ok((drafter.finish().at(scratch)?, losses.has_any)),
             false => Err(Halt::Ended(Outcome::Lost(losses.remedies))),
         }
     }
@@ -255,7 +261,7 @@ impl Tenant<'_> {
                 None => change.doubt.is_none(),
             };
             if !is_explained {
-                losses.count += 1;
+                losses.has_any = true;
                 let is_refused = !self.run.refund_missing;
                 (losses.remedies).extend(is_refused.then(|| remedy(self.name, &line)));
             }

@@ -8,7 +8,6 @@ use std::io::IsTerminal;
 
 use headcount_books::{Closing, Error, Manifest, Total};
 use headcount_model::Decimal;
-use indicatif::HumanCount;
 
 use crate::cli::listing::visible;
 use crate::cli::print::print;
@@ -44,9 +43,9 @@ pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
         let busy = names(busy.iter());
         format!("still changing, so closed as last read; the next closing has the rest: {busy}")
     });
-    let missing = (*missing > 0).then(|| {
-        let entries = HumanCount(*missing);
-        format!("--refund-missing has entered what the service had lost, in {entries} entries")
+    let missing = (!missing.is_empty()).then(|| {
+        let missing = names(missing.iter());
+        format!("billed as the service has it now, by --refund-missing: {missing}")
     });
     [erased, busy, missing].into_iter().flatten().collect()
 }
@@ -154,10 +153,19 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
 
 pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {
     let Manifest { period, tz, .. } = &closing.manifest;
+    // A wrong path begins new books.
+    let first = closing
+        .manifest
+        .previous
+        .is_none()
+        .then_some(", the folder's first closing");
+    let place = format!(
+        "Closed in {}{}\n",
+        closing.dir.display(),
+        first.unwrap_or("")
+    );
     let heading = format!("Totals of {} ({tz})", span(&period.from, &period.to));
-    Ok(
-        (is_dry_run || print(&format!("Closed in {}\n", closing.dir.display())))
-            && print_table(closing, &heading, false)?
-            && print_table(closing, "Adjustments", true)?,
-    )
+    Ok((is_dry_run || print(&place))
+        && print_table(closing, &heading, false)?
+        && print_table(closing, "Adjustments", true)?)
 }

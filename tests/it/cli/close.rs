@@ -268,12 +268,15 @@ async fn a_service_that_has_lost_readings_corrections_or_voids_is_refused() {
     books.close(live.url(), MAY);
     post(&live, "/readings/voids", items("a", 2, 1)).await;
     books.close(live.url(), "--to 2025-07-01");
-    for remedy in ["post \"1\" again", "void \"2\" again", "post \"3\" again"] {
+    let post_again = r#"post again: {"tenant":"a","id":"1","time":"2025-05-10T12:00:00Z","#;
+    let rest = r#""revision":1,"values":{"cost":"6"},"dimensions":{"model":"l"}}"#;
+    let void_again = r#"void again: {"tenant":"a","id":"2""#;
+    for remedy in [&format!("{post_again}{rest}"), void_again, r#""id":"3""#] {
         books.refuses(restored.url(), "--to 2025-08-01", remedy);
     }
     let accepted = books.close(restored.url(), "--to 2025-08-01 --refund-missing");
     assert!(
-        accepted.stderr.contains("in 3 entries"),
+        accepted.stderr.contains("--refund-missing: \"a\""),
         "{}",
         accepted.stderr
     );

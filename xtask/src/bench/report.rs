@@ -102,7 +102,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 52] = [
+const COLUMNS: [(&str, &[&str]); 54] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -133,6 +133,8 @@ const COLUMNS: [(&str, &[&str]); 52] = [
     ("invoice run, µs", &["month_12_invoice_us", "invoice_us"]),
     ("by model, µs", &["models_us"]),
     ("between odd instants, µs", &["odd_us"]),
+    ("first closing, s", &["first_closing_seconds"]),
+    ("twelfth closing, s", &["last_closing_seconds"]),
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),
