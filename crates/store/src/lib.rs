@@ -76,8 +76,7 @@ pub struct StoreStats {
 /// - So are voids. A voided id is in no count and no usage.
 /// - The ids of readings are keys, in no count. A reading is a version of one, and is absent if it
 ///   changes [what counts](headcount_model::Versions), or brings the text of its id. Whoever
-///   inserts
-///   or ingests one does the same with its id. An insert with readings marks nothing.
+///   inserts or ingests one does the same with its id. An insert with readings marks nothing.
 /// - A mark erases its tenant: readers and snapshots see none of its other keys, and inserts and
 ///   ingests drop them.
 /// - A snapshot of another store is ingested by [`begin_ingest`](Self::begin_ingest), any number of

@@ -21,11 +21,16 @@ impl PartitionedCoordinator {
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub async fn write(&self, mut items: GroupedItems) -> Result<Receipt, WriteError> {
-        if version_to_agree(&items).is_some_and(|it| self.check_format(it).is_err()) {
-            // Until all nodes read the ids of readings, these count by their hashes alone.
-            items = items.without_ids();
-            let checked = version_to_agree(&items).map(|it| self.check_format(it));
-            checked.transpose().inspect_err(count_rejected)?;
+        if let Some(version) = version_to_agree(&items) {
+            // Agreements only advance, so ids are not dropped merely because none is known yet.
+            let former = version.min(VERSION_EXTENDED - 1);
+            self.check_format(former).inspect_err(count_rejected)?;
+            if version > former && self.check_format(version).is_err() {
+                // Until all nodes read the ids of readings, these count by their hashes alone.
+                items = items.without_ids();
+                let checked = version_to_agree(&items).map(|it| self.check_format(it));
+                checked.transpose().inspect_err(count_rejected)?;
+            }
         }
         if !self.several() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;

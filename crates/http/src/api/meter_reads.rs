@@ -68,7 +68,8 @@ pub(super) fn older_format(app: &App) -> Option<String> {
     let remedy = match awaited.is_empty() {
         true => "That takes a few more seconds.".to_owned(),
         false => format!(
-            "Upgrade and start these nodes, or remove counters that are gone: {}.",
+            "It awaits: {}. If that lasts a minute, upgrade and start them, or remove counters \
+             that are gone.",
             awaited.join(", ")
         ),
     };

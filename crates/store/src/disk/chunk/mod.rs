@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Record,
     /// Entries with a sign, sorted by time and hash.
     Line,
-    /// [Sums of lines](super::meters::summary), sorted by time.
+    /// [Sums of lines](summary), sorted by time.
     Summary,
 }
 

@@ -54,13 +54,13 @@ fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
 }
 
 /// About the free space that it needs: the copies, and records and lines in a spill and then in
-/// their run. Each is about as large as the former records.
+/// their run. Each is at most three quarters as large as the former records.
 pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     let of_run = |run: &Arc<Run>| {
         let records = run.rows.blocks_of(run.records_section());
         let dropped = (run.rows.blocks() - records.start()) * BLOCK_BYTES as u64;
         let records = (records.count() * BLOCK_BYTES) as u64;
-        run.disk_bytes() - dropped + 4 * records + FLUSH_BYTES
+        run.disk_bytes() - dropped + 3 * records + FLUSH_BYTES
     };
     let in_memory = store
         .version
