@@ -4,6 +4,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { joined, select, type Page } from "./meters.js";
@@ -30,6 +31,7 @@ import type {
   NewReading,
   Paging,
   ReadingLookup,
+  ReadOptions,
   TenantCount,
   Usage,
   UsageQuery,
@@ -57,6 +59,13 @@ interface Shared {
   window?: number;
 }
 
+/** What all requests of one read share. */
+interface Call {
+  readonly concerns: Concern;
+  readonly deadline: Deadline;
+  readonly flush: boolean;
+}
+
 interface Change extends Written {
   erased?: boolean;
   reopened?: boolean;
@@ -65,7 +74,8 @@ interface Change extends Written {
 /**
  * A client that batches, retries and fails over.
  *
- * Reads flush first and are exact, or reject with a `DeliveryError`, a `RequestError` or an `InexactError`.
+ * Reads flush first and are exact, or reject with a `DeliveryError`, a `RequestError` or an `InexactError`. Each
+ * takes `ReadOptions` in its last argument.
  */
 export class Client {
   readonly #transport: Transport;
@@ -162,63 +172,65 @@ export class Client {
   }
 
   /** Returns the number of distinct ids of a tenant. */
-  async count(tenant: string): Promise<number> {
+  async count(tenant: string, options?: ReadOptions): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
-    const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, is(tenant));
+    const call = begin(is(tenant), options);
+    const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, call);
     return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
 
   /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
-  async counts(tenants: readonly string[]): Promise<TenantCount[]> {
+  async counts(tenants: readonly string[], options?: ReadOptions): Promise<TenantCount[]> {
     const names = tenants.map(encodable);
     if (names.length === 0) return [];
     this.#checkOpen();
     const asked = new Set(names);
-    await this.#sender.flush((tenant) => asked.has(tenant));
+    const { concerns, deadline, flush } = begin((tenant) => asked.has(tenant), options);
+    if (flush) await this.#sender.flush(concerns, deadline);
     const parts: Answer<{ counts: TenantCount[] }>[] = [];
-    for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query));
+    for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query, deadline));
     const counts = parts.flatMap((part) => part.counts);
     return exact({ exact: parts.every((part) => part.exact) }, counts);
   }
 
   /** Looks up an id. */
-  async lookup(tenant: string, id: Id): Promise<Lookup> {
+  async lookup(tenant: string, id: Id, options?: ReadOptions): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
-    const answer = await this.#read<Lookup>(path, query, is(tenant));
+    const answer = await this.#read<Lookup>(path, query, begin(is(tenant), options));
     return exact(answer, answer);
   }
 
   /** Returns the usage of a tenant in a period. */
-  async usage(tenant: string, period: UsageQuery): Promise<Usage> {
+  async usage(tenant: string, period: UsageQuery & ReadOptions): Promise<Usage> {
     const { path, query } = route("/items/{tenant}/usage", "/tenant/usage", { tenant: encodable(tenant) });
     const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
-    const answer = await this.#read<Warned<Usage>>(path, params, is(tenant));
+    const answer = await this.#read<Warned<Usage>>(path, params, begin(is(tenant), period));
     return exact(answer, { warnings: [], ...answer });
   }
 
   /** Returns how many of each bucket's new ids came back in the later buckets of a period. */
-  async cohorts(tenant: string, period: CohortsQuery): Promise<Cohorts> {
+  async cohorts(tenant: string, period: CohortsQuery & ReadOptions): Promise<Cohorts> {
     const { path, query } = route("/items/{tenant}/cohorts", "/tenant/cohorts", { tenant: encodable(tenant) });
     const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
-    const answer = await this.#read<Warned<Cohorts>>(path, params, is(tenant));
+    const answer = await this.#read<Warned<Cohorts>>(path, params, begin(is(tenant), period));
     return exact(answer, { warnings: [], ...answer });
   }
 
   /** Iterates over the tenants in byte order, reading page by page. */
-  tenants({ prefix, pageSize }: Paging = {}): AsyncGenerator<TenantCount, void> {
-    return this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), (row: TenantCount) => row);
+  tenants({ prefix, pageSize, ...options }: Paging & ReadOptions = {}): AsyncGenerator<TenantCount, void> {
+    return this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), options, (row: TenantCount) => row);
   }
 
   /** Iterates over the usage of all tenants in one period, reading page by page. */
-  async *usageByTenant({ pageSize, ...rest }: UsageQuery & Paging): AsyncGenerator<Usage, void> {
+  async *usageByTenant({ pageSize, ...rest }: UsageQuery & Paging & ReadOptions): AsyncGenerator<Usage, void> {
     const query = toQuery({ ...rest, limit: pageSize });
     const decode = (row: Warned<Usage>, { warnings = [], window }: Shared): Usage => ({
       warnings: [...warnings],
       ...(window === undefined ? {} : { window }),
       ...row,
     });
-    for await (const usage of this.#tenantRows("/usage", query, decode)) {
+    for await (const usage of this.#tenantRows("/usage", query, rest, decode)) {
       // The default end of a period moves every quarter of an hour.
       const last = usage.buckets.at(-1);
       if (last && !query.has("to")) query.set("to", last.to);
@@ -227,15 +239,15 @@ export class Client {
   }
 
   /** Returns what counts of the readings with an id. */
-  async lookupReading(tenant: string, id: Id): Promise<ReadingLookup> {
+  async lookupReading(tenant: string, id: Id, options?: ReadOptions): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
-    const answer = await this.#read<ReadingLookup>(path, query, is(tenant));
+    const answer = await this.#read<ReadingLookup>(path, query, begin(is(tenant), options));
     return exact(answer, answer);
   }
 
   /** Iterates over a tenant's readings by time, reading page by page. */
-  async *readings(tenant: string, asked: ListQuery = {}): AsyncGenerator<ListedReading, void> {
+  async *readings(tenant: string, asked: ListQuery & ReadOptions = {}): AsyncGenerator<ListedReading, void> {
     const { meter, where, pageSize, ...rest } = asked;
     const { path, query: named } = route("/items/{tenant}/readings", "/tenant/readings", { tenant: encodable(tenant) });
     const query = new URLSearchParams([...named, ...toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX })]);
@@ -245,7 +257,7 @@ export class Client {
       if (names.length === 0) throw new RangeError("meter needs a name; without one it would select every reading");
       for (const name of names) query.append("meter", meterName(name));
     }
-    for await (const page of this.#pages<{ readings: ListedReading[] }>(path, query, is(tenant))) {
+    for await (const page of this.#pages<{ readings: ListedReading[] }>(path, query, begin(is(tenant), asked))) {
       // An entry has no place for them.
       if (page.warnings?.length) this.#transport.warnings.warn(`the service warns: ${page.warnings.join("; ")}`);
       yield* exact(page, page.readings);
@@ -253,31 +265,34 @@ export class Client {
   }
 
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
-  async meters(tenant: string): Promise<MeterNames[]> {
+  async meters(tenant: string, options?: ReadOptions): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
-    const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, is(tenant));
+    const call = begin(is(tenant), options);
+    const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, call);
     return exact({ exact: answer.exact && !answer.truncated }, answer.meters);
   }
 
   /** Returns the amounts of a meter in a period, with the groups of all pages. */
-  async meter(tenant: string, meter: string, { by, where, pageSize, ...period }: MeterQuery): Promise<MeterUsage> {
+  async meter(tenant: string, meter: string, asked: MeterQuery & ReadOptions): Promise<MeterUsage> {
+    const { by, where, pageSize, ...period } = asked;
     const names = { tenant: encodable(tenant), meter: meterName(meter) };
     const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
     const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize ?? PAGE_SIZE_MAX })]);
     select(query, by, where);
-    for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, is(tenant)))) return usage;
+    const call = begin(is(tenant), asked);
+    for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, call))) return usage;
     throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
   }
 
   /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
-  async *meterByTenant(meter: string, asked: InvoiceQuery): AsyncGenerator<MeterUsage, void> {
+  async *meterByTenant(meter: string, asked: InvoiceQuery & ReadOptions): AsyncGenerator<MeterUsage, void> {
     const { by, where, pageSize, atLeast, ...rest } = asked;
     const query = toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX });
     select(query, by, where);
     if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
     const path = `/meters/${encodeURIComponent(meterName(meter))}`;
-    const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
-    yield* joined(meter, query, () => this.#read<Page>(path, query, concerns));
+    const call = begin(hasPrefix(query), asked);
+    yield* joined(meter, query, () => this.#read<Page>(path, query, call));
   }
 
   /** Returns what to await. */
@@ -300,19 +315,19 @@ export class Client {
   async *#tenantRows<T>(
     path: string,
     query: URLSearchParams,
+    options: ReadOptions,
     decode: (row: T, page: Shared) => T,
   ): AsyncGenerator<T, void> {
-    const concerns = (tenant: string) => tenant.startsWith(query.get("prefix") ?? "");
-    for await (const page of this.#pages<{ tenants: T[] }>(path, query, concerns)) {
+    for await (const page of this.#pages<{ tenants: T[] }>(path, query, begin(hasPrefix(query), options))) {
       const rows = page.tenants.map((row) => decode(row, page));
       yield* exact(page, rows);
     }
   }
 
   /** Only a page without a cursor is the last: one before it may be short or empty. */
-  async *#pages<T>(path: string, query: URLSearchParams, concerns: Concern): AsyncGenerator<Answer<Shared & T>, void> {
+  async *#pages<T>(path: string, query: URLSearchParams, call: Call): AsyncGenerator<Answer<Shared & T>, void> {
     for (;;) {
-      const page = await this.#read<Shared & T & { next_cursor?: string }>(path, query, concerns);
+      const page = await this.#read<Shared & T & { next_cursor?: string }>(path, query, call);
       if (page.next_cursor && page.next_cursor === query.get("cursor")) {
         throw new RequestError("a page repeats; check that no proxy ignores the query", { status: 200 });
       }
@@ -322,37 +337,34 @@ export class Client {
     }
   }
 
-  async #read<T>(path: string, query: URLSearchParams, concerns: Concern): Promise<Answer<T>> {
+  async #read<T>(path: string, query: URLSearchParams, call: Call): Promise<Answer<T>> {
     this.#checkOpen();
-    await this.#sender.flush(concerns);
-    return this.#readFlushed(path, query);
+    if (call.flush) await this.#sender.flush(call.concerns, call.deadline);
+    return this.#readFlushed(path, query, call.deadline);
   }
 
-  async #readFlushed<T>(path: string, query: URLSearchParams): Promise<Answer<T>> {
+  async #readFlushed<T>(path: string, query: URLSearchParams, deadline: Deadline): Promise<Answer<T>> {
     const { session } = this.#transport;
     const { tokens, needsStrong } = session;
     try {
-      const answer = await this.#ask<T>(path, query, tokens, needsStrong);
+      const answer = await this.#ask<T>(path, withTokens(query, tokens, needsStrong), deadline);
       if (answer.exact || tokens.length < 2) return answer;
     } catch (error) {
       if (!(error instanceof RequestError && error.status === 400) || tokens.length < 2) throw error;
     }
     // An earlier release takes one token, and a restored service lacks old ones.
-    const answer = await this.#ask<T>(path, query, tokens.slice(-1), true);
+    const answer = await this.#ask<T>(path, withTokens(query, tokens.slice(-1), true), deadline);
     if (answer.exact) session.fallBack();
     return answer;
   }
 
   /** Asks one coordinator after another until an answer is exact. */
-  async #ask<T>(path: string, given: URLSearchParams, tokens: readonly string[], strong: boolean): Promise<Answer<T>> {
+  async #ask<T>(path: string, query: URLSearchParams, deadline: Deadline): Promise<Answer<T>> {
     const { coordinators } = this.#transport;
-    const query = new URLSearchParams(given);
-    for (const token of tokens) query.append("after", token);
-    if (strong) query.set("consistency", "strong");
     const target = `${path}?${query.toString()}`;
     const extraTimeMs = query.has("from") || OF_LISTS.test(path) ? SCAN_TIMEOUT_MS : 0;
     for (let asked = 1; ; asked++) {
-      const answer = (await this.#transport.request("GET", target, "exact", { extraTimeMs })) as Answer<T>;
+      const answer = (await this.#transport.request("GET", target, "exact", { extraTimeMs, deadline })) as Answer<T>;
       if (answer.exact || asked === coordinators.length) return answer;
       this.#transport.demote(0);
     }
@@ -390,6 +402,21 @@ export class Client {
   #checkOpen(): void {
     if (this.#closed) throw new HeadcountError("the client is closed");
   }
+}
+
+function begin(concerns: Concern, options?: ReadOptions): Call {
+  return { concerns, deadline: new Deadline(options?.deadlineMs), flush: options?.flush ?? true };
+}
+
+function withTokens(given: URLSearchParams, tokens: readonly string[], strong: boolean): URLSearchParams {
+  const query = new URLSearchParams(given);
+  for (const token of tokens) query.append("after", token);
+  if (strong) query.set("consistency", "strong");
+  return query;
+}
+
+function hasPrefix(query: URLSearchParams): Concern {
+  return (tenant) => tenant.startsWith(query.get("prefix") ?? "");
 }
 
 function is(tenant: string): Concern {
@@ -435,10 +462,12 @@ function encodable(name: Id): string {
   return result;
 }
 
-function toQuery(params: Record<string, string | number | Date | undefined>): URLSearchParams {
+/** It leaves out `ReadOptions`, which are not for the service. */
+function toQuery(params: Record<string, string | number | boolean | Date | undefined>): URLSearchParams {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
-    if (value !== undefined) query.set(name, typeof value === "number" ? String(value) : encodable(instant(value)));
+    if (value === undefined || name === "deadlineMs" || name === "flush") continue;
+    query.set(name, typeof value === "string" || typeof value === "object" ? encodable(instant(value)) : String(value));
   }
   return query;
 }

@@ -68,6 +68,11 @@ export class SpoolError extends HeadcountError {
   override name = "SpoolError";
 }
 
+/** A read has no answer within its `deadlineMs`. The client goes on delivering its items. */
+export class DeadlineError extends HeadcountError {
+  override name = "DeadlineError";
+}
+
 /** The service has only an `answer` that may lack items. It has the type of the read's result, or of a page. */
 export class InexactError extends HeadcountError {
   override name = "InexactError";

@@ -1,4 +1,12 @@
 export { Client } from "./client.js";
-export { DeliveryError, HeadcountError, InexactError, KeptError, RequestError, SpoolError } from "./errors.js";
+export {
+  DeadlineError,
+  DeliveryError,
+  HeadcountError,
+  InexactError,
+  KeptError,
+  RequestError,
+  SpoolError,
+} from "./errors.js";
 export type { Failure } from "./errors.js";
 export * from "./types.js";

@@ -2,6 +2,17 @@
 //
 // Invariant: no exported type names them, so users need no types of Node.js either.
 
+declare module "dns" {
+  interface Found {
+    address: string;
+    family: number;
+  }
+  const dns: {
+    lookup(host: string, options: { all: true }, done: (error: Error | null, found: Found[]) => void): void;
+  };
+  export default dns;
+}
+
 declare module "fs" {
   interface Stats<T> {
     ino: T;

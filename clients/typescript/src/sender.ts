@@ -2,9 +2,10 @@
 //
 // Invariant: one round runs at a time, and waiting for a retry keeps the process alive only if a call waits too.
 
+import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { DeliveryError, KeptError, RequestError, type Failure, type HeadcountError } from "./errors.js";
 import { log, Throttle } from "./log.js";
-import { backoffMs, TIMER_MAX_MS, type Transport } from "./transport.js";
+import { backoffMs, type Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
 
 /** The most kept items that an error lists. */
@@ -31,7 +32,7 @@ export interface Outcome {
 interface Drain {
   /** The first round that has all of its items. */
   readonly round: number;
-  readonly deadline: number;
+  readonly retryUntil: number;
   readonly resolve: (outcome: Outcome) => void;
 }
 
@@ -83,21 +84,31 @@ export abstract class Sender {
   protected abstract atRisk(): number;
 
   /** Waits until everything added so far has been tried, and leaves the failures to a flush. */
-  drain(): Promise<Outcome> {
+  drain(deadline = new Deadline()): Promise<Outcome> {
     const needsRound = this.needsRound();
     if (!needsRound && !this.#isRunning) return Promise.resolve({});
-    return new Promise((resolve) => {
-      const deadline = performance.now() + this.transport.retryForMs;
-      this.#drains.push({ round: this.#roundsBegun + Number(needsRound), deadline, resolve });
+    let drain: Drain;
+    const drained = new Promise<Outcome>((resolve) => {
+      const retryUntil = performance.now() + this.transport.retryForMs;
+      drain = { round: this.#roundsBegun + Number(needsRound), retryUntil, resolve };
+      this.#drains.push(drain);
       if (needsRound) this.#plan(0);
+    });
+    // Callers that have left must neither pile up during an outage, nor keep the process alive.
+    return deadline.bound(drained, () => {
+      this.#drains = this.#drains.filter((it) => it !== drain);
+      this.#plan(Infinity);
     });
   }
 
-  async flush(concerns: Concern = () => true): Promise<void> {
+  async flush(concerns: Concern = () => true, deadline?: Deadline): Promise<void> {
+    if (deadline?.isWithin(0)) throw deadline.error();
     const known = this.#lastReport;
-    this.#flushes++;
-    const { error, kept = [], note = "", refused = [] } = await this.drain();
-    this.#flushes--;
+    // One with a deadline may leave without the failures, so they are logged.
+    const collectors = deadline?.isSet ? 0 : 1;
+    this.#flushes += collectors;
+    const { error, kept = [], note = "", refused = [] } = await this.drain(deadline);
+    this.#flushes -= collectors;
     if (this.failures.length > 0) this.report();
     // Also if a concurrent call has collected the failures: they may be this caller's.
     const givenUp = this.#lastReport === known ? undefined : this.#lastReport;
@@ -119,6 +130,11 @@ export abstract class Sender {
     if (waiting === Math.min(this.batchSize, this.maxPending)) this.#plan(0);
     else if (waiting === 1) this.#plan(performance.now() + this.#maxAgeMs);
     return waiting % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
+  }
+
+  /** Makes a round due at once. */
+  protected hurry(): void {
+    this.#plan(0);
   }
 
   /** Hands items to the next flush. */
@@ -166,7 +182,7 @@ export abstract class Sender {
     this.#errorsInARow = error ? this.#errorsInARow + 1 : 0;
     const mayPass = error instanceof RequestError && error.retryable;
     this.#drains = this.#drains.filter((drain) => {
-      const goesOn = drain.round > round || (mayPass && this.#pausedUntil <= drain.deadline);
+      const goesOn = drain.round > round || (mayPass && this.#pausedUntil <= drain.retryUntil);
       if (!goesOn) drain.resolve(outcome);
       return goesOn;
     });

@@ -155,6 +155,11 @@ export class Spool {
     throw this.#contended();
   }
 
+  /** Makes a sealed file one of refused items, which needs no space. Its other items must be settled. */
+  setAsideWhole(kind: Kind, name: string): void {
+    attempt(["ENOENT"], fs.renameSync, this.#path(name), this.#path(this.#newName(kind)));
+  }
+
   seal(kind: Kind): void {
     attempt(["ENOENT"], fs.renameSync, this.#path(`${kind}.open`), this.#path(this.#newName(kind)));
     this.release();
@@ -174,6 +179,10 @@ export class Spool {
     return this.#names()
       .filter(([, its, at, owner]) => its === kind && at && (owner === this.#owner || age(at) >= claimMs))
       .map(([name]) => name);
+  }
+
+  hasRecords(): boolean {
+    return this.#statuses().some(({ name, size }) => size > 0 && !name.startsWith("temporary"));
   }
 
   hasRefused(): boolean {

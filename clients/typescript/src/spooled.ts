@@ -1,12 +1,13 @@
 // The rounds of a client with a spool.
 //
-// Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid. Each attempt
-// reads the files again, so what an erasure has discarded is not retried from memory.
+// Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid, and no wrong
+// clock explains that. Each attempt reads the files again, so what an erasure has discarded is not retried from memory.
 
+import { isServiceBehind } from "./clock.js";
 import { deliver, Sieve, type Result } from "./delivery.js";
 import type { Failure, RequestError } from "./errors.js";
 import { KEPT_LISTED_MAX, Sender, type Outcome } from "./sender.js";
-import { CLAIM_MS, REFUSED, Spool, type Kind } from "./spool.js";
+import { CLAIM_MS, REFUSED, Spool, type Content, type Kind } from "./spool.js";
 import type { Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
 
@@ -18,11 +19,18 @@ export class SpoolSender extends Sender {
   readonly #spool: Spool;
   #added = 0;
   #refusedDue = 0;
+  #isRecovering = false;
 
   constructor(transport: Transport, folder: string, options: ClientOptions) {
     super(transport, options);
     const urls = transport.coordinators.map(({ url }) => url);
     this.#spool = new Spool(folder, urls, options.spoolMaxBytes ?? 2 ** 30);
+    try {
+      this.#isRecovering = this.#spool.hasRecords();
+    } catch {
+      // The next `add` or flush reports a folder that cannot be read.
+    }
+    if (this.#isRecovering) this.hurry();
   }
 
   add(item: Item): Promise<unknown> | undefined {
@@ -81,7 +89,10 @@ export class SpoolSender extends Sender {
     spool.release();
     spool.bind();
     spool.sweep();
-    for (const kind of REFUSED.keys()) await round.sendAdded(kind, isAwaited || this.isExiting ? 0 : CLAIM_MS);
+    // The client that a restart replaces may have named a file a moment ago.
+    const claimMs = isAwaited || this.isExiting || this.#isRecovering ? 0 : CLAIM_MS;
+    this.#isRecovering = false;
+    for (const kind of REFUSED.keys()) await round.sendAdded(kind, claimMs);
     if (isAwaited || performance.now() >= this.#refusedDue) {
       for (const kind of REFUSED.values()) await round.sendRefused(kind);
       this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
@@ -118,7 +129,8 @@ class Round {
     const { items } = this.spool.read(`${kind}.open`);
     const { refused, error } = await this.#try(items);
     if (error) throw error;
-    if (refused.length < items.length) this.spool.seal(kind);
+    // A full disk leaves it without a whole record.
+    if (refused.length < items.length || items.length === 0) this.spool.seal(kind);
     await this.#sendSealed(kind, 0);
   }
 
@@ -136,12 +148,22 @@ class Round {
     const content = this.spool.read(name);
     const { refused, invalid, unsent, error } = await this.#try(content.items);
     const aside = REFUSED.get(kind);
+    try {
+      await this.#settle(content, aside, refused, unsent);
+    } catch (cause) {
+      // A full disk must not keep the other files from being delivered, which is what frees space.
+      if (refused.length === 0 && !error) throw cause;
+      if (aside && !error) this.spool.setAsideWhole(aside, name);
+    }
+    this.giveUp(invalid);
+    if (error) throw error;
+  }
+
+  async #settle(content: Content, aside: Kind | undefined, refused: Item[], unsent: Item[]): Promise<void> {
     const setsAside = refused.length > 0 && aside !== undefined && this.spool.isCurrent(content);
     if (setsAside) await this.spool.setAside(aside, refused);
     const rest = setsAside ? unsent : unsent.concat(refused);
     if (rest.length === 0 || rest.length < content.items.length) await this.spool.reduce(content, rest);
-    this.giveUp(invalid);
-    if (error) throw error;
   }
 
   /** Posts items. Those that are `refused` may pass later, unlike the `invalid` ones. */
@@ -158,7 +180,8 @@ class Round {
     const refused: Item[] = [];
     const invalid: Failure[] = [];
     for (const failure of failures.concat(known)) {
-      if (failure.error.status === 403 || failure.error.status === 404 || failure.error.foreign) {
+      const { status, foreign } = failure.error;
+      if (status === 403 || status === 404 || foreign || isServiceBehind(failure)) {
         refused.push(failure.item);
         this.refused.set(failure.item.tenant, failure.error);
         this.#list(failure);

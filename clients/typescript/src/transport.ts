@@ -2,7 +2,8 @@
 //
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
-import { tryingAllAddresses } from "./addresses.js";
+import { Addresses } from "./addresses.js";
+import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
@@ -19,10 +20,11 @@ const BASIC_CHALLENGE = /(?:^|,)\s*basic(?:[\s,]|$)/i;
 const PASSWORD_REQUIRED =
   "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; " +
   "put them into the URL, percent-encoded";
-/** A longer timer would fire at once. */
-export const TIMER_MAX_MS = 2 ** 31 - 1;
+/** How many addresses of a URL may hang, each for a whole timeout, before an attempt fails. */
+const HANGS_MAX = 4;
 
 interface Coordinator extends Endpoint {
+  readonly addresses: Addresses;
   readyAt: number;
   error?: RequestError;
 }
@@ -36,9 +38,20 @@ interface Extras {
   /** Whether each URL is asked once, and only a rate limit is waited for. */
   once?: boolean;
   extraTimeMs?: number;
+  deadline?: Deadline;
 }
 
-type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
+/** A request at one URL. */
+interface Attempt {
+  readonly path: string;
+  readonly request: RequestInit;
+  /** What the answer must have. */
+  readonly field: string;
+  readonly timeoutMs: number;
+  readonly deadline: Deadline;
+}
+
+type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number; hasHung?: boolean };
 
 export class Transport {
   readonly session = new Session();
@@ -55,7 +68,7 @@ export class Transport {
     if (urls.length === 0) throw new TypeError(USAGE);
     if (/[^ -~]/.test(key.trim())) throw new TypeError("the API key has characters that no key has");
     if (!(timeoutMs > 0 && retryForMs >= 0)) throw new RangeError("timeoutMs must be positive, retryForMs at least 0");
-    this.coordinators = urls.map((url) => ({ ...parseEndpoint(url), readyAt: 0 }));
+    this.coordinators = urls.map(parseEndpoint).map((it) => ({ ...it, addresses: new Addresses(it.url), readyAt: 0 }));
     this.#bearer = key ? `Bearer ${key.trim()}` : undefined;
     this.#timeoutMs = timeoutMs;
     this.retryForMs = retryForMs;
@@ -64,11 +77,11 @@ export class Transport {
 
   /** Returns the answer, which has `field`. */
   async request(method: string, path: string, field: string, extras: Extras = {}): Promise<object> {
-    const { body, held = [], hasHalves = false, once = false, extraTimeMs = 0 } = extras;
+    const { body, held = [], hasHalves = false, once = false, extraTimeMs = 0, deadline = new Deadline() } = extras;
     const headers: Record<string, string> = {};
     if (body) headers["Content-Type"] = "application/x-ndjson";
     if (held.length > 0) headers["Headcount-After"] = held.join();
-    const deadline = performance.now() + this.retryForMs;
+    const retryUntil = performance.now() + this.retryForMs;
     const errors = new Map<Coordinator, RequestError>();
     for (let attempts = 0; ; attempts++) {
       const now = performance.now();
@@ -76,15 +89,17 @@ export class Transport {
       const wait = Math.max(0, node.readyAt - now);
       // A coordinator that hangs must not use up the turn of the others.
       const hasTurn = attempts < this.coordinators.length && wait === 0;
-      if (node.error && !hasTurn && (now + wait > deadline || (once && node.error.status !== 429))) {
+      if (node.error && !hasTurn && (now + wait > retryUntil || (once && node.error.status !== 429))) {
         // That a coordinator is down says more than that another URL leads elsewhere.
         throw [node.error, ...errors.values()].find((error) => error.retryable) ?? node.error;
       }
+      if (deadline.isWithin(wait)) throw deadline.error(wait > 0 ? node.error : undefined);
       await sleepUntil(node.readyAt);
 
       const authorization = node.authorization ?? this.#bearer;
       const request = { method, body, headers: authorization ? { ...headers, Authorization: authorization } : headers };
-      const outcome = await this.#attempt(node.url + path, request, field, this.#timeoutMs + extraTimeMs);
+      const timeoutMs = this.#timeoutMs + extraTimeMs;
+      const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline });
       if ("answer" in outcome) return outcome.answer;
       const error = explain(path, outcome.error);
       if (hasHalves && error.status === 408) throw error;
@@ -115,17 +130,35 @@ export class Transport {
     if (error.status !== 429) this.demote(this.coordinators.indexOf(node));
   }
 
-  async #attempt(url: string, request: RequestInit, field: string, timeoutMs: number): Promise<Outcome> {
+  /** Gives the addresses of a URL a turn each, for as long as they hang. */
+  async #attempt(node: Coordinator, attempt: Attempt): Promise<Outcome> {
+    const { deadline } = attempt;
+    for (let hangs = 1; ; hangs++) {
+      const options = this.#fetch ? {} : node.addresses.options();
+      const moveOn = () => (this.#fetch ? Promise.resolve(1) : node.addresses.moveOn(options));
+      const timeout = new AbortController();
+      const outcome = await deadline.bound(this.#exchange(node.url, attempt, options, timeout), () => {
+        timeout.abort();
+        // The next read begins elsewhere, but nobody is paused.
+        this.demote(this.coordinators.indexOf(node));
+        void moveOn();
+      });
+      if ("answer" in outcome || !outcome.hasHung) return outcome;
+      if (hangs >= Math.min(await deadline.bound(moveOn()), HANGS_MAX)) return outcome;
+    }
+  }
+
+  async #exchange(url: string, attempt: Attempt, options: object, timeout: AbortController): Promise<Outcome> {
+    const { path, request, field, timeoutMs } = attempt;
     // Unlike `AbortSignal.timeout`, this timer keeps the process alive and is released with its request.
-    const timeout = new AbortController();
     const abort = () => {
       timeout.abort(new Error("timed out"));
     };
     const timer = setTimeout(abort, Math.min(timeoutMs, TIMER_MAX_MS));
     try {
-      const init = this.#fetch ? request : { ...request, ...tryingAllAddresses() };
       // A redirect can turn a POST into a GET, which loses its body.
-      const response = await (this.#fetch ?? fetch)(url, { ...init, redirect: "manual", signal: timeout.signal });
+      const init: RequestInit = { ...request, ...options, redirect: "manual", signal: timeout.signal };
+      const response = await (this.#fetch ?? fetch)(url + path, init);
       const answer = parse(await response.text());
       if (response.ok && answer && field in answer) return { answer };
       const { status } = response;
@@ -137,7 +170,8 @@ export class Transport {
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
       };
     } catch (cause) {
-      return { error: new RequestError(`no response: ${String(cause)}`, { cause }), retryAfterMs: 0 };
+      const error = new RequestError(`no response: ${String(cause)}`, { cause });
+      return { error, retryAfterMs: 0, hasHung: timeout.signal.aborted };
     } finally {
       clearTimeout(timer);
     }

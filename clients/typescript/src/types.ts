@@ -28,6 +28,14 @@ export interface ClientOptions {
   block?: boolean;
 }
 
+/** What every read takes, in its last argument. */
+export interface ReadOptions {
+  /** The time for the whole call, with its flush, retries and all pages. Then it rejects with a `DeadlineError`. */
+  deadlineMs?: number | undefined;
+  /** If false, it reads what is delivered, and leaves the failures of items to the next flush. Default: true. */
+  flush?: boolean | undefined;
+}
+
 /** An integer stands for its digits. */
 export type Id = string | number | bigint;
 
