@@ -12,6 +12,7 @@ from typing import TypeVar
 import httpx
 
 from . import _meters, _reads
+from ._deadline import Deadline
 from ._delivery import Row, deliver, failure
 from ._names import text, texts
 from ._queue import Queue
@@ -72,7 +73,7 @@ class _Base:
         keep_trying: bool = False,
         block: bool = True,
     ) -> None:
-        """Create a client. It connects on first use.
+        """Create a client. It connects on first use, or at once if its spool has items.
 
         Args:
             url: The service, or the coordinators of one cluster.
@@ -105,11 +106,13 @@ class _Base:
         # Another client of the spool may deliver our items, and then only it has their tokens.
         if strong or spool is not None:
             self._transport.session.fall_back()
+        self._sender.resume()
 
-    def _request(self, read: _reads.Read[T], session: Json) -> Json:
+    def _request(self, read: _reads.Read[T], session: Json, deadline: Deadline) -> Json:
         params = {**read.params, **session}
         return {
             "params": {name: value for name, value in params.items() if value is not None},
+            "deadline": deadline,
             "timeout": self._transport.timeout + (SCAN_TIMEOUT_S if "from" in params else 0),
         }
 
@@ -173,7 +176,10 @@ def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
 class Client(_Base):
     """A client that batches, retries and fails over. Threads may share it, and it survives `fork`.
 
-    Reads flush first and are exact, or raise `DeliveryError`, `RequestError` or `InexactError`.
+    Reads flush first and are exact, or raise `DeliveryError`, `RequestError` or `InexactError`. Each takes:
+
+        deadline: Seconds for the whole call, with its flush, retries and all pages. Then it raises `DeadlineError`.
+        flush: If False, it reads what is delivered, and leaves the failures of items to the next flush.
     """
 
     def __enter__(self: T) -> T:
@@ -234,23 +240,26 @@ class Client(_Base):
             self._sender.discard(text(tenant))
         return reopened
 
-    def count(self, tenant: Name) -> int:
+    def count(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> int:
         """Return the number of distinct ids of a tenant."""
-        return self._read(_reads.count(tenant))
+        return self._read(_reads.count(tenant), Deadline(deadline), flush)
 
-    def counts(self, tenants: Iterable[Name]) -> list[TenantCount]:
+    def counts(
+        self, tenants: Iterable[Name], *, deadline: float | None = None, flush: bool = True
+    ) -> list[TenantCount]:
         """Return the counts of tenants. A long list takes several requests, and so is not of one moment."""
         parts: list[list[TenantCount] | InexactError] = []
+        limit = Deadline(deadline)
         for read in _reads.counts(tenants):
             try:
-                parts.append(self._read(read, flush=not parts))
+                parts.append(self._read(read, limit, flush and not parts))
             except InexactError as error:
                 parts.append(error)
         return _reads.merge(parts)
 
-    def lookup(self, tenant: Name, id: Name) -> Lookup:
+    def lookup(self, tenant: Name, id: Name, *, deadline: float | None = None, flush: bool = True) -> Lookup:
         """Return whether an id is counted."""
-        return self._read(_reads.lookup(tenant, id))
+        return self._read(_reads.lookup(tenant, id), Deadline(deadline), flush)
 
     def usage(
         self,
@@ -262,13 +271,16 @@ class Client(_Base):
         tz: str | None = None,
         measure: Measure = "distinct",
         window: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Usage:
         """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
 
         Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC. With `window`, each
         bucket counts the ids of so many steps that end with it; that needs `step`, and the measure `distinct`.
         """
-        return self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure), window))
+        read = _reads.usage(tenant, _reads.period(start, end, step, tz, measure), window)
+        return self._read(read, Deadline(deadline), flush)
 
     def cohorts(
         self,
@@ -278,13 +290,17 @@ class Client(_Base):
         *,
         step: Step | None = None,
         tz: str | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Cohorts:
         """Return how many of each bucket's new ids came back. The period is given as for `usage`, up to 100 buckets."""
-        return self._read(_reads.cohorts(tenant, _reads.period(start, end, step, tz, None)))
+        return self._read(_reads.cohorts(tenant, _reads.period(start, end, step, tz, None)), Deadline(deadline), flush)
 
-    def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> Iterator[TenantCount]:
+    def tenants(
+        self, prefix: Name = "", *, page_size: int | None = None, deadline: float | None = None, flush: bool = True
+    ) -> Iterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
-        return self._pages(_reads.tenants(prefix, page_size))
+        return self._pages(_reads.tenants(prefix, page_size), Deadline(deadline), flush)
 
     def usage_by_tenant(
         self,
@@ -297,10 +313,12 @@ class Client(_Base):
         window: int | None = None,
         prefix: Name = "",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Iterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
         period = _reads.period(start, end, step, tz, measure)
-        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window))
+        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window), Deadline(deadline), flush)
 
     def add_reading(
         self,
@@ -325,9 +343,11 @@ class Client(_Base):
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
         self._void(_voids(tenant, ids), "/readings/voids")
 
-    def lookup_reading(self, tenant: Name, id: Name) -> ReadingLookup:
+    def lookup_reading(
+        self, tenant: Name, id: Name, *, deadline: float | None = None, flush: bool = True
+    ) -> ReadingLookup:
         """Return what counts of the readings with an id."""
-        return self._read(_meters.lookup(tenant, id))
+        return self._read(_meters.lookup(tenant, id), Deadline(deadline), flush)
 
     def readings(
         self,
@@ -340,6 +360,8 @@ class Client(_Base):
         where: Where | None = None,
         order: Order = "asc",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Iterator[ListedReading]:
         """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
 
@@ -347,11 +369,12 @@ class Client(_Base):
         of other meters, and readings that have only those.
         """
         selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
-        return self._pages(_meters.readings(tenant, meter, order, selection, self._transport.warnings.warn))
+        read = _meters.readings(tenant, meter, order, selection, self._transport.warnings.warn)
+        return self._pages(read, Deadline(deadline), flush)
 
-    def meters(self, tenant: Name) -> list[MeterNames]:
+    def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
-        return self._read(_meters.meters(tenant))
+        return self._read(_meters.meters(tenant), Deadline(deadline), flush)
 
     def meter(
         self,
@@ -366,6 +389,8 @@ class Client(_Base):
         by: str | Iterable[str] = (),
         where: Where | None = None,
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> MeterUsage:
         """Return the amounts of a meter in a period, with the groups of all pages.
 
@@ -374,9 +399,10 @@ class Client(_Base):
         """
         period = _reads.period(start, end, step, tz, measure)
         read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
-        usage = self._read(read)
+        limit = Deadline(deadline)
+        usage = self._read(read, limit, flush)
         while read.has_more:
-            usage.groups.extend(self._read(read).groups)
+            usage.groups.extend(self._read(read, limit, flush).groups)
         return usage
 
     def meter_by_tenant(
@@ -393,30 +419,32 @@ class Client(_Base):
         at_least: Amount | None = None,
         prefix: Name = "",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Iterator[MeterUsage]:
         """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
         selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
-        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection))
+        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
 
-    def _pages(self, read: _reads.Read[list[T]]) -> Iterator[T]:
+    def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> Iterator[T]:
         while read.has_more:
-            yield from self._read(read)
+            yield from self._read(read, deadline, flush)
 
-    def _read(self, read: _reads.Read[T], flush: bool = True) -> T:
+    def _read(self, read: _reads.Read[T], deadline: Deadline, flush: bool) -> T:
         self._sender.check_open()
         if flush:
-            self._sender.flush(read.concerns)
+            self._sender.flush(read.concerns, deadline)
         params = self._transport.session.params()
         try:
-            return read.accept(self._ask(read, params))
+            return read.accept(self._ask(read, params, deadline))
         except (RequestError, InexactError) as error:
-            result = read.accept(self._ask(read, with_one_token(params, error)))
+            result = read.accept(self._ask(read, with_one_token(params, error), deadline))
             self._transport.session.fall_back()
             return result
 
-    def _ask(self, read: _reads.Read[T], session: Json) -> Json:
+    def _ask(self, read: _reads.Read[T], session: Json, deadline: Deadline) -> Json:
         for _ in self._transport.urls:
-            answer = self._transport.request("GET", read.path, "exact", **self._request(read, session))
+            answer = self._transport.request("GET", read.path, "exact", **self._request(read, session, deadline))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()
@@ -488,23 +516,26 @@ class AsyncClient(_Base):
             await asyncio.to_thread(self._sender.discard, text(tenant))
         return reopened
 
-    async def count(self, tenant: Name) -> int:
+    async def count(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> int:
         """Return the number of distinct ids of a tenant."""
-        return await self._read(_reads.count(tenant))
+        return await self._read(_reads.count(tenant), Deadline(deadline), flush)
 
-    async def counts(self, tenants: Iterable[Name]) -> list[TenantCount]:
+    async def counts(
+        self, tenants: Iterable[Name], *, deadline: float | None = None, flush: bool = True
+    ) -> list[TenantCount]:
         """Return the counts of tenants. A long list takes several requests, and so is not of one moment."""
         parts: list[list[TenantCount] | InexactError] = []
+        limit = Deadline(deadline)
         for read in _reads.counts(tenants):
             try:
-                parts.append(await self._read(read, flush=not parts))
+                parts.append(await self._read(read, limit, flush and not parts))
             except InexactError as error:
                 parts.append(error)
         return _reads.merge(parts)
 
-    async def lookup(self, tenant: Name, id: Name) -> Lookup:
+    async def lookup(self, tenant: Name, id: Name, *, deadline: float | None = None, flush: bool = True) -> Lookup:
         """Return whether an id is counted."""
-        return await self._read(_reads.lookup(tenant, id))
+        return await self._read(_reads.lookup(tenant, id), Deadline(deadline), flush)
 
     async def usage(
         self,
@@ -516,13 +547,16 @@ class AsyncClient(_Base):
         tz: str | None = None,
         measure: Measure = "distinct",
         window: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Usage:
         """Return the usage from `start` until before `end`, or now. Dates and naive times are in the zone `tz`.
 
         Without `tz`, the zone is that of a `ZoneInfo` in `start`, or else its offset, or else UTC. With `window`, each
         bucket counts the ids of so many steps that end with it; that needs `step`, and the measure `distinct`.
         """
-        return await self._read(_reads.usage(tenant, _reads.period(start, end, step, tz, measure), window))
+        read = _reads.usage(tenant, _reads.period(start, end, step, tz, measure), window)
+        return await self._read(read, Deadline(deadline), flush)
 
     async def cohorts(
         self,
@@ -532,13 +566,18 @@ class AsyncClient(_Base):
         *,
         step: Step | None = None,
         tz: str | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> Cohorts:
         """Return how many of each bucket's new ids came back. The period is given as for `usage`, up to 100 buckets."""
-        return await self._read(_reads.cohorts(tenant, _reads.period(start, end, step, tz, None)))
+        read = _reads.cohorts(tenant, _reads.period(start, end, step, tz, None))
+        return await self._read(read, Deadline(deadline), flush)
 
-    def tenants(self, prefix: Name = "", *, page_size: int | None = None) -> AsyncIterator[TenantCount]:
+    def tenants(
+        self, prefix: Name = "", *, page_size: int | None = None, deadline: float | None = None, flush: bool = True
+    ) -> AsyncIterator[TenantCount]:
         """Iterate over the tenants in byte order, reading page by page."""
-        return self._pages(_reads.tenants(prefix, page_size))
+        return self._pages(_reads.tenants(prefix, page_size), Deadline(deadline), flush)
 
     def usage_by_tenant(
         self,
@@ -551,10 +590,12 @@ class AsyncClient(_Base):
         window: int | None = None,
         prefix: Name = "",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> AsyncIterator[Usage]:
         """Iterate over the usage of all tenants in one period, reading page by page."""
         period = _reads.period(start, end, step, tz, measure)
-        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window))
+        return self._pages(_reads.usage_by_tenant(prefix, page_size, period, window), Deadline(deadline), flush)
 
     async def add_reading(
         self,
@@ -579,9 +620,11 @@ class AsyncClient(_Base):
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
         await asyncio.to_thread(self._void, _voids(tenant, ids), "/readings/voids")
 
-    async def lookup_reading(self, tenant: Name, id: Name) -> ReadingLookup:
+    async def lookup_reading(
+        self, tenant: Name, id: Name, *, deadline: float | None = None, flush: bool = True
+    ) -> ReadingLookup:
         """Return what counts of the readings with an id."""
-        return await self._read(_meters.lookup(tenant, id))
+        return await self._read(_meters.lookup(tenant, id), Deadline(deadline), flush)
 
     def readings(
         self,
@@ -594,6 +637,8 @@ class AsyncClient(_Base):
         where: Where | None = None,
         order: Order = "asc",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> AsyncIterator[ListedReading]:
         """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
 
@@ -601,11 +646,12 @@ class AsyncClient(_Base):
         of other meters, and readings that have only those.
         """
         selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
-        return self._pages(_meters.readings(tenant, meter, order, selection, self._transport.warnings.warn))
+        read = _meters.readings(tenant, meter, order, selection, self._transport.warnings.warn)
+        return self._pages(read, Deadline(deadline), flush)
 
-    async def meters(self, tenant: Name) -> list[MeterNames]:
+    async def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
-        return await self._read(_meters.meters(tenant))
+        return await self._read(_meters.meters(tenant), Deadline(deadline), flush)
 
     async def meter(
         self,
@@ -620,6 +666,8 @@ class AsyncClient(_Base):
         by: str | Iterable[str] = (),
         where: Where | None = None,
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> MeterUsage:
         """Return the amounts of a meter in a period, with the groups of all pages.
 
@@ -628,9 +676,10 @@ class AsyncClient(_Base):
         """
         period = _reads.period(start, end, step, tz, measure)
         read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
-        usage = await self._read(read)
+        limit = Deadline(deadline)
+        usage = await self._read(read, limit, flush)
         while read.has_more:
-            usage.groups.extend((await self._read(read)).groups)
+            usage.groups.extend((await self._read(read, limit, flush)).groups)
         return usage
 
     def meter_by_tenant(
@@ -647,31 +696,36 @@ class AsyncClient(_Base):
         at_least: Amount | None = None,
         prefix: Name = "",
         page_size: int | None = None,
+        deadline: float | None = None,
+        flush: bool = True,
     ) -> AsyncIterator[MeterUsage]:
         """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
         selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
-        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection))
+        return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
 
-    async def _pages(self, read: _reads.Read[list[T]]) -> AsyncIterator[T]:
+    async def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> AsyncIterator[T]:
         while read.has_more:
-            for row in await self._read(read):
+            for row in await self._read(read, deadline, flush):
                 yield row
 
-    async def _read(self, read: _reads.Read[T], flush: bool = True) -> T:
+    async def _read(self, read: _reads.Read[T], deadline: Deadline, flush: bool) -> T:
         self._sender.check_open()
+        return await deadline.bound(self._flush_and_ask(read, deadline, flush))
+
+    async def _flush_and_ask(self, read: _reads.Read[T], deadline: Deadline, flush: bool) -> T:
         if flush:
-            await self._sender.aflush(read.concerns)
+            await self._sender.aflush(read.concerns, deadline)
         params = self._transport.session.params()
         try:
-            return read.accept(await self._ask(read, params))
+            return read.accept(await self._ask(read, params, deadline))
         except (RequestError, InexactError) as error:
-            result = read.accept(await self._ask(read, with_one_token(params, error)))
+            result = read.accept(await self._ask(read, with_one_token(params, error), deadline))
             self._transport.session.fall_back()
             return result
 
-    async def _ask(self, read: _reads.Read[T], session: Json) -> Json:
+    async def _ask(self, read: _reads.Read[T], session: Json, deadline: Deadline) -> Json:
         for _ in self._transport.urls:
-            answer = await self._transport.arequest("GET", read.path, "exact", **self._request(read, session))
+            answer = await self._transport.arequest("GET", read.path, "exact", **self._request(read, session, deadline))
             if answer.get("exact"):
                 break
             self._transport.prefer_next()

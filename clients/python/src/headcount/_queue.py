@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
+from . import _uwsgi
 from ._delivery import Result, Row, deliver, fail, failure
 from ._sender import KEPT_LISTED_MAX, Condition, Outcome, Sender
 from ._transport import Transport
@@ -18,18 +19,23 @@ class Queue(Sender):
     def __init__(
         self, transport: Transport, batch_size: int, max_age: float, max_pending: int, keep_trying: bool, block: bool
     ) -> None:
+        self._handover = _uwsgi.Handover()
+        self._rows: list[Row] = []
         super().__init__(transport, batch_size, max_age, max_pending)
         self.keeps = keep_trying
         self._block = block
 
     def reset(self) -> None:
         super().reset()
-        self._rows: list[Row] = []
+        if not self._handover.take():
+            self._rows = []
         self._in_flight = 0
         # The tenants that were erased while the running round had their items.
         self._erased: set[str] = set()
 
     def offer(self, row: Row) -> Condition | None:
+        if self._pid != os.getpid():
+            self.notice_fork()
         with self._lock:
             if self._closed:
                 self.check_open()
@@ -57,6 +63,12 @@ class Queue(Sender):
             error = RequestError("not sent, because the queue is full; add it later, or raise max_pending")
             raise DeliveryError([failure(row, error)])
         return lambda: self._in_flight + len(self._rows) < self._max_pending
+
+    def _has_leftovers(self) -> bool:
+        with self._lock:
+            if _uwsgi.will_fork() and self._handover.is_taken():
+                self._rows = []
+            return bool(self._rows)
 
     def _needs_round(self) -> bool:
         return bool(self._rows or (self.keeps and self._in_flight))

@@ -116,11 +116,7 @@ def period(
     start: date | str | None, end: date | str | None, step: Step | None, tz: str | None, measure: str | None
 ) -> Json:
     first, last = (at.isoformat() if isinstance(at, date) else at for at in (start, end))
-    if tz is None:
-        # A start with an offset of its own decides alone.
-        is_local = not isinstance(start, str) and getattr(start, "tzinfo", None) is None
-        tz = _zone(end if is_local else start)
-    return {"from": first, "to": last, "step": step, "tz": tz, "measure": measure}
+    return {"from": first, "to": last, "step": step, "tz": _zone(start) if tz is None else tz, "measure": measure}
 
 
 def _zone(at: date | str | None) -> str | None:
@@ -177,5 +173,5 @@ def _cohorts(answer: Json) -> Cohorts:
 def instant(rfc3339: str) -> datetime:
     if "." in rfc3339:
         # Before Python 3.11, a fraction needs three or six digits.
-        rfc3339 = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), rfc3339)
+        rfc3339 = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0")[:7], rfc3339)
     return datetime.fromisoformat(rfc3339.replace("Z", "+00:00"))

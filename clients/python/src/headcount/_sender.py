@@ -1,7 +1,7 @@
 """The thread that delivers in rounds, and the calls that wait for it. Subclasses hold the items.
 
-The thread runs only while there is work, and is no daemon. So the interpreter waits for its last round at exit, also in
-a child of `multiprocessing`, which skips `atexit`.
+The thread runs only while there is work, and the exit waits for its last round. Every call first looks at the process
+id, because a host that forks in C runs none of Python's hooks.
 
 Invariant: whoever holds the lock calls no `Thread`, logger or socket. A lock from before gevent's patching does not
 tell greenlets apart, so it is safe only because they never switch while it is held.
@@ -18,11 +18,13 @@ import threading
 import time
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from . import _process, _uwsgi
+from ._deadline import NO_DEADLINE, Deadline
 from ._delivery import Row
 from ._log import Throttle, log
 from ._transport import Transport, iter_backoffs
@@ -35,7 +37,6 @@ KEPT_LISTED_MAX = 1000
 # A longer `max_age` counts as this, so that a round is always due at some time.
 AGE_MAX_S = 365 * 86400
 NEVER = math.inf
-THREAD_NAME = "headcount"
 
 Condition = Callable[[], bool]
 # Whether a read depends on the items of a tenant.
@@ -75,6 +76,7 @@ class Sender(ABC):
         self._max_pending = max_pending
         self._closed = False
         self.reset()
+        self._pid = os.getpid()
         _senders.add(self)
 
     def reset(self) -> None:
@@ -86,7 +88,7 @@ class Sender(ABC):
         self._thread: int | None = None
         self._is_exiting = False
         # The next round begins when it is due, but not before the pause after an error is over.
-        self._due = NEVER
+        self._due: float = NEVER
         self._paused_until = 0.0
         self._backoffs = iter_backoffs()
         self._rounds_begun = self._rounds_ended = 0
@@ -95,6 +97,28 @@ class Sender(ABC):
         self._failures: list[Failure] = []
         self._last_report: DeliveryError | None = None
         self._kept_log = Throttle()
+
+    def notice_fork(self) -> None:
+        if self._pid == os.getpid():
+            return
+        with _process.fork_lock():
+            if self._pid == os.getpid():
+                return
+            self.reset()
+            # Last, because other threads then go on without the lock.
+            self._pid = os.getpid()
+        if _uwsgi.IS_HOST:
+            self.resume()
+
+    def resume(self) -> None:
+        """Deliver what another process has left to this one."""
+        self.notice_fork()
+        if self._has_leftovers():
+            with self._lock:
+                self._due = 0
+                self._changed.notify_all()
+            if self._thread is None:
+                self._start()
 
     @abstractmethod
     def offer(self, row: Row) -> Condition | None:
@@ -105,6 +129,10 @@ class Sender(ABC):
         """Forget the kept items of a tenant that is erased."""
 
     @abstractmethod
+    def _has_leftovers(self) -> bool:
+        """Return whether items wait that no `add` of this process has scheduled."""
+
+    @abstractmethod
     def _needs_round(self) -> bool:
         """Return whether a flush needs more than the round that is running. The lock is held."""
 
@@ -112,17 +140,18 @@ class Sender(ABC):
     def _take(self) -> Callable[[], Outcome]:
         """Begin a round, and return its work, which must not raise. The lock is held."""
 
-    def wait(self, is_over: Condition) -> None:
+    def wait(self, is_over: Condition, deadline: Deadline = NO_DEADLINE) -> None:
         while True:
             with self._lock:
                 if self._thread == threading.get_ident() and not is_over():
                     raise RuntimeError("a log handler cannot wait for the client whose line it handles")
-                self._changed.wait_for(lambda: is_over() or self._lacks_thread())
+                self._changed.wait_for(lambda: is_over() or self._lacks_thread(), deadline.cap())
                 if is_over():
                     return
-            self._start()
+            if self._lacks_thread():
+                self._start(deadline)
 
-    async def async_wait(self, is_over: Condition) -> None:
+    async def async_wait(self, is_over: Condition, deadline: Deadline = NO_DEADLINE) -> None:
         while True:
             with self._lock:
                 if is_over():
@@ -131,33 +160,38 @@ class Sender(ABC):
             if round_end:
                 await asyncio.wrap_future(round_end)
             else:
-                self._start()
+                deadline.cap()
+                self._start(deadline)
 
-    def drain(self) -> Outcome | None:
+    def drain(self, deadline: Deadline = NO_DEADLINE) -> Outcome | None:
         """Wait until everything added so far has been tried, and leave the failures to a flush."""
-        flush = self._hurry()
-        self.wait(lambda: flush.outcome is not None)
+        with self._hurrying() as flush:
+            self.wait(lambda: flush.outcome is not None, deadline)
         return flush.outcome
 
-    async def adrain(self) -> Outcome | None:
-        flush = self._hurry()
-        await self.async_wait(lambda: flush.outcome is not None)
+    async def adrain(self, deadline: Deadline = NO_DEADLINE) -> Outcome | None:
+        with self._hurrying() as flush:
+            await self.async_wait(lambda: flush.outcome is not None, deadline)
         return flush.outcome
 
-    def flush(self, concerns: Concern | None = None) -> None:
+    def flush(self, concerns: Concern | None = None, deadline: Deadline = NO_DEADLINE) -> None:
+        self.notice_fork()
         known = self._last_report
-        self._report(known, self.drain(), concerns)
+        self._report(known, self.drain(deadline), concerns)
 
-    async def aflush(self, concerns: Concern | None = None) -> None:
+    async def aflush(self, concerns: Concern | None = None, deadline: Deadline = NO_DEADLINE) -> None:
+        self.notice_fork()
         known = self._last_report
-        self._report(known, await self.adrain(), concerns)
+        self._report(known, await self.adrain(deadline), concerns)
 
     def check_open(self) -> None:
+        self.notice_fork()
         if self._closed:
             raise RuntimeError("the client is closed")
 
     def close(self) -> None:
         """Take no more items. The connections close after the last round."""
+        self.notice_fork()
         with self._lock:
             self._closed = True
         self._close_if_idle()
@@ -174,7 +208,8 @@ class Sender(ABC):
             self._due = 0 if waiting == self._batch_size else min(self._due, time.monotonic() + self._max_age)
             self._changed.notify_all()
 
-    def _hurry(self) -> _Flush:
+    @contextlib.contextmanager
+    def _hurrying(self) -> Iterator[_Flush]:
         with self._lock:
             flush = _Flush(self._rounds_begun, time.monotonic() + self._transport.retry_for)
             if self._needs_round():
@@ -185,7 +220,13 @@ class Sender(ABC):
                 self._flushes.append(flush)
             else:
                 flush.outcome = Outcome()
-            return flush
+        try:
+            yield flush
+        finally:
+            # Callers that have left must neither pile up during an outage, nor hold up the exit.
+            if flush.outcome is None:
+                with self._lock:
+                    self._flushes = [it for it in self._flushes if it is not flush]
 
     def _give_up(self, failures: list[Failure], listed_max: float = math.inf) -> None:
         """Hand items to the next flush. They are logged too, because there may never be one."""
@@ -210,11 +251,17 @@ class Sender(ABC):
     def _lacks_thread(self) -> bool:
         return self._thread is None and self._due < NEVER
 
-    def _start(self) -> None:
+    def _start(self, waiter: Deadline | None = None) -> None:
+        """Get a round going. A caller that waits for it gives its deadline."""
+        is_hurried = waiter is not None and waiter.is_set
+        if _will_fork() and not is_hurried:
+            if waiter is not None:
+                self._send(is_borrowed=True)
+            return
         # In a handler of `atexit` nobody would wait for a thread, and newer versions of Python refuse to start one.
-        if threading.current_thread().is_alive() and not _program_has_ended():
+        if is_hurried or (threading.current_thread().is_alive() and not _process.has_ended()):
             with contextlib.suppress(RuntimeError):
-                threading.Thread(target=self._send, name=THREAD_NAME, daemon=False).start()
+                _process.start(self._send)
                 return
         self._is_exiting = True
         self._send(is_borrowed=True)
@@ -240,7 +287,7 @@ class Sender(ABC):
     def _begin_round(self, pid: int, is_borrowed: bool) -> Callable[[], Outcome] | None:
         while True:
             # Outside the lock, because gevent switches greenlets in `is_alive`.
-            is_exiting = is_borrowed or _program_has_ended()
+            is_exiting = (is_borrowed and not _will_fork()) or _process.has_ended()
             if os.getpid() != pid:
                 return None
             with self._lock:
@@ -267,7 +314,7 @@ class Sender(ABC):
             self._flushes = [flush for flush in self._flushes if flush.outcome is None]
             self._due = 0 if self._flushes else min(self._due, outcome.due)
             # Daemon threads that keep calling must not keep this one, and so the process, alive. They send themselves.
-            if self._due == NEVER or self._is_exiting:
+            if self._due == NEVER or self._is_exiting or _will_fork():
                 self._thread = None
             self._changed.notify_all()
             self._round_end.set_result(None)
@@ -275,12 +322,8 @@ class Sender(ABC):
             return self._thread is not None
 
 
-def _program_has_ended() -> bool:
-    """Return whether only senders keep the interpreter from exiting."""
-    main = threading.main_thread()
-    if main.is_alive():
-        return False
-    return all(it is main or it.daemon or it.name == THREAD_NAME for it in threading.enumerate())
+def _will_fork() -> bool:
+    return _uwsgi.will_fork() and not _process.is_shutting_down()
 
 
 def _promise() -> Future[None]:
@@ -292,9 +335,17 @@ def _promise() -> Future[None]:
 
 def _after_fork() -> None:
     for sender in _senders:
-        sender.reset()
+        sender.notice_fork()
+
+
+def _resume_all() -> None:
+    for sender in list(_senders):
+        sender.resume()
 
 
 _senders: weakref.WeakSet[Sender] = weakref.WeakSet()
-if hasattr(os, "register_at_fork"):
+if _uwsgi.IS_HOST:
+    _uwsgi.at_worker_start(_resume_all)
+    _process.at_shutdown(_resume_all)
+elif hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)

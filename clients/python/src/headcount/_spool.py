@@ -105,18 +105,7 @@ class Spool:
         path = self._path(MANIFEST)
         if not os.path.exists(path):
             self._create()
-        try:
-            with open(path, "rb") as file:
-                manifest = json.load(file)
-            version = manifest["version"]
-            urls = sorted(map(str, manifest["urls"])) if version == VERSION else []
-        except (ValueError, LookupError, TypeError):
-            raise SpoolError(f"{path} is damaged; if the spool is for these URLs, delete that file") from None
-        if version != VERSION:
-            raise SpoolError(
-                f"the spool {self.folder} has version {version}, and this client knows only {VERSION}; "
-                "upgrade the client, or use another folder"
-            )
+        urls = read_urls(self.folder)
         if urls != self._urls:
             raise SpoolError(
                 f"the spool {self.folder} belongs to {', '.join(urls)}, not to {', '.join(self._urls)}; "
@@ -151,6 +140,11 @@ class Spool:
                 return
         raise self._contended()
 
+    def set_aside_whole(self, kind: Kind, name: str) -> None:
+        """Make a sealed file one of refused items, which needs no space. Its other items must be settled."""
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(self._path(name), self._path(self._new_name(kind)))
+
     def seal(self, kind: Kind) -> None:
         with contextlib.suppress(FileNotFoundError):
             os.rename(self._path(f"{kind}.open"), self._path(self._new_name(kind)))
@@ -165,6 +159,12 @@ class Spool:
             for name in self._names()
             if name[1] == kind and name[2] and (name[3] == self._owner or abs(now - int(name[2]) / 1000) >= claim_s)
         ]
+
+    def ages(self) -> list[tuple[str, float]]:
+        """List the files that have records, with the seconds since their last write. The oldest is first."""
+        now = time.time()
+        files = [(name, now - it.st_mtime) for name, it in self._statuses() if it.st_size]
+        return sorted((it for it in files if not it[0].startswith("temporary")), key=lambda it: -it[1])
 
     def has_refused(self) -> bool:
         return any(name[1] in REFUSED.values() for name in self._names())
@@ -300,6 +300,25 @@ class Spool:
 
     def _path(self, name: str) -> str:
         return os.path.join(self.folder, name)
+
+
+def read_urls(folder: str) -> list[str]:
+    """Return the URLs that a spool belongs to. Raise unless it has this version."""
+    path = os.path.join(folder, MANIFEST)
+    try:
+        with open(path, "rb") as file:
+            manifest = json.load(file)
+        version = manifest["version"]
+        if version == VERSION:
+            return sorted(map(str, manifest["urls"]))
+    except FileNotFoundError:
+        raise SpoolError(f"{folder} is no spool, because it has no {MANIFEST}") from None
+    except (ValueError, LookupError, TypeError):
+        raise SpoolError(f"{path} is damaged; if the spool is for these URLs, delete that file") from None
+    raise SpoolError(
+        f"the spool {folder} has version {version}, and this client knows only {VERSION}; "
+        "upgrade the client, or use another folder"
+    )
 
 
 def _remove(path: str) -> None:

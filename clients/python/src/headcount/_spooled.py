@@ -1,19 +1,21 @@
 """The rounds of a client with a spool.
 
-Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid. Each attempt
-reads the files again, so what an erasure has discarded is not retried from memory.
+Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid, and no wrong
+clock explains that. Each attempt reads the files again, so what an erasure has discarded is not retried from memory.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import random
 import time
 from collections.abc import Callable
 
+from ._clock import is_service_behind
 from ._delivery import Result, Row, Sieve, deliver, failure
 from ._sender import KEPT_LISTED_MAX, NEVER, Outcome, Sender
-from ._spool import CLAIM_S, REFUSED, Kind, Spool
+from ._spool import CLAIM_S, REFUSED, Content, Kind, Spool
 from ._transport import Transport
 from ._types import Failure, HeadcountError, RequestError, SpoolError
 
@@ -33,9 +35,10 @@ class SpoolSender(Sender):
         self._spool.reset()
         self._added = 0
         self._refused_due = 0.0
+        self._is_recovering = False
 
     def offer(self, row: Row) -> None:
-        if self._closed:
+        if self._closed or self._pid != os.getpid():
             self.check_open()
         self._spool.add(row)
         with self._lock:
@@ -49,12 +52,20 @@ class SpoolSender(Sender):
         with self._spool.explained():
             self._spool.discard(tenant)
 
+    def _has_leftovers(self) -> bool:
+        # The next `add` or flush reports a folder that cannot be read.
+        with contextlib.suppress(OSError):
+            self._is_recovering = not self._closed and bool(self._spool.ages())
+        return self._is_recovering
+
     def _needs_round(self) -> bool:
         return True
 
     def _take(self) -> Callable[[], Outcome]:
         self._added = 0
-        claim_s = 0 if self._flushes or self._is_exiting else CLAIM_S
+        # The client that a restart replaces may have named a file a moment ago.
+        claim_s = 0 if self._flushes or self._is_exiting or self._is_recovering else CLAIM_S
+        self._is_recovering = False
         with_refused = bool(self._flushes) or time.monotonic() >= self._refused_due
         return lambda: self._deliver(claim_s, with_refused)
 
@@ -125,7 +136,8 @@ class _Round:
         again, _, result = self._try(rows)
         if result.error:
             raise result.error
-        if len(again) < len(rows):
+        # A full disk leaves it without a whole record.
+        if len(again) < len(rows) or not rows:
             self._spool.seal(kind)
         self._send_sealed(kind, 0)
 
@@ -140,16 +152,25 @@ class _Round:
     def _send_file(self, kind: Kind, name: str) -> None:
         content = self._spool.read(name)
         refused, invalid, result = self._try(content.rows)
-        rest = result.unsent
+        try:
+            self._settle(kind, content, refused, result.unsent)
+        except OSError:
+            # A full disk must not keep the other files from being delivered, which is what frees space.
+            if not (refused or result.error):
+                raise
+            if kind in REFUSED and not result.error:
+                self._spool.set_aside_whole(REFUSED[kind], name)
+        self._give_up(invalid)
+        if result.error:
+            raise result.error
+
+    def _settle(self, kind: Kind, content: Content, refused: list[Row], rest: list[Row]) -> None:
         if refused and kind in REFUSED and self._spool.is_current(content):
             self._spool.set_aside(REFUSED[kind], refused)
         else:
             rest = rest + refused
         if not rest or len(rest) < len(content.rows):
             self._spool.reduce(content, rest)
-        self._give_up(invalid)
-        if result.error:
-            raise result.error
 
     def _try(self, rows: list[Row]) -> tuple[list[Row], list[Failure], Result]:
         """Post items. Return those that are refused but may pass later, the invalid ones, and the result."""
@@ -160,7 +181,7 @@ class _Round:
             raise SpoolError("this round is the parent's")
         refused, invalid = [], []
         for row, error in result.refused + [(row, forbidden[row[0]]) for row in rows if row[0] in forbidden]:
-            if error.status in (403, 404) or error.foreign:
+            if error.status in (403, 404) or error.foreign or is_service_behind(row, error):
                 refused.append(row)
                 self.refused[row[0]] = error
                 self._list(row, error)

@@ -7,21 +7,24 @@ from __future__ import annotations
 
 import asyncio
 import codecs
+import contextlib
 import os
 import random
 import re
 import ssl
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from email.utils import mktime_tz, parsedate_tz
 from typing import Any
 
 import httpx
 
 from . import _addresses, _endpoints
+from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
 from ._routes import explain
 from ._session import Session
+from ._streams import Attempt
 from ._types import RequestError
 
 BACKOFF_MIN_S = 0.05
@@ -59,6 +62,7 @@ class Transport:
         # Threads share these two without a lock: a race costs one attempt at a worse coordinator.
         self._current = 0
         self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(self.urls)
+        self._addresses = [_addresses.Addresses() for _ in self.urls]
         # Connections belong to one process, and async ones to one event loop. Each URL has a pool.
         self._pools = {os.getpid(): self._new_pools()}
         self._async_pools: dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]] = {}
@@ -66,7 +70,15 @@ class Transport:
         codecs.lookup("idna")
 
     def request(
-        self, method: str, path: str, field: str, *, has_halves: bool = False, once: bool = False, **request: Any
+        self,
+        method: str,
+        path: str,
+        field: str,
+        *,
+        has_halves: bool = False,
+        once: bool = False,
+        deadline: Deadline = NO_DEADLINE,
+        **request: Any,
     ) -> Json:
         """Return the answer, which has `field`.
 
@@ -76,14 +88,18 @@ class Transport:
         pid = os.getpid()
         pools = self._pools.get(pid) or self._pools.setdefault(pid, self._new_pools())
         errors: dict[int, RequestError] = {}
-        attempts = self._attempts(errors, once)
+        attempts = self._attempts(errors, once, deadline)
         while True:
             node, wait, backoff = next(attempts)
             if wait:
                 time.sleep(wait)
-            outcome: httpx.Response | Exception
+            outcome: httpx.Response | Exception | None = None
+            attempt = Attempt(deadline)
             try:
-                outcome = pools[node].request(method, self.urls[node] + path, **request)
+                while outcome is None:
+                    with self._watching(node, attempt):
+                        timed = self._timed(request, deadline)
+                        outcome = pools[node].request(method, self.urls[node] + path, **timed)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
@@ -92,19 +108,25 @@ class Transport:
                 raise answer
             self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
 
-    async def arequest(self, method: str, path: str, field: str, **request: Any) -> Json:
+    async def arequest(
+        self, method: str, path: str, field: str, *, deadline: Deadline = NO_DEADLINE, **request: Any
+    ) -> Json:
         loop = asyncio.get_running_loop()
         if (pools := self._async_pools.get(loop)) is None:
-            pools = [httpx.AsyncClient(**it) for it in self._settings()]
+            pools = [httpx.AsyncClient(**it) for it in self._settings(_addresses.async_transport)]
             self._async_pools = {loop: pools}
         errors: dict[int, RequestError] = {}
-        attempts = self._attempts(errors, once=False)
+        attempts = self._attempts(errors, False, deadline)
         while True:
             node, wait, backoff = next(attempts)
             await asyncio.sleep(wait)
-            outcome: httpx.Response | Exception
+            outcome: httpx.Response | Exception | None = None
+            attempt = Attempt(deadline)
             try:
-                outcome = await pools[node].request(method, self.urls[node] + path, **request)
+                while outcome is None:
+                    with self._watching(node, attempt):
+                        timed = self._timed(request, deadline)
+                        outcome = await pools[node].request(method, self.urls[node] + path, **timed)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
@@ -127,22 +149,43 @@ class Transport:
             await pool.aclose()
 
     def _new_pools(self) -> list[httpx.Client]:
-        pools = []
-        for settings in self._settings():
-            transport = _addresses.transport(settings.pop("verify"), settings.pop("proxy"))
-            pools.append(httpx.Client(transport=transport, **settings))
-        return pools
+        return [httpx.Client(**it) for it in self._settings(_addresses.transport)]
 
-    def _settings(self) -> list[Json]:
+    def _settings(self, transport: Callable[[_addresses.Addresses, ssl.SSLContext, str | None], object]) -> list[Json]:
         # gevent replaces the class when it patches a worker, and a context from before that cannot wrap its sockets.
         if not self._is_tls_given and not isinstance(self._tls, ssl.SSLContext):
             self._tls = httpx.create_ssl_context()
-        common = {"headers": self._headers, "timeout": self.timeout, "verify": self._tls, "trust_env": False}
-        return [{**common, "auth": it.auth, "proxy": it.proxy} for it in self._endpoints]
+        common = {"headers": self._headers, "timeout": self.timeout, "trust_env": False}
+        return [
+            {**common, "auth": it.auth, "transport": transport(addresses, self._tls, it.proxy)}
+            for it, addresses in zip(self._endpoints, self._addresses)
+        ]
 
-    def _attempts(self, errors: dict[int, RequestError], once: bool) -> Iterator[tuple[int, float, float]]:
+    def _timed(self, request: Json, deadline: Deadline) -> Json:
+        """The connections keep to a deadline by themselves, but the wait for a free one does not."""
+        if not deadline.is_set:
+            return request
+        timeout = request.get("timeout", self.timeout)
+        return {**request, "timeout": httpx.Timeout(timeout, pool=deadline.cap(timeout))}
+
+    @contextlib.contextmanager
+    def _watching(self, node: int, attempt: Attempt) -> Iterator[None]:
+        """Surround a request. One that uses up its deadline sends the next elsewhere, but pauses nobody."""
+        try:
+            with self._addresses[node].watching(attempt):
+                yield
+        except BaseException as error:
+            if attempt.deadline.is_within(0):
+                self._current = (node + 1) % len(self.urls)
+                if isinstance(error, httpx.TimeoutException):
+                    raise attempt.deadline.error() from error
+            raise
+
+    def _attempts(
+        self, errors: dict[int, RequestError], once: bool, deadline: Deadline
+    ) -> Iterator[tuple[int, float, float]]:
         """Yield a coordinator, the wait before asking it, and its backoff if it fails. Raise when time is up."""
-        deadline = time.monotonic() + self.retry_for
+        retry_until = time.monotonic() + self.retry_for
         attempts, count = 0, len(self.urls)
         backoffs = iter_backoffs()
         while True:
@@ -152,9 +195,12 @@ class Transport:
             error = self._pauses[node][1]
             # A coordinator that hangs must not use up the turn of the others.
             has_turn = attempts < count and not waits[node]
-            if error and not has_turn and (now + waits[node] > deadline or (once and error.status != 429)):
+            if error and not has_turn and (now + waits[node] > retry_until or (once and error.status != 429)):
                 # That a coordinator is down says more than that another URL leads elsewhere.
                 raise next((it for it in (error, *errors.values()) if it.retryable), error).with_traceback(None)
+            if deadline.is_within(waits[node]):
+                cause = error if waits[node] else None
+                raise deadline.error(cause) from cause
             yield node, waits[node], next(backoffs)
             attempts += 1
 

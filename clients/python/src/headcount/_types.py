@@ -250,6 +250,10 @@ class SpoolError(HeadcountError):
     """A spool is full, cannot be written, or has other URLs or another version. An `add` that raises it has failed."""
 
 
+class DeadlineError(HeadcountError, TimeoutError):
+    """A read has no answer within its `deadline`. The client goes on delivering its items."""
+
+
 class InexactError(HeadcountError):
     """The service has only an `answer` that may lack items. It has the type of the read's result, or of a page."""
 

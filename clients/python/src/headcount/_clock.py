@@ -1,0 +1,43 @@
+"""Tells an item whose time is wrong from a service whose clock is.
+
+Invariant: in doubt an item is not invalid, because a spool then keeps it.
+"""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+
+from ._delivery import Row
+from ._readings import Amounts
+from ._reads import instant
+from ._types import RequestError
+
+# How far the service lets a time be ahead of its clock, and how every release says that one is further.
+AHEAD_MAX_S = 86400
+AHEAD = "ahead of the clock"
+# A greater Unix time is in a smaller unit.
+UNIX_SECONDS_MAX = 10**11
+
+
+def is_service_behind(row: Row, error: RequestError) -> bool:
+    """Return whether the service calls an item ahead that is not so by this machine's clock."""
+    at = row[2].time if isinstance(row[2], Amounts) else row[2]
+    if at is None or AHEAD not in error.detail:
+        return False
+    try:
+        return _unix_seconds(at) <= time.time() + AHEAD_MAX_S
+    except (ValueError, OverflowError):
+        return True
+
+
+def _unix_seconds(at: datetime | str) -> float:
+    if isinstance(at, datetime):
+        return at.timestamp()
+    # Node.js spools any text as a time.
+    if not at.replace(".", "", 1).isdecimal():
+        return instant(at.upper()).timestamp()
+    seconds = int(at.partition(".")[0])
+    while seconds >= UNIX_SECONDS_MAX:
+        seconds //= 1000
+    return seconds
