@@ -130,8 +130,10 @@ class Handler(BaseHTTPRequestHandler):
             length = int(response.headers.setdefault("Content-Length", str(len(response.content))))
             for header in response.headers.items():
                 self.send_header(*header)
-            self.end_headers()
-            self.wfile.write(response.content)
+            # A read may have left at its deadline.
+            with contextlib.suppress(ConnectionError):
+                self.end_headers()
+                self.wfile.write(response.content)
             self.close_connection |= len(response.content) < length
 
     do_POST = do_DELETE = do_GET

@@ -1,4 +1,4 @@
-"""A name with several addresses, of which some drop packets.
+"""A name with several addresses, of which some drop packets, or accept and hang.
 
 Invariant: the name exists only in the resolver of the client's process, and all its addresses are on loopback.
 """
@@ -15,7 +15,7 @@ import pytest
 from harness import NODE, PYTHON, run
 
 NAME = "headcount.test"
-LIVE, SILENT, REFUSING = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+LIVE, SILENT, REFUSING, HANGING = "127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"
 # Long enough that a busy machine does not look like a client that waits for it.
 TIMEOUT_S = 8
 
@@ -77,12 +77,16 @@ def cert(tmp_path_factory):
 
 @pytest.fixture
 def server(cert):
-    """Listens at LIVE. At SILENT the same port has a full backlog, which drops further connections."""
+    """Listens at LIVE. At SILENT the same port has a full backlog, which drops further connections.
+
+    At HANGING only the kernel accepts.
+    """
     with ThreadingHTTPServer((LIVE, 0), Count) as server, contextlib.ExitStack() as stack:
         server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.tls.load_cert_chain(cert)
         stack.enter_context(socket.create_server((SILENT, server.server_port), backlog=0))
         stack.enter_context(socket.create_connection((SILENT, server.server_port)))
+        stack.enter_context(socket.create_server((HANGING, server.server_port)))
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         yield server
         server.shutdown()
@@ -112,6 +116,42 @@ def test_a_silent_address_costs_a_short_delay(count, server, kind, scheme):
     assert counted == 7 and seconds < TIMEOUT_S
 
 
+@pytest.mark.parametrize(("kind", "scheme"), [("Client", "https"), ("AsyncClient", "http"), ("typescript", "https")])
+def test_an_address_that_accepts_and_hangs_costs_a_timeout(count, server, kind, scheme):
+    if scheme == "https":
+        get_plain = server.get_request
+        server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+    assert count(kind, f"{scheme}://{NAME}:{server.server_port}", [HANGING, LIVE], timeout=0.75)[0] == 7
+
+
+def test_a_deadline_that_passes_sends_later_reads_to_the_next_address(python, node, server):
+    url = f"http://{NAME}:{server.server_port}"
+    python(f"""
+        import asyncio, os, socket, unittest
+        resolve, raises = socket.getaddrinfo, unittest.TestCase().assertRaises
+        socket.getaddrinfo = lambda host, *rest, **named: [
+            found for it in ({[HANGING, LIVE]} if "test" in host else [host]) for found in resolve(it, *rest, **named)
+        ]
+        os.environ["no_proxy"] = "*"
+        client, aclient = Client("{url}"), AsyncClient("{url}")
+        raises(DeadlineError, client.count, "a", deadline=0.3)
+        assert client.count("a", deadline=10) == 7
+        async def main():
+            await AsyncClient(url).count("a")
+            with raises(DeadlineError):
+                await aclient.count("a", deadline=0.3)
+            assert await aclient.count("a", deadline=10) == 7
+        asyncio.run(main())
+    """)
+    node(f"""
+        const dns = (await import("node:dns")).default;
+        dns.lookup = (_, __, done) => done(null, {[HANGING, LIVE]}.map((address) => ({{ address, family: 4 }})));
+        const named = new Client("{url}");
+        await assert.rejects(named.count("a", {{ deadlineMs: 300 }}), {{ name: "DeadlineError" }});
+        assert.equal(await named.count("a", {{ deadlineMs: 10_000 }}), 7);
+    """)
+
+
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
 def test_so_does_that_of_a_proxy(count, server, kind, scheme):
@@ -129,7 +169,8 @@ def test_a_single_address_has_the_whole_timeout(count, server, kind):
 def test_slow_addresses_get_longer_turns_within_one_timeout(python):
     python("""
         import httpcore, socket, time
-        from headcount._addresses import Backend
+        from headcount._addresses import Addresses, Backend
+        from headcount._streams import Attempt, current
 
         def connect(_, host, port, timeout, *rest):
             global now
@@ -140,11 +181,12 @@ def test_slow_addresses_get_longer_turns_within_one_timeout(python):
 
         httpcore.SyncBackend.connect_tcp = connect
         socket.getaddrinfo = lambda *_, **__: [(0, 0, 0, "", (host, 1)) for host in takes]
+        current.set(Attempt())
         time.monotonic = lambda: now
         for takes, expected in [({"a": 14}, ("a", 14)), ({"a": 1, "b": 99}, ("a", 2.5)), ({"a": 99, "b": 99}, 15)]:
             now = 0
             try:
-                assert (Backend().connect_tcp("name", 1, 15), now) == expected, (takes, now)
+                assert (Backend(Addresses()).connect_tcp("name", 1, 15).address, now) == expected, (takes, now)
             except httpcore.ConnectTimeout:
                 assert now == expected, (takes, now)
     """)

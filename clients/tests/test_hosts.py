@@ -7,8 +7,10 @@ import signal
 import socket
 import subprocess
 import sys
+import sysconfig
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 import pytest
@@ -17,6 +19,9 @@ from harness import ROOT, WAIT_MAX_S, run, until
 
 USERS = [f"user-{n}" for n in range(6)]
 GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
+# Debian's, which has its own Python. The variable names another.
+UWSGI = os.environ.get("CLIENTS_UWSGI", "uwsgi_python3")
+UWSGI_FLAGS = re.search(r"`uwsgi (.*?)`", (ROOT / "docs/spool.md").read_text())[1].split()
 RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", (ROOT / "docs/spool.md").read_text(), re.S)
 
 
@@ -120,6 +125,56 @@ def test_gunicorn_with_gevent_reads_without_a_spool(recipe, service):
 
     texts, log = serve_and_stop(recipe("wsgi.py", edit), GUNICORN, [f"/?{user}" for user in USERS])
     assert texts == ["1"] * len(USERS) and "Traceback" not in log
+
+
+@contextlib.contextmanager
+def uwsgi(recipe, edit):
+    """Yields a function that requests a path. At the end all processes must exit by themselves."""
+    recipe("wsgi.py", edit)
+    with tempfile.TemporaryDirectory() as directory, open("log", "w+") as log:
+        path = f"{directory}/socket"
+        flags = [*UWSGI_FLAGS, "--need-app", "--http-socket", path, "--pythonpath", sysconfig.get_path("purelib")]
+        transport = httpx.HTTPTransport(uds=path, verify=False, limits=httpx.Limits(max_keepalive_connections=0))
+        with running(UWSGI, *flags, stderr=log) as server, httpx.Client(transport=transport) as http:
+            until(lambda: "spawned uWSGI worker 2" in Path("log").read_text() or server.poll() is not None)
+            yield lambda target: http.get(f"http://localhost{target}", timeout=WAIT_MAX_S).raise_for_status().text
+            server.terminate()
+            server.wait(WAIT_MAX_S)
+    said = Path("log").read_text()
+    assert "Traceback" not in said and "NO MERCY" not in said, said
+
+
+@pytest.mark.parametrize("spool", ['spool="headcount-spool"', "spool=None"])
+def test_uwsgi_with_an_add_before_the_fork(recipe, service, spool):
+    def edit(code):
+        boot = 'client.add("boot", 1)\nimport threading\nassert threading.active_count() == 1\n'
+        read = 'return [b"%d" % client.count("acme") if environ["PATH_INFO"] == "/count" else b""]'
+        return code.replace('spool="headcount-spool"', spool).replace("return []", read) + boot
+
+    with uwsgi(recipe, edit) as get:
+        until(lambda: service.count("boot") == 1)
+        for user in USERS[1:]:
+            get(f"/?{user}")
+        until(lambda: service.count("acme") == len(USERS) - 1)
+        assert get(f"/count?{USERS[0]}") == str(len(USERS))
+
+
+def test_uwsgi_delivers_at_exit_although_its_hook_is_replaced(recipe, service):
+    def edit(code):
+        boot = 'client.add("boot", 1)\nimport uwsgi\nuwsgi.post_fork_hook = lambda: None\n'
+        return code.replace('spool="headcount-spool"', "max_age=3600") + boot
+
+    with uwsgi(recipe, edit) as get:
+        get("/?ann")
+    assert (service.count("boot"), service.count("acme")) == (1, 1)
+
+
+def test_node_at_sigterm(recipe, service):
+    recipe("counting.mjs", lambda code: code.replace("retryForMs", "maxAgeMs: 3_600_000, retryForMs"))
+    stop = """import { client } from "./counting.mjs"; await client.add("acme", 1);
+        setInterval(() => {}, 1000); process.kill(process.pid, "SIGTERM");"""
+    done = subprocess.run(["node", "--input-type=module", "-e", stop], capture_output=True, timeout=WAIT_MAX_S)
+    assert (done.returncode, service.count("acme")) == (128 + signal.SIGTERM, 1)
 
 
 def test_node(recipe, service):

@@ -62,6 +62,48 @@ def test_python_survives_fork(python, service, proxy):
     assert proxy.seen[0].peer != proxy.seen[1].peer
 
 
+@pytest.mark.parametrize("has_spool", [False, True])
+def test_python_survives_a_fork_in_c(python, service, tmp_path, has_spool):
+    python(f"""
+        import asyncio, ctypes, os, sys, time
+        from headcount import _sender
+        # Like any thread that runs at such a fork, a sender that polls could leave the interpreter's lock broken.
+        _sender.EXIT_POLL_S = 3600
+        spool = {str(tmp_path) if has_spool else None!r}
+        client, aclient = Client(url, max_age=3600, spool=spool), AsyncClient(url, max_age=3600)
+        client.add("a", "parent")
+        asyncio.run(aclient.add("a", "async parent"))
+        time.sleep(0.1)
+        for work in (
+            lambda: None,
+            lambda: client.add("a", "at exit"),
+            lambda: (client.add("a", "flushed"), client.flush(), os._exit(0)),
+            lambda: (asyncio.run(aclient.add("a", "async")), asyncio.run(aclient.count("a")), os._exit(0)),
+            lambda: (client.close(), os._exit(0)),
+        ):
+            if ctypes.PyDLL(None).fork() == 0:
+                _sender.EXIT_POLL_S = 0.01
+                work()
+                sys.exit()
+            assert os.wait()[1] == 0
+        client.flush()
+        asyncio.run(aclient.flush())
+    """)
+    assert service.count("a") == 5
+
+
+def test_python_delivers_for_threads_that_outlive_the_main_one(python, service):
+    python("""
+        import threading
+        def work():
+            threading.main_thread().join()
+            client.add("a", "late")
+        client.add("a", "early")
+        threading.Thread(target=work).start()
+    """)
+    assert service.count("a") == 2
+
+
 def test_python_closes_in_a_signal_handler(python):
     python("""
         import itertools, signal, sys
@@ -259,7 +301,7 @@ def test_python_takes_the_keys_of_a_mapping(python):
     """)
 
 
-def test_python_sends_the_zone_of_a_datetime(python, proxy):
+def test_python_sends_the_zone_of_the_start(python, proxy):
     python("""
         from datetime import date, datetime, timedelta, timezone
         from zoneinfo import ZoneInfo
@@ -270,8 +312,11 @@ def test_python_sends_the_zone_of_a_datetime(python, proxy):
         list(client.usage_by_tenant(date(2025, 3, 1), may))
         client.usage("a", march, may, tz="Asia/Tokyo")
         client.usage("a", march.replace(tzinfo=timezone(timedelta(hours=1))), may)
+        for start in (date(2025, 3, 1), datetime(2025, 3, 1), "2025-03-01"):
+            for usage in (client.usage("a", start, may), client.meter("a", "tokens", start, may)):
+                assert usage.buckets[0].start.isoformat() == "2025-03-01T00:00:00+00:00"
     """)
-    assert [seen.query.get("tz") for seen in proxy.seen] == ["Europe/Berlin", "Europe/Berlin", "Asia/Tokyo", None]
+    assert [seen.query.get("tz") for seen in proxy.seen] == ["Europe/Berlin", None, "Asia/Tokyo", *[None] * 7]
 
 
 def test_python_follows_the_proxies_of_the_environment_except_for_loopback(python, service):

@@ -125,9 +125,10 @@ def test_a_spool_keeps_readings_with_their_dates(
     # As a client without readings has left it.
     (tmp_path / "spool.json").write_text(json.dumps({"version": 1, "urls": [proxy.url]}))
     item = b'{"tenant":"a","id":"old","time":"2025-05-01T12:00:00Z"}'
-    (tmp_path / "items.open").write_bytes(b"\n%08x %b\n" % (zlib.crc32(item), item))
     first, second = launch(writer), launch(heir)
     first.open(proxy, spool=str(tmp_path))
+    # Afterwards, or the first would deliver it at once.
+    (tmp_path / "items.open").write_bytes(b"\n%08x %b\n" % (zlib.crc32(item), item))
     first("add_reading", reading("a", "now", GREATEST, time=None, dimensions={"__proto__": "é\n😀"}))
     first("add_reading", reading("a", "fixed", 2, revision=str(2**63 - 1)))
     first("add_reading", reading("gone", "secret", 1))

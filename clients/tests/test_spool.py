@@ -1,14 +1,18 @@
 """The spool of the clients for Python and TypeScript, and that each reads what the other writes."""
 
 import json
+import os
 import random
 import resource
+import subprocess
 import threading
+import time
 import zlib
 from types import SimpleNamespace
 
+import httpx
 import pytest
-from harness import WAIT_MAX_S, answer, problem, until
+from harness import PYTHON, WAIT_MAX_S, answer, problem, until
 
 # 2025-05-01T23:00:00Z.
 TIME = 1746140400
@@ -41,6 +45,19 @@ def names(spool):
 
 def content(spool):
     return b"".join(path.read_bytes() for path in spool.iterdir())
+
+
+def record(**item):
+    text = json.dumps(item).encode()
+    return b"\n%08x %b\n" % (zlib.crc32(text), text)
+
+
+def leave(spool, proxy, files):
+    """Writes a spool as a killed client leaves it."""
+    spool.mkdir()
+    (spool / "spool.json").write_text(json.dumps({"version": 1, "urls": [proxy.url]}))
+    for name, records in files.items():
+        (spool / name).write_bytes(b"".join(records))
 
 
 def test_the_other_language_delivers_after_kill_9(start, language, spool, service):
@@ -167,8 +184,8 @@ def test_a_spool_belongs_to_its_urls_and_version(launch, language, proxy, second
     client, other = launch(language), launch(OTHER[language])
     spelt = SimpleNamespace(url=proxy.url.replace("//", "//ann:hunter2@") + "/")
     assert client.open(spelt, second, spool=str(spool), key="hunter2") is None
-    client("add", "a", "1")
     assert other.open(second, proxy, spool=str(spool)) is None
+    client("add", "a", "1")
     assert "use another folder" in other.open(proxy, spool=str(spool))["spool"]
     assert b"hunter2" not in content(spool) and not proxy.seen
     (spool / "spool.json").write_text('{"version": 2}')
@@ -310,3 +327,71 @@ def test_files_stay_small(start, spool, proxy):
     assert max(path.stat().st_size for path in spool.iterdir()) < 2**20 + 1000 < len(content(spool))
     proxy.faults = []
     assert start()("count", "a" * 256) == 4500
+
+
+def test_a_new_client_delivers_what_it_finds_without_a_call(start, spool, proxy, service):
+    amounts = {"time": "2025-05-01T00:00:00Z", "values": {"tokens": "5"}, "dimensions": {}, "revision": "0"}
+    files = {
+        "items.open": [record(tenant="a", id="open")],
+        f"items.{time.time_ns() // 10**6}-ab-0": [record(tenant="a", id="just sealed")],
+        "refused.open": [record(tenant="a", id="refused")],
+        "readings.open": [record(tenant="a", id="1", **amounts)],
+    }
+    leave(spool, proxy, files)
+    start()
+    until(lambda: names(spool) == ["spool.json"])
+    assert service.count("a") == 3
+    # The file that was just sealed has not waited for a later round.
+    assert [seen.path for seen in proxy.seen[:3]] == ["/items", "/items", "/readings"]
+
+
+def test_the_command_shows_a_spool_and_delivers_it(app, spool, proxy, service):
+    def command(*words, key=""):
+        env = {**os.environ, "HEADCOUNT_KEY": key}
+        line = [PYTHON, "-m", "headcount", "spool", spool, *words]
+        done = subprocess.run(line, cwd=app, env=env, capture_output=True, text=True, timeout=WAIT_MAX_S)
+        return done.returncode, done.stdout + done.stderr
+
+    status, said = command("--flush")
+    assert status == 1 and "is no spool" in said and not spool.exists()
+    leave(spool, proxy, {"items.open": [record(tenant="a", id=id) for id in "123"], "refused.open": [b"torn"]})
+    os.utime(spool / "items.open", (time.time() - 3.5 * 3600,) * 2)
+    status, said = command()
+    assert status == 0 and said.startswith(f"3 item(s) wait for {proxy.url}\n  items.open: 3 item(s), 3 h old\n")
+    assert "1 damaged" in said and not proxy.seen
+    key = service.require_key()
+    status, said = command("--flush")
+    assert status == 1 and "401" in said and "Traceback" not in said
+    assert command("--flush", key=key)[0] == 0 and names(spool) == ["spool.json"]
+    assert proxy.seen[-1].response.json()["accepted"] == 3
+
+
+def test_only_what_is_ahead_by_both_clocks_leaves(start, proxy, service):
+    def two_days_behind(forward):
+        # The service's own words, about items that it refuses whatever its clock shows.
+        seen = proxy.seen[-1]
+        items = [{**json.loads(line), "time": "2999-01-01T00:00:00Z"} for line in seen.body.splitlines()]
+        return httpx.Response(200, json=service.http.post(seen.target, json=items).json())
+
+    now = int(time.time())
+    client = start()
+    proxy.faults = [two_days_behind] * 100
+    for id, at in (("now", now), ("soon", now + 3600), ("ahead", now + 2 * 86400)):
+        client("add", "a", id, at)
+        client("add_reading", {"tenant": "a", "id": f"{id}!", "values": {"tokens": 1}, "time": at * 1000})
+    assert client("flush") == {"kept": ["ahead", "ahead!", "now", "now!", "soon", "soon!"]}
+    assert client("flush") == {"kept": ["now", "now!", "soon", "soon!"]}
+    proxy.faults = []
+    assert client("count", "a") == 2 and len(client("readings", "a", {})) == 2
+
+
+def test_a_full_disk_and_a_forbidden_tenant_block_no_other(launch, language, spool, proxy, service):
+    files = {f"items.1-ab-{n}": [record(tenant=tenant, id=f"{tenant}{n}") for tenant in "ab"] for n in range(3)}
+    leave(spool, proxy, {**files, "items.open": [record(tenant="a", id="alone")]})
+    key, client = service.require_key("--prefix", "a"), launch(language)
+    resource.prlimit(client.pid, resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY))
+    client.open(proxy, spool=str(spool), key=key)
+    assert client("count", "a") == 4 and b"alone" not in content(spool)
+    assert client("flush") == {"kept": ["b0", "b1", "b2"]}
+    resource.prlimit(client.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+    assert client("flush") == {"kept": ["b0", "b1", "b2"]} and content(spool).count(b'"id"') == 3

@@ -115,9 +115,12 @@ fn requirements(name: &'static str, directory: &str) -> Tool {
 fn clients() -> Tool {
     let tool = requirements("clients", "clients/tests");
     Tool {
-        // RQ and Celery need a broker.
-        packages: "python3 python3-venv redis-server",
-        probe: format!("{} && redis-server --version", tool.probe),
+        // RQ and Celery need a broker. uWSGI from PyPI would take minutes to compile.
+        packages: "python3 python3-venv redis-server uwsgi-core uwsgi-plugin-python3",
+        probe: format!(
+            "{} && redis-server --version && uwsgi_python3 --version",
+            tool.probe
+        ),
         ..tool
     }
 }
