@@ -102,6 +102,7 @@ async fn what_was_new_comes_with_the_acknowledgement(
     let new = |count| NewItems {
         count,
         marks: Marks::none_of(1),
+        misses: Vec::new(),
     };
     let mut first = append(1);
     takes(&mut deliveries, batch(1, 1)).await;

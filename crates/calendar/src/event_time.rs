@@ -126,6 +126,20 @@ pub fn parse_time(text: &str) -> Result<i64, TimeError> {
         .map_err(|_| TimeError::Late)
 }
 
+/// Reads what [`parse_time`] reads and, with a zone, also dates and times without an offset.
+/// Returns Unix microseconds, as a revision has them.
+///
+/// # Errors
+/// Those of `parse_time`, and [`TimeError::Early`] before 1970.
+pub fn parse_time_us(text: &str, zone: Option<&TimeZone>) -> Result<u64, TimeError> {
+    // A number is no time here.
+    Written::read(text)?;
+    let seconds = parse_instant_in(text, Numbers::Plain, zone)?;
+    let seconds = u64::try_from(seconds).map_err(|_| TimeError::Early)?;
+    let digits = fraction_of(text).bytes().chain([b'0'; 6]).take(6);
+    Ok(digits.fold(seconds, |sum, digit| sum * 10 + u64::from(digit - b'0')))
+}
+
 /// Which numbers in a text are Unix times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbers {

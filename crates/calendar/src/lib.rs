@@ -9,7 +9,7 @@ mod zone;
 
 pub use event_time::{
     Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_in,
-    parse_instant_ms, parse_time, parse_unix,
+    parse_instant_ms, parse_time, parse_time_us, parse_unix,
 };
 pub use schedule::{Asked, Resolution, Schedule, ScheduleError, Step};
 pub use zone::{ZoneError, zone};

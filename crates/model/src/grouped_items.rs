@@ -10,7 +10,7 @@ use std::ops::Deref;
 use smallvec::{SmallVec, smallvec};
 
 use super::name_order::each_ascending;
-use super::{GroupKind, GroupName, ItemHash, Partition, Partitioning, Version};
+use super::{GroupKind, GroupName, ItemHash, Miss, Misses, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -264,6 +264,8 @@ pub struct NewItems {
     /// The marks of these items, if the batch [has items of several
     /// posts](super::Batch::unmarked).
     pub marks: Marks,
+    /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
+    pub misses: Vec<(usize, Miss)>,
 }
 
 /// Which post each item of a batch belongs to.
@@ -288,6 +290,23 @@ impl Shares {
             let end = begin + items as usize;
             of_posts[post as usize] += new.marks.count(begin, end);
             begin = end;
+        }
+        of_posts
+    }
+
+    /// Returns the misses of each post; nothing if the batch has none.
+    #[must_use]
+    pub fn misses_of_posts(&self, new: &NewItems) -> Vec<Misses> {
+        if new.misses.is_empty() {
+            return Vec::new();
+        }
+        let mut of_posts = vec![Misses::default(); self.posts];
+        let (mut runs, mut post, mut end) = (self.runs.iter(), 0, 0);
+        for &(index, miss) in &new.misses {
+            while let Some(&(next, items)) = (index >= end).then(|| runs.next()).flatten() {
+                (post, end) = (next as usize, end + items as usize);
+            }
+            of_posts[post].count(miss);
         }
         of_posts
     }
@@ -341,7 +360,7 @@ mod tests {
                     marks.mark(place);
                 }
             }
-            let new = NewItems { count: seen.len() as u64, marks };
+            let new = NewItems { count: seen.len() as u64, marks, misses: Vec::new() };
             let of_posts = shares.of_posts(&new);
             prop_assert_eq!(of_posts.len(), posts.len());
             prop_assert_eq!(of_posts.iter().sum::<u64>(), new.count);

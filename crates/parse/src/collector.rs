@@ -40,6 +40,9 @@ pub(crate) trait Shape {
         false
     }
 
+    /// Notes what only the whole body shows.
+    fn end(&self, _: &mut Faults<'_>) {}
+
     /// Discards what was kept.
     fn clear(&mut self);
 
@@ -130,10 +133,11 @@ impl<'r, S: Shape> Collector<'r, S> {
         true
     }
 
-    pub(crate) fn finish(self) -> Result<Items, ParseError> {
+    pub(crate) fn finish(mut self) -> Result<Items, ParseError> {
         if self.has_too_many {
             return Err(ParseError::TooMany(self.read));
         }
+        self.shape.end(&mut self.faults);
         let (invalid_items, left_out) = self.faults.finish(self.read)?;
         Ok(Items {
             tenants: self.shape.into_groups(),

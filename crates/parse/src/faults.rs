@@ -240,7 +240,7 @@ impl<'r> Faults<'r> {
     }
 
     #[cold]
-    fn warn(
+    pub(crate) fn warn(
         &mut self,
         reason: Reason,
         at: Place,

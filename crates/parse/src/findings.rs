@@ -13,6 +13,8 @@ const TENANTS_MAX: usize = 32;
 
 /// Maximum number of characters of a field's name that are kept.
 const FIELD_CHARS_MAX: usize = 64;
+/// The same for the paths of a URL, which its sender has chosen.
+const PATHS_CHARS_MAX: usize = 1_024;
 
 /// Why items are invalid or doubtful.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +62,8 @@ reasons! {
             counts 1. To sum it, post to /readings.";
         TICKS "ticks" "The time looks like .NET's ticks, but is read as Unix nanoseconds, in 1989 \
             or 1990. Send RFC 3339 or a Unix time.";
+        MISSING_PATH "missing-path" "No reading of the post has this path of values= or \
+            dimensions=. If it is mistyped, correct it, and post again with a greater revision.";
     }
 }
 
@@ -138,7 +142,10 @@ impl ByReason {
     ) {
         let first = || Finding {
             index,
-            field: field.map(shortened),
+            field: field.map(|it| match reason == Reason::MISSING_PATH {
+                true => it.name.chars().take(PATHS_CHARS_MAX).collect(),
+                false => shortened(it),
+            }),
             ..Finding::default()
         };
         self.0

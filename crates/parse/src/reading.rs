@@ -13,12 +13,13 @@ use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
 use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
-use crate::ignored::Ignored;
+use crate::ignored::{Ignored, Sign, Suspect};
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
 use crate::named::{Search, checked_tenant, tenant_of};
 use crate::plain::Scanner;
 use crate::{Layout, Reason};
+use headcount_calendar::parse_time_us;
 use headcount_model::{
     CheckedTenant, DIMENSIONS_MAX, Decimal, GroupName, GroupedItems, ItemHash, REVISION_MAX,
     ReadingError, TenantItems, VALUES_MAX, Version, check_dimension, check_meter_name,
@@ -32,6 +33,9 @@ const SHOWN_CHARS_MAX: usize = 64;
 
 const UNKNOWN: &str = "is not a field of a reading, which has tenant, id, time, values, dimensions \
                        and revision. To take other JSON as it is, add values= to the URL";
+
+const NO_REVISION: &str = "must be a whole number from 0 to 2^63 - 1, or a time like \
+                           2025-05-01T12:00:00Z; one without an offset needs tz= in the URL";
 
 /// Where readings have their amounts, if not in the usual fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,6 +69,10 @@ pub(crate) struct ReadingShape<'r> {
     /// Their ids are hashed together at the end.
     kept: Vec<TenantItems>,
     weight: usize,
+    /// For each path of the mapping, whether a kept reading has it. A null is there too.
+    is_found: Vec<bool>,
+    /// The index of the first kept reading.
+    first: usize,
 }
 
 #[derive(Default)]
@@ -94,6 +102,8 @@ impl<'r> ReadingShape<'r> {
             is_usual: rules.is_strict() && !are_cloud_events,
             kept: Vec::new(),
             weight: 0,
+            is_found: vec![false; rules.mapping.values.len() + rules.mapping.dimensions.len()],
+            first: 0,
         }
     }
 
@@ -181,7 +191,11 @@ impl ReadingRules<'_> {
                 let number = digits
                     .and_then(|it| it.parse().ok())
                     .filter(|it| *it <= REVISION_MAX);
-                number.ok_or("must be a whole number from 0 to 2^63 - 1")
+                let time = || parse_time_us(field.text()?, self.layout.zone.as_ref()).ok();
+                match named {
+                    None => number.ok_or("must be a whole number from 0 to 2^63 - 1"),
+                    Some(_) => number.or_else(time).ok_or(NO_REVISION),
+                }
             }),
         };
         found
@@ -444,7 +458,13 @@ impl Shape for ReadingShape<'_> {
                 hashes: [ItemHash([0; _])].into(),
             };
             self.weight += reading.readings_weight();
+            if self.kept.is_empty() {
+                self.first = place.index;
+            }
             self.kept.push(reading);
+            for (is_found, field) in self.is_found.iter_mut().zip(&fields.mapped) {
+                *is_found |= !matches!(field, Written::Missing);
+            }
         }
     }
 
@@ -459,8 +479,26 @@ impl Shape for ReadingShape<'_> {
         self.weight > WEIGHT_MAX
     }
 
+    fn end(&self, faults: &mut Faults<'_>) {
+        let mapping = self.rules.mapping;
+        let paths = (mapping.values.iter().chain(&mapping.dimensions)).zip(&self.is_found);
+        let missing = Vec::from_iter(paths.filter(|it| !it.1).map(|((_, path), _)| path.as_str()));
+        if missing.is_empty() {
+            return;
+        }
+        let paths = Suspect {
+            name: missing.join(", ").into(),
+            sign: Sign::Name,
+        };
+        for reading in &self.kept {
+            let (place, tenant) = (Place::alone(self.first), reading.tenant.tenant());
+            faults.warn(Reason::MISSING_PATH, place, tenant, Some(&paths));
+        }
+    }
+
     fn clear(&mut self) {
         (self.kept, self.weight) = (Vec::new(), 0);
+        self.is_found.fill(false);
     }
 
     fn into_groups(mut self) -> GroupedItems {

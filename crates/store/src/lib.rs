@@ -109,6 +109,11 @@ pub trait Store: Send + 'static {
         marks: Option<&mut Marks>,
     ) -> Result<u64, StoreError>;
 
+    /// Takes the readings of the last insert that may not count as they were sent.
+    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)> {
+        Vec::new()
+    }
+
     /// Does the same as [`insert_all`](Self::insert_all) for one tenant.
     ///
     /// # Errors

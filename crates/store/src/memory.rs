@@ -16,8 +16,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
     BatchId, GroupKind, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, MeterQuestion,
-    Metered, Partition, PartitionCounts, Position, Shape, TenantItems, TenantName, TenantRange,
-    Usage, Verdict,
+    Metered, Miss, Partition, PartitionCounts, Position, Shape, TenantItems, TenantName,
+    TenantRange, Usage, Verdict,
 };
 
 use crate::disk::chunk::record::{Change, Record};
@@ -41,6 +41,7 @@ pub struct MemoryStore {
     shared: Arc<Shared>,
     staged: WriteBatch,
     staged_keys: HashSet<Key>,
+    misses: Vec<(GroupName, ItemHash, Miss)>,
     position: Position,
     /// The keys of the open ingest.
     ingest: Option<BTreeMap<GroupName, BTreeSet<ItemHash>>>,
@@ -230,6 +231,7 @@ impl MemoryStore {
             }),
             staged: WriteBatch::default(),
             staged_keys: HashSet::new(),
+            misses: Vec::new(),
             position: Position::default(),
             ingest: None,
             is_full: Arc::default(),
@@ -288,6 +290,7 @@ impl Store for MemoryStore {
         let known = self.shared.items.read();
         let partitioning = known.tenants.partitioning();
         let (mut added, mut place) = (0, 0);
+        self.misses.clear();
         for items in items {
             if self.staged.drops(&erased, &items.tenant) {
                 place += items.hashes.len();
@@ -301,6 +304,8 @@ impl Store for MemoryStore {
                     let staged =
                         staged.filter(|it| (it.0.ids(), it.1) == (items.tenant.ids(), *hash));
                     staged.for_each(|(group, _)| _ = add_reading(&mut before, group, *hash));
+                    let miss = (items.tenant.version()).and_then(|it| before.versions.miss(&it));
+                    (self.misses).extend(miss.map(|it| (items.tenant.clone(), *hash, it)));
                     if add_reading(&mut before, &items.tenant, *hash) {
                         self.staged.add_reading(items.tenant.clone(), *hash);
                         added += 1;
@@ -329,6 +334,10 @@ impl Store for MemoryStore {
             }
         }
         Ok(added)
+    }
+
+    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
+        std::mem::take(&mut self.misses)
     }
 
     fn judge(&self, id: BatchId, checksum: u32) -> Verdict {

@@ -133,6 +133,97 @@ async fn a_repeat_with_another_amount_shows_in_status_and_metrics() {
     assert!(metrics.contains("headcount_readings_conflicting_total"));
 }
 
+#[tokio::test]
+async fn concurrent_posts_each_learn_which_of_their_readings_do_not_count() {
+    let dir = TempDir::new().unwrap();
+    let writer = add(dir.path(), "writer", &["--scope", "write"]);
+    let admin = add(dir.path(), "admin", &["--scope", "admin"]);
+    let node = Node::start_in(dir.path(), &[]);
+    let post = async |key: &str, path: &str, body: Value| {
+        let request = node.request(Method::POST, path).bearer_auth(key);
+        ApiResponse::of(request.json(&body)).await.json
+    };
+    let mut stored = [0, 1, 2].map(|id| reading("a", id, 2, 1, "s"));
+    stored[1]["revision"] = json!(1);
+    post(&admin, "/readings", json!(stored)).await;
+    post(&admin, "/readings/voids", items("a", 2, 1)).await;
+    // A retry at another time, then one of each kind of miss.
+    let kinds = [(0, 1, "s"), (0, 1, "x"), (1, 1, "s"), (2, 1, "s")];
+    let posts = (0..16).map(async |at: u64| {
+        let (id, cost, model) = kinds[at as usize % 4];
+        let body = [reading("b", at, 2, 1, ""), reading("a", id, 3, cost, model)];
+        let answer = post(&admin, "/readings", json!(body)).await;
+        let counts = ["conflicting", "outranked", "voided"].map(|it| answer[it].clone());
+        assert_eq!(counts, [1, 2, 3].map(|it| u64::from(at % 4 == it)), "{at}");
+    });
+    futures_util::future::join_all(posts).await;
+    let blind = post(&writer, "/readings", json!(stored)).await;
+    assert_eq!((&blind["accepted"], blind.get("voided")), (&json!(3), None));
+}
+
+#[tokio::test]
+async fn a_name_that_no_selected_tenant_has_gets_a_warning_with_the_nearest() {
+    let node = Node::start(&["--partitions", "3"]);
+    let all = [("a1", "s"), ("a2", ""), ("b", "")].map(|it| reading(it.0, 1, 2, 1, it.1));
+    post(&node, "/readings", json!(all)).await;
+    for (path, nearest) in [
+        ("/meters/COST?prefix=a", Some("cost")),
+        ("/items/a2/meters/cots?step=day", Some("cost")),
+        ("/meters/cost?by=Model", Some("model")),
+        ("/meters/cost?where=modle:s", Some("model")),
+        ("/items/a1/meters/cost?where=modle:", Some("model")),
+        ("/meters/cost?by=model&prefix=a", None),
+        ("/meters/cost?where=model:unused", None),
+        ("/meters/cost?at_least=5", None),
+        ("/meters/cost?by=Model&prefix=b", None),
+        ("/meters/COST?prefix=c", None),
+    ] {
+        let answer = node.get(&format!("{path}&{MAY}")).await.json;
+        let named = answer["warnings"][0]
+            .as_str()
+            .and_then(|it| it.rsplit('"').nth(1));
+        assert_eq!((named, &answer["exact"]), (nearest, &json!(true)), "{path}");
+    }
+    let usage = format!("usage --url {} --meter COST --from 2025-05-01", node.url());
+    let ran = crate::node::run(&Vec::from_iter(usage.split(' ')));
+    assert!(
+        ran.status.success() && ran.stderr.contains("\"cost\""),
+        "{ran:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_path_that_no_reading_has_is_flagged_and_a_revision_may_be_a_time() {
+    let node = Node::start(&[]);
+    let line = |cost: u32, updated: &str| json!({"id": 1, "time": "2025-05-02T12:00:00Z", "cost": cost, "updated": updated});
+    let mut lines = [
+        line(1, "2025-06-01T13:00:00+02:00"),
+        line(7, "2025-06-01T12:00:00.000001Z"),
+        line(2, "2025-06-01 12:00"),
+    ];
+    lines[2]["model"] = json!("s");
+    let named = "/readings?tenant=a&tz=UTC&revision_field=updated&values=cost";
+    let answer = post(&node, &format!("{named}&dimensions=model"), json!(lines)).await;
+    assert_eq!(answer.get("warnings"), None);
+    let found = node.get("/items/a/readings/1").await.json;
+    assert_eq!(
+        found["meters"]["cost"]["revision"],
+        1_748_779_200_000_001_u64
+    );
+    let answer = post(
+        &node,
+        &format!("{named},use.out&dimensions=modle"),
+        json!(lines),
+    )
+    .await;
+    let warnings = answer["warnings"].to_string();
+    assert!(
+        warnings.contains("use.out") && warnings.contains("modle"),
+        "{answer}"
+    );
+    assert!(node.get("/flagged").await.text.contains("missing-path"));
+}
+
 /// The totals of the tenants and groups of an invoice run, in their order.
 fn shown(pages: &[Value]) -> Vec<Value> {
     let entries = pages

@@ -110,6 +110,7 @@ impl Divide for MeterQuery {
             MeterQuestion::Page(_)
             | MeterQuestion::PageBetween(_)
             | MeterQuestion::Names(_)
+            | MeterQuestion::NamesIn(_)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -120,6 +121,8 @@ impl Divide for MeterQuery {
                 found.page.tenants.keys().any(meant)
             }
             MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
+            // They only serve a warning.
+            MeterQuestion::NamesIn(_) => false,
             MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
             MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),
         }

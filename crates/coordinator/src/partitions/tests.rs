@@ -19,7 +19,11 @@ fn receipt(partition: u16, sequence: u64, new: Option<u64>) -> Result<Receipt, W
     let epoch = EPOCH.in_partition(Partition(partition));
     let sequences = [(Partition(0), sequence)].into();
     let token = Token { epoch, sequences };
-    Ok(Receipt { token, new })
+    Ok(Receipt {
+        token,
+        new,
+        misses: Default::default(),
+    })
 }
 
 fn outcome(parts: &[Result<Receipt, WriteError>]) -> Result<Receipt, WriteError> {

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use super::PartitionedCoordinator;
 use crate::{Receipt, WriteError};
 use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
-use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
+use headcount_model::{Epoch, GroupedItems, Misses, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
 impl PartitionedCoordinator {
@@ -96,12 +96,14 @@ pub(super) fn combined(
 ) -> Result<Receipt, WriteError> {
     let (all, mut rejected) = (written.len(), Vec::new());
     let (mut sequences, mut new) = (TokenEntries::new(), Some(0));
+    let mut misses = Misses::default();
     for (partition, outcome) in written {
         match outcome {
             Ok(receipt) => {
                 let of_part = receipt.token.sequences.into_iter();
                 sequences.extend(of_part.map(|(_, sequence)| (partition, sequence)));
                 new = new.zip(receipt.new).map(|(sum, new)| sum + new);
+                misses += receipt.misses;
             }
             Err(error) if error.is_rejection() => rejected.push(error),
             Err(unknown) => return Err(unknown),
@@ -111,6 +113,7 @@ pub(super) fn combined(
         None => Ok(Receipt {
             token: Token { epoch, sequences },
             new,
+            misses,
         }),
         Some(error) if rejected.len() + 1 == all => Err(error),
         Some(_) => Err(WriteError::PartlyRejected),

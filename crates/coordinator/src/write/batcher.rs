@@ -21,7 +21,8 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupedItems, NewItems, Sequence, Shares, TenantItems, only_erases,
+    Acceptance, Batch, BatchId, GroupedItems, Misses, NewItems, Sequence, Shares, TenantItems,
+    only_erases,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -63,6 +64,8 @@ pub(crate) struct Durable {
     pub sequence: Sequence,
     /// The number of its items that were new, if the log reports it.
     pub new: Option<u64>,
+    /// Known if `new` is.
+    pub misses: Misses,
 }
 
 /// Handle of the batcher of one partition; cheap to clone.
@@ -253,6 +256,8 @@ impl<L: Log> Appender<L> {
             }
         };
         let sequence = self.next.sequence - 1;
+        let misses = new.as_ref().map(|new| shares.misses_of_posts(new));
+        let mut misses = misses.unwrap_or_default().into_iter();
         let mut of_posts = new
             .map(|new| shares.of_posts(&new))
             .unwrap_or_default()
@@ -260,7 +265,11 @@ impl<L: Log> Appender<L> {
         for post in posts.drain(..) {
             drop(post.ticket);
             let new = of_posts.next();
-            let _ = post.done.send(Ok(Durable { sequence, new }));
+            let _ = post.done.send(Ok(Durable {
+                sequence,
+                new,
+                misses: misses.next().unwrap_or_default(),
+            }));
         }
         true
     }

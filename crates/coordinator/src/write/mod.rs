@@ -20,8 +20,8 @@ use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
 use headcount_log::Log;
 use headcount_model::{
-    BarrierEpochs, BatchId, Epoch, GroupedItems, Partition, Partitioning, Token, TokenEntries,
-    item_count,
+    BarrierEpochs, BatchId, Epoch, GroupedItems, Misses, Partition, Partitioning, Token,
+    TokenEntries, item_count,
 };
 use headcount_runtime::supervisor::Supervisor;
 use headcount_telemetry as telemetry;
@@ -128,6 +128,8 @@ pub struct Receipt {
     /// The number of its items that were counted for the first time, if the log reports it. If
     /// several concurrent posts contain the same new item, only one of them counts it.
     pub new: Option<u64>,
+    /// Its readings that may not count as they were sent. They are known if `new` is.
+    pub misses: Misses,
 }
 
 /// The appending half of a coordinator.
@@ -225,6 +227,7 @@ impl Writer {
             return Ok(Receipt {
                 token: Token { epoch, sequences },
                 new: self.tells_new.then_some(0),
+                misses: Misses::default(),
             });
         }
         let admitted = self.admit(&items);
@@ -255,39 +258,45 @@ impl Writer {
             }
             Err(error) => Err(error),
         };
-        let (sequences, new) = written.inspect_err(|error| {
+        let receipt = written.inspect_err(|error| {
             metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason()).increment(1);
         })?;
         self.accepted.increment(count as u64);
-        for (partition, sequence) in &sequences {
+        for (partition, sequence) in &receipt.token.sequences {
             tracing::debug!(%partition, %epoch, sequence, "post acknowledged");
         }
-        let token = Token { epoch, sequences };
-        Ok(Receipt { token, new })
+        Ok(receipt)
     }
 
-    /// Passes items to the batchers of their partitions and waits until all are durable. Returns
-    /// how many were new, if that is known for all of them.
+    /// Passes items to the batchers of their partitions and waits until all are durable.
     async fn enqueue(
         &self,
         items: GroupedItems,
         ticket: Arc<Ticket>,
-    ) -> Result<(TokenEntries, Option<u64>), WriteError> {
+    ) -> Result<Receipt, WriteError> {
         let enqueue = async |partition: Partition, items, ticket| {
             let batcher = &self.batchers[usize::from(partition.0)];
             let durable = batcher.enqueue(Payload::Items(items), Some(ticket));
-            let Durable { sequence, new } = durable.await?;
-            Ok(((partition, sequence), new))
+            Ok::<_, WriteError>((partition, durable.await?))
         };
         if let Some(only) = self.partitioning.only() {
-            let (entry, new) = enqueue(only, items, ticket).await?;
-            return Ok(([entry].into(), new));
+            return Ok(self.receipt(&[enqueue(only, items, ticket).await?]));
         }
         let parts = items.split(self.partitioning).into_iter();
         let durable = parts.map(|(partition, items)| enqueue(partition, items, ticket.clone()));
-        let durable = futures_util::future::try_join_all(durable).await?;
-        let new = durable.iter().map(|(_, new)| *new).sum();
-        Ok((durable.into_iter().map(|(entry, _)| entry).collect(), new))
+        Ok(self.receipt(&futures_util::future::try_join_all(durable).await?))
+    }
+
+    #[inline]
+    fn receipt(&self, parts: &[(Partition, Durable)]) -> Receipt {
+        let (epoch, mut misses) = (self.epoch, Misses::default());
+        let sequences = parts.iter().map(|(of, it)| (*of, it.sequence)).collect();
+        parts.iter().for_each(|(_, it)| misses += it.misses);
+        Receipt {
+            token: Token { epoch, sequences },
+            new: parts.iter().map(|(_, it)| it.new).sum(),
+            misses,
+        }
     }
 }
 

@@ -4,8 +4,10 @@
 //! the number of distinct hashes among them that are not taken back. The seen-set ensures this; the
 //! position only saves work and records coverage.
 
+use std::collections::HashMap;
+
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupKind, Marks, NewItems, TenantItems, Verdict, first_kind,
+    Acceptance, Batch, BatchId, GroupKind, Marks, Miss, NewItems, TenantItems, Verdict, first_kind,
     item_count,
 };
 use headcount_store::{Store, StoreError};
@@ -48,6 +50,7 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     let new = NewItems {
         count,
         marks: marks.unwrap_or_default(),
+        misses: misses(store, batch),
     };
     if verdict == Verdict::Applied && count == 0 && others == 0 {
         tracing::debug!("batch was applied before");
@@ -65,6 +68,22 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
         fork: verdict != Verdict::New,
     };
     Ok((counted, new))
+}
+
+/// The readings of a batch that was just inserted that may not count as they were sent.
+fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
+    let misses = store.take_misses();
+    if misses.is_empty() {
+        return Vec::new();
+    }
+    let misses = misses
+        .iter()
+        .map(|(group, hash, miss)| ((group, hash), *miss));
+    let misses = HashMap::<_, _>::from_iter(misses);
+    let groups = batch.tenants().iter();
+    let items = groups.flat_map(|it| it.hashes.iter().map(|hash| (&it.tenant, hash)));
+    let found = items.enumerate();
+    (found.filter_map(|(index, item)| Some((index, *misses.get(&item)?)))).collect()
 }
 
 /// The groups of a batch that take something back, and the others.

@@ -75,7 +75,11 @@ async fn until_problem(counter: &LocalCounter<MemoryReader>, is_there: bool) -> 
 /// The outcome of an append with `count` new items.
 fn new(count: u64) -> Result<Option<NewItems>, AppendError> {
     let marks = Marks::default();
-    Ok(Some(NewItems { count, marks }))
+    Ok(Some(NewItems {
+        count,
+        marks,
+        misses: Vec::new(),
+    }))
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use crate::request::params::{
     ALL_METER_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
 };
 use crate::response::Whole;
-use headcount_calendar::Resolution;
+use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::ReadOptions;
 use headcount_model::{
     Cell, Decimal, MeterQuestion, PageOf, Partition, TENANT_CHARS_MAX, TenantCells, TenantSpan,
@@ -110,7 +110,8 @@ pub(crate) struct MeterFrame<'a> {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
-    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    /// Why the buckets, the meter or a dimension may not be those that were meant; absent if there
+    /// is no such doubt. Only the first page warns of names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
@@ -192,6 +193,11 @@ pub(crate) struct MetersAnswer<'a> {
     exact: bool,
 }
 
+fn warnings<'a>(schedule: &Schedule, unknown: &'a [String]) -> Vec<&'a str> {
+    let unknown = unknown.iter().map(String::as_str);
+    schedule.warning().into_iter().chain(unknown).collect()
+}
+
 /// Writes the cells of a page.
 struct Writer<'a> {
     asked: &'a PageOf,
@@ -268,7 +274,8 @@ pub(crate) async fn get_meter(
         caller: &caller,
         grant: &grant,
     };
-    let Held { read, .. } = &reads.page(&asked, options).await?;
+    let Held { read, .. } = &reads.page(&asked, options.clone()).await?;
+    let unknown = reads.unknown_names(&asked, read, options).await;
     let (page, boundaries) = (&read.value.page, &schedule.boundaries());
     let (cells, writer) = (
         page.tenants.get(&tenant),
@@ -289,7 +296,7 @@ pub(crate) async fn get_meter(
             next_cursor: page.end.as_ref().map(|it| it.cursor()),
             exact: read.exact,
             missing_partitions: read.missing.iter().copied().collect(),
-            warnings: Vec::from_iter(schedule.warning()),
+            warnings: warnings(&schedule, &unknown),
         },
     };
     app.large_answer(&grant, &answer)
@@ -332,7 +339,8 @@ pub(crate) async fn get_meter_run(
         caller: &caller,
         grant: &grant,
     };
-    let Held { read, .. } = &read_run(reads, &asked, least, options).await?;
+    let Held { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
+    let unknown = reads.unknown_names(&asked, read, options).await;
     let writer = Writer {
         asked: &asked,
         boundaries: &schedule.boundaries(),
@@ -358,7 +366,7 @@ pub(crate) async fn get_meter_run(
             next_cursor: read.value.page.end.as_ref().map(|it| it.cursor()),
             exact: read.exact,
             missing_partitions: read.missing.iter().copied().collect(),
-            warnings: Vec::from_iter(schedule.warning()),
+            warnings: warnings(&schedule, &unknown),
         },
     };
     app.large_answer(&grant, &answer)

@@ -27,6 +27,7 @@ mod reading_list;
 mod reading_schema;
 mod readings;
 pub(crate) mod tenants;
+mod unknown_names;
 pub(crate) mod usage;
 mod validity;
 pub(crate) mod voids;

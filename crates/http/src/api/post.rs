@@ -53,6 +53,19 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     new: Option<u64>,
+    /// Only for readings, and if there is `new`: those whose id had their revision already, with
+    /// another value or other dimensions. Only one of the two counts; a greater revision decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    conflicting: Option<u32>,
+    /// Likewise: those whose id is voided, and so never counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    voided: Option<u32>,
+    /// Likewise: those with a value that does not count, because its id had a greater revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    outranked: Option<u32>,
     /// Pass it as `after` to a read on any coordinator, and an exact answer includes these items.
     /// Absent only if `partial` was set and no item was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,6 +92,9 @@ impl Accepted {
         Self {
             accepted: 1,
             new: None,
+            conflicting: None,
+            voided: None,
+            outranked: None,
             after: earlier.merged_with(&token),
             token: Some(token),
             errors: None,
@@ -202,10 +218,15 @@ where
         }
     })?;
     let token = (!partial || items.count > 0).then_some(receipt.token);
+    // It tells whether ids were counted before.
+    let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
+    let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
     let answer = Accepted {
         accepted: items.count,
-        // It tells whether ids were counted before.
-        new: receipt.new.filter(|_| !posted.voids() && grant.may_read()),
+        new,
+        conflicting: misses.map(|it| it.conflicting),
+        voided: misses.map(|it| it.voided),
+        outranked: misses.map(|it| it.outranked),
         after: token.as_ref().and_then(|it| earlier.merged_with(it)),
         token,
         errors: partial.then_some(items.left_out),

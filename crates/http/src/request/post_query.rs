@@ -57,7 +57,8 @@ pub(crate) struct MappingParams {
     /// `[NAME=]PATH`, likewise for up to 8 dimensions.
     #[param(nullable = false, min_length = 1)]
     dimensions: Option<String>,
-    /// The field that has the revision, instead of `revision`. A reading without it is invalid.
+    /// The field that has the revision, instead of `revision`: a whole number, or a time, which
+    /// stands for its Unix microseconds. A reading without it is invalid.
     #[param(nullable = false, min_length = 1, max_length = 128)]
     revision_field: Option<String>,
 }

@@ -297,6 +297,8 @@ pub enum MeterQuestion {
     PageBetween(Box<PageOf>),
     /// For [`Metered::list`].
     List(Box<ListOf>),
+    /// For [`Metered::names`], of all these tenants together.
+    NamesIn(Vec<TenantSpan>),
 }
 
 impl From<PageOf> for MeterQuestion {
@@ -314,7 +316,7 @@ impl MeterQuestion {
     pub fn page(&self) -> Option<&PageOf> {
         match self {
             Self::Page(asked) | Self::PageBetween(asked) => Some(asked),
-            Self::Names(_) | Self::Versions(..) | Self::List(_) => None,
+            Self::Names(_) | Self::NamesIn(_) | Self::Versions(..) | Self::List(_) => None,
         }
     }
 
@@ -324,6 +326,7 @@ impl MeterQuestion {
         match self {
             Self::Names(tenant) | Self::Versions(tenant, _) => Some(tenant),
             Self::List(asked) => Some(&asked.tenant),
+            Self::NamesIn(_) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
                 [TenantSpan::One(tenant)] => Some(tenant),
                 _ => None,
@@ -335,7 +338,7 @@ impl MeterQuestion {
     #[must_use]
     pub fn is_extended(&self) -> bool {
         match self {
-            Self::PageBetween(_) | Self::List(_) => true,
+            Self::PageBetween(_) | Self::List(_) | Self::NamesIn(_) => true,
             Self::Page(_) | Self::Names(_) | Self::Versions(..) => false,
         }
     }

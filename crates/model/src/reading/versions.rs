@@ -26,6 +26,47 @@ enum Known {
     Many(BTreeMap<Box<str>, Version>),
 }
 
+/// Why a posted reading may not count as it was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Miss {
+    /// Its id had its revision already, with another value or other dimensions.
+    Conflicting,
+    /// Its id is voided.
+    Voided,
+    /// One of its meters counts with a greater revision.
+    Outranked,
+}
+
+/// The number of readings with each [`Miss`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Misses {
+    /// See [`Miss::Conflicting`].
+    pub conflicting: u32,
+    /// See [`Miss::Voided`].
+    pub voided: u32,
+    /// See [`Miss::Outranked`].
+    pub outranked: u32,
+}
+
+impl Misses {
+    /// Counts one more.
+    pub fn count(&mut self, miss: Miss) {
+        *match miss {
+            Miss::Conflicting => &mut self.conflicting,
+            Miss::Voided => &mut self.voided,
+            Miss::Outranked => &mut self.outranked,
+        } += 1;
+    }
+}
+
+impl std::ops::AddAssign for Misses {
+    fn add_assign(&mut self, other: Self) {
+        self.conflicting += other.conflicting;
+        self.voided += other.voided;
+        self.outranked += other.outranked;
+    }
+}
+
 impl Versions {
     /// The versions, ascending.
     #[must_use]
@@ -120,6 +161,30 @@ impl Versions {
         let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
         !self.is_empty()
             && rivals().any(|it| it != version && it.parts().contradicts(version.parts()))
+    }
+
+    /// What a reading meets that arrives now. Another time is no miss: it is that of a retry.
+    #[must_use]
+    pub fn miss(&self, version: &Version) -> Option<Miss> {
+        if self.is_empty() || version.is_void() {
+            return None;
+        } else if self.is_void() {
+            return Some(Miss::Voided);
+        }
+        let (sent, mut found) = (version.parts(), None);
+        for (meter, value) in sent.values() {
+            let Some(known) = self.in_meter(meter).map(Version::parts) else {
+                continue;
+            };
+            let is_same =
+                || known.value(meter) == Some(value) && known.dimensions().eq(sent.dimensions());
+            if known.revision > sent.revision {
+                return Some(Miss::Outranked);
+            } else if known.revision == sent.revision && !is_same() {
+                found = Some(Miss::Conflicting);
+            }
+        }
+        found
     }
 
     /// Adds a version. `count` gets each meter in which a version begins to count, with 1, or stops

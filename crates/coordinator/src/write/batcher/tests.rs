@@ -45,6 +45,7 @@ pub(crate) fn durable(sequence: Sequence) -> Result<Durable, WriteError> {
     Ok(Durable {
         sequence,
         new: None,
+        misses: Default::default(),
     })
 }
 
@@ -326,6 +327,7 @@ impl Log for Telling {
         Ok(Some(NewItems {
             count: seen.len() as u64,
             marks: marks.unwrap_or_default(),
+            misses: Vec::new(),
         }))
     }
 

@@ -77,6 +77,8 @@ impl DiskStore {
         for fact in &outcome.changing {
             self.staged.add_reading(fact.group.clone(), fact.hash);
         }
+        let misses = outcome.misses.iter();
+        self.misses = (misses.map(|(it, miss)| (it.group.clone(), it.hash, *miss))).collect();
         self.shared.note_conflicts(&outcome.conflicts);
         Ok(outcome.changing.len() as u64)
     }
@@ -185,7 +187,7 @@ impl IngestReadings {
         for records in self.kept.into_records() {
             for arrived in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
                 let IdRecord { tenant, hash, .. } = &arrived;
-                let before = lookup.find(&[], tenant, *hash, |_| true)?;
+                let before = lookup.find(&[], tenant, *hash)?;
                 let mut after = before.clone();
                 after.absorb(&arrived.record);
                 if after != before {

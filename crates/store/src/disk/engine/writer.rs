@@ -23,7 +23,7 @@ use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
 use headcount_model::{
     BatchId, EpochKey, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash,
-    KeptGeneration, Marks, Partition, Position, TenantItems, TenantName, Verdict, item_count,
+    KeptGeneration, Marks, Miss, Partition, Position, TenantItems, TenantName, Verdict, item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -48,6 +48,7 @@ pub struct DiskStore {
     pub(crate) staged_keys: KeySet,
     pub(crate) dated: DatedTenants,
     pub(crate) staged_readings: StagedReadings,
+    pub(crate) misses: Vec<(GroupName, ItemHash, Miss)>,
     /// Whether all that was inserted since the last commit is marks; `None` if nothing was.
     pub(crate) only_erases: Option<bool>,
     /// The erased tenants when the present batch began. A reopening between two of its inserts
@@ -131,6 +132,7 @@ impl DiskStore {
             staged_keys: KeySet::with_capacity(0),
             dated: DatedTenants::default(),
             staged_readings: StagedReadings::default(),
+            misses: Vec::new(),
             only_erases: None,
             erased_before: None,
             staged_position: Position::default(),
@@ -209,6 +211,10 @@ impl DiskStore {
 
 impl Store for DiskStore {
     type Reader = DiskReader;
+
+    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
+        std::mem::take(&mut self.misses)
+    }
 
     fn insert_all(
         &mut self,

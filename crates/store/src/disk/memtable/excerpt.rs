@@ -161,6 +161,18 @@ impl Excerpt {
         )
     }
 
+    /// The same without the lines too.
+    pub(super) fn of_shapes<'t>(
+        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
+    ) -> Self {
+        let shapes_of = |own: &TenantChunks| TenantChunks {
+            shapes: Arc::clone(&own.shapes),
+            ..TenantChunks::default()
+        };
+        let tenants = tenants.map(|(it, own)| (it.clone(), shapes_of(own)));
+        Self(tenants.collect())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -18,7 +18,7 @@ use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
-use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName};
+use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
 
 /// The memory of a tenant without its name and rows, with its share of an excerpt.
 const TENANT_BYTES: usize = 1_000;
@@ -205,6 +205,16 @@ impl Meters {
     pub(crate) fn excerpt_of(&self, tenant: &TenantName) -> Excerpt {
         let found = self.tenants.get_key_value(tenant).into_iter();
         Excerpt::of_lines(found.map(|(tenant, own)| (tenant, &own.chunks)))
+    }
+
+    /// The shapes of some tenants.
+    pub(crate) fn shapes_in(&self, spans: &[TenantSpan]) -> Excerpt {
+        let of_spans = spans.iter().flat_map(|span| {
+            let from = (Bound::Included(span.start()), Bound::Unbounded);
+            let tenants = self.tenants.range::<str, _>(from);
+            tenants.take_while(|(it, _)| span.has(it.as_str()))
+        });
+        Excerpt::of_shapes(of_spans.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
     /// The tenants that a page needs. It stops at one beyond the page's limit, and then returns

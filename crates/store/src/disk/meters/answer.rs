@@ -19,7 +19,7 @@ use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
     ErasedTenants, METER_NAMES_MAX, MeterPage, MeterQuestion, Metered, PageEnd, PageOf, TenantName,
-    names_in,
+    TenantSpan, names_in,
 };
 
 /// A question, with what memtables have of its answer.
@@ -56,6 +56,7 @@ impl Begun {
                 self.memory.push(excerpt);
             }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
+            MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
             MeterQuestion::Versions(tenant, hash) => {
                 meters.add_record(tenant, *hash, &mut self.record);
@@ -89,11 +90,11 @@ impl Begun {
                 found.page = self.page(asked, runs, work)?;
             }
             MeterQuestion::Names(tenant) => {
-                let memory = self.shape_rows(None);
-                add_names(RowMerge::sparse(runs, &memory), tenant, &mut found)?;
+                self.add_names(&[TenantSpan::One(tenant.clone())], runs, work, &mut found)?;
             }
+            MeterQuestion::NamesIn(spans) => self.add_names(spans, runs, work, &mut found)?,
             MeterQuestion::Versions(tenant, hash) => {
-                let stored = RecordLookup::new(runs).find(&[], tenant, *hash, |_| true)?;
+                let stored = RecordLookup::new(runs).find(&[], tenant, *hash)?;
                 found.versions = stored.versions;
                 found.versions.absorb(&self.record.versions);
             }
@@ -104,6 +105,34 @@ impl Begun {
 
     fn shape_rows(&self, meter: Option<&str>) -> Vec<RowBuffer> {
         self.memory.iter().map(|it| it.shape_rows(meter)).collect()
+    }
+
+    fn add_names(
+        &self,
+        spans: &[TenantSpan],
+        runs: &[Arc<Run>],
+        work: &mut Work<'_>,
+        to: &mut Metered,
+    ) -> Result<(), Stop> {
+        let memory = self.shape_rows(None);
+        let (mut shapes, mut count) = (RowMerge::sparse(runs, &memory), 0);
+        for span in spans {
+            shapes.seek(&[&[Section::Shapes as u8], span.start().as_bytes()].concat())?;
+            while let Some(tenant) = next_tenant(&shapes)?.filter(|it| span.has(it.as_str())) {
+                if count >= METER_NAMES_MAX {
+                    to.has_more_names = true;
+                    return Ok(());
+                } else if !self.erased.hides(&tenant) {
+                    let prefix = Section::Shapes.prefix(&[tenant.as_str()]);
+                    let row = shapes.within(&prefix);
+                    let added = row.and_then(|(rest, _)| add_shape(rest, to));
+                    count += added.ok_or_else(|| shapes.bad_row())?;
+                }
+                work.count(1)?;
+                shapes.advance()?;
+            }
+        }
+        Ok(())
     }
 
     fn page(
@@ -164,28 +193,13 @@ fn next_tenant(shapes: &RowMerge<'_>) -> Result<Option<TenantName>, StoreError> 
         .transpose()
 }
 
-fn add_names(
-    mut shapes: RowMerge<'_>,
-    tenant: &TenantName,
-    to: &mut Metered,
-) -> Result<(), StoreError> {
-    let (prefix, mut count) = (Section::Shapes.prefix(&[tenant.as_str()]), 0);
-    shapes.seek(&prefix)?;
-    while let Some((rest, _)) = shapes.within(&prefix) {
-        if count >= METER_NAMES_MAX {
-            to.has_more_names = true;
-            break;
-        }
-        let fields = str::from_utf8(rest)
-            .ok()
-            .and_then(|it| it.split_once(char::from(SEPARATOR)));
-        let (meter, names) = fields.ok_or_else(|| shapes.bad_row())?;
-        count += usize::from(!to.names.contains_key(meter));
-        let known = to.names.entry(meter.to_owned()).or_default();
-        count += names_in(names)
-            .filter(|it| known.insert((*it).to_owned()))
-            .count();
-        shapes.advance()?;
-    }
-    Ok(())
+/// Adds the names in the key of a shape, after its tenant. Returns how many were new.
+fn add_shape(key: &[u8], to: &mut Metered) -> Option<usize> {
+    let (meter, names) = str::from_utf8(key)
+        .ok()?
+        .split_once(char::from(SEPARATOR))?;
+    let is_new = !to.names.contains_key(meter);
+    let known = to.names.entry(meter.to_owned()).or_default();
+    let names = names_in(names).filter(|it| known.insert((*it).to_owned()));
+    Some(usize::from(is_new) + names.count())
 }

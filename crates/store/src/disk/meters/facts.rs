@@ -34,7 +34,7 @@ impl FactsOfId<'_> {
         lookup: &mut RecordLookup<'_>,
         memtables: &[&Memtable],
     ) -> Result<Record, StoreError> {
-        lookup.find(memtables, self.tenant, self.hash, |it| self.change(it))
+        lookup.find(memtables, self.tenant, self.hash)
     }
 
     fn change(self, record: &Record) -> bool {

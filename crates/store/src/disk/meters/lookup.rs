@@ -1,7 +1,6 @@
 //! Finds the records of ids in memtables and runs.
 //!
-//! Invariant: the record that it returns is whole, or has enough to show that the caller's readings
-//! change nothing.
+//! Invariant: the record that it returns is whole.
 //!
 //! Nothing that is older than the key of an id has its record, and the filter of a run has the ids
 //! of all its records. So a retry or a correction reads about one chunk.
@@ -29,14 +28,12 @@ impl<'r> RecordLookup<'r> {
         Self(runs.map(reader).collect())
     }
 
-    /// The record of an id. `memtables` has the newest first. The search ends once `would_change`
-    /// is false of what it has found.
+    /// The record of an id. `memtables` has the newest first.
     pub(crate) fn find(
         &mut self,
         memtables: &[&Memtable],
         tenant: &TenantName,
         hash: ItemHash,
-        would_change: impl Fn(&Record) -> bool,
     ) -> Result<Record, StoreError> {
         let (ids, mut record) = (
             GroupName::of_reading_ids(tenant.tenant()),
@@ -53,7 +50,7 @@ impl<'r> RecordLookup<'r> {
             let filter = reader.run.filter.read();
             let may_have = filter.as_ref().is_none_or(|it| it.may_contain(fingerprint));
             drop(filter);
-            if may_have && would_change(&record) {
+            if may_have {
                 let chunk = reader.seek(tenant, SortKey { time_ms: 0, hash })?;
                 let rows = chunk.iter().flat_map(|it| it.rows_of(hash));
                 rows.for_each(|row| record.add_row(&row));

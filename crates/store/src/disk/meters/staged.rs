@@ -13,7 +13,7 @@ use crate::StoreError;
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::TenantName;
+use headcount_model::{Miss, TenantName};
 
 /// The memory of a displaced record and of its negative lines, besides twice their texts.
 const DISPLACED_BYTES: usize = 256;
@@ -42,12 +42,14 @@ pub(crate) struct Outcome<'f> {
     pub(crate) changing: Vec<&'f Fact<'f>>,
     /// The tenant of each that contradicts a known version.
     pub(crate) conflicts: Vec<&'f TenantName>,
+    pub(crate) misses: Vec<(&'f Fact<'f>, Miss)>,
 }
 
 impl<'f> Outcome<'f> {
     /// Adds facts to a record, and notes what becomes of them.
     fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record) {
         for fact in facts.all {
+            (self.misses).extend(record.versions.miss(&fact.version).map(|it| (fact, it)));
             if record.versions.is_contradicted_by(&fact.version) {
                 self.conflicts.push(facts.tenant);
             }

@@ -1,0 +1,74 @@
+//! Warns of a meter or a dimension that none of the selected tenants has.
+//!
+//! Invariant: a mistyped name reads 0, exactly, like a real one without readings. So the names are
+//! read whenever a first page shows nothing of one. A failure of that read only drops the warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::meter_reads::MeterReads;
+use headcount_coordinator::{Consistency, Read, ReadOptions};
+use headcount_model::{MeterPage, MeterQuestion, Metered, PageOf, TenantSpan};
+
+/// Whether the page proves that the meter and all dimensions exist.
+fn shows_all_names(asked: &PageOf, page: &MeterPage) -> bool {
+    let tenants = || page.tenants.values();
+    let has_readings = || tenants().flat_map(|it| &it.buckets).any(Option::is_some);
+    let is_grouped = |at: usize| {
+        let mut groups = tenants().flat_map(|it| &it.groups);
+        groups.any(|(texts, _)| texts.get(at).is_some_and(|it| !it.is_empty()))
+    };
+    let mut filters = asked.filter.values();
+    !page.tenants.is_empty()
+        && (0..asked.by.len()).all(is_grouped)
+        && filters.all(|texts| !texts.contains("") && has_readings())
+}
+
+fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'n String> {
+    let name = name.to_lowercase();
+    known.min_by_key(|it| strsim::osa_distance(&name, &it.to_lowercase()))
+}
+
+/// There is none if the tenants have no names of the kind.
+fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    let meter = &asked.meter;
+    let Some(dimensions) = names.get(meter) else {
+        let warning =
+            |it| format!("No selected tenant has the meter {meter:?}. The nearest is {it:?}.");
+        return Vec::from_iter(nearest(meter, names.keys()).map(warning));
+    };
+    let used = BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()));
+    let unknown = used.into_iter().filter(|it| !dimensions.contains(*it));
+    let warning = |name: &String| {
+        let nearest = nearest(name, dimensions.iter())?;
+        Some(format!(
+            "No selected tenant has the dimension {name:?} in the meter {meter:?}. The nearest is \
+             {nearest:?}."
+        ))
+    };
+    unknown.filter_map(warning).collect()
+}
+
+impl MeterReads<'_> {
+    /// The warnings about the names of a page that was `read`.
+    pub(super) async fn unknown_names(
+        self,
+        asked: &PageOf,
+        read: &Read<Metered>,
+        options: ReadOptions,
+    ) -> Vec<String> {
+        let is_late = !read.exact && options.consistency != Consistency::Eventual;
+        if is_late || asked.after.is_some() || shows_all_names(asked, &read.value.page) {
+            return Vec::new();
+        }
+        let question = match &asked.tenants[..] {
+            [TenantSpan::One(tenant)] => MeterQuestion::Names(tenant.clone()),
+            spans => MeterQuestion::NamesIn(spans.to_vec()),
+        };
+        match self.ask(question, options).await {
+            Ok(Read { value, missing, .. }) if missing.is_empty() && !value.has_more_names => {
+                warnings_by(asked, &value.names)
+            }
+            _ => Vec::new(),
+        }
+    }
+}
