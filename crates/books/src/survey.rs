@@ -70,9 +70,12 @@ impl Survey {
             .iter()
             .filter(|it| old.is_none_or(|old| !old.contains(it)))
         {
+            let is_told = (self.warnings.iter()).any(|it| it.contains(&format!("meter {meter:?}")));
             match tenants {
                 // A customer may begin without usage.
-                Tenants::Tenant(name) if !service.meters(name).await?.contains(meter) => {
+                Tenants::Tenant(name)
+                    if !is_told && !service.meters(name).await?.contains(meter) =>
+                {
                     let why = format!("the tenant has no meter {meter:?}; check --meter");
                     warn(&why);
                 }

@@ -3,6 +3,7 @@
 //! Invariant: an unknown outcome is never reported as success, and every error says whether the
 //! request can be retried.
 
+mod addresses;
 mod batching;
 mod cohorts;
 mod error;
@@ -30,7 +31,7 @@ pub use meters::{
     MeterBucket, MeterGroup, MeterNames, MeterPage, MeterRequest, MeterTenants, MeterUsage,
 };
 pub use node_url::{NodeUrl, build_client};
-pub use post::{FailedPost, PostOutcome};
+pub use post::{FailedPost, Misses, PostOutcome};
 pub use public::{
     CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient, TenantCount,
     TenantGrowth,

@@ -118,6 +118,8 @@ pub struct MeterPage {
     pub exact: bool,
     /// The partitions whose readings are not included, because none of their counters answered.
     pub missing_partitions: Vec<u16>,
+    /// Why the buckets, the meter or a dimension may not be those that were meant.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -240,6 +242,7 @@ impl MeterRequest {
             next_cursor: head.next_cursor,
             exact: head.exact,
             missing_partitions: head.missing_partitions,
+            warnings: head.warnings,
         })
     }
 }

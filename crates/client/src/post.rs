@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::error::{ClientError, ItemError, TYPE_PREFIX, by_index, no_answer};
 use super::public::{Answer, PublicClient, endpoint};
@@ -31,6 +31,19 @@ pub struct PostOutcome {
     pub new: Option<u64>,
     /// The errors of the items that were not accepted, with the index of their line.
     pub item_errors: Vec<(usize, String)>,
+    /// Of readings, if the service tells `new`.
+    pub misses: Option<Misses>,
+}
+
+/// The readings of a post that may not count as they were sent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Misses {
+    /// Their id had their revision already, with another value or other dimensions.
+    pub conflicting: u64,
+    /// Their id is voided.
+    pub voided: u64,
+    /// Their id had a greater revision.
+    pub outranked: u64,
 }
 
 /// A post that was not acknowledged.
@@ -46,6 +59,11 @@ pub struct FailedPost {
 struct Accepted {
     accepted: u64,
     new: Option<u64>,
+    conflicting: Option<u64>,
+    #[serde(default)]
+    voided: u64,
+    #[serde(default)]
+    outranked: u64,
     #[serde(default)]
     errors: Vec<ItemError>,
 }
@@ -151,6 +169,11 @@ impl PublicClient {
         Ok(PostOutcome {
             accepted: accepted.accepted,
             new: accepted.new,
+            misses: accepted.conflicting.map(|conflicting| Misses {
+                conflicting,
+                voided: accepted.voided,
+                outranked: accepted.outranked,
+            }),
             item_errors: by_index(accepted.errors),
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: after a retryable error, the same request can be sent again; no item counts twice.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
@@ -9,6 +10,7 @@ use reqwest::{ClientBuilder, RequestBuilder, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::addresses::Addresses;
 use super::error::{ClientError, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
 use super::tenants::Row;
@@ -155,6 +157,7 @@ pub struct PublicClient {
     pub(super) base: Url,
     /// The value of the header `Authorization`.
     authorization: Option<HeaderValue>,
+    addresses: Addresses,
 }
 
 #[derive(Deserialize)]
@@ -210,7 +213,9 @@ impl PublicClient {
     fn over(node_url: &NodeUrl, client: impl Fn() -> ClientBuilder) -> Result<Self, ClientError> {
         // Fails if an application that uses this crate has installed a provider. That one is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let http = build_client(|| client().timeout(REQUEST_TIMEOUT))
+        let addresses = Addresses::default();
+        let resolver = || Arc::new(addresses.clone());
+        let http = build_client(|| client().dns_resolver(resolver()).timeout(REQUEST_TIMEOUT))
             .map_err(|error| no_answer(&error))?;
         Ok(Self {
             http,
@@ -218,6 +223,7 @@ impl PublicClient {
             counts: endpoint(&node_url.base, "counts")?,
             base: node_url.base.clone(),
             authorization: None,
+            addresses,
         })
     }
 
@@ -254,12 +260,15 @@ impl PublicClient {
         let has_login = !self.base.username().is_empty() || self.base.password().is_some();
         let key = self.authorization.iter().filter(|_| !has_login);
         let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
+        let pending = self.addresses.begin_request();
         let response = request.send().await?;
-        Ok(Answer {
+        let answer = Answer {
             status: response.status(),
             headers: response.headers().clone(),
             body: response.bytes().await?,
-        })
+        };
+        pending.answered();
+        Ok(answer)
     }
 
     /// Checks whether the node runs, or whether it is ready for something. Returns its status.

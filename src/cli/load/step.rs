@@ -171,6 +171,7 @@ mod tests {
     fn accepted_must_be_what_was_sent() {
         let posted = |accepted, item_errors: &[usize]| {
             Ok(PostOutcome {
+                misses: None,
                 accepted,
                 new: None,
                 item_errors: item_errors

@@ -29,6 +29,8 @@ struct Seen {
     missing: BTreeSet<u16>,
     is_erased: bool,
     has_amounts: bool,
+    /// Whether the service has warned of a name, or of anything else.
+    is_warned: bool,
     /// The dimensions that some group has.
     dimensions: BTreeSet<String>,
     last_tenant: Option<String>,
@@ -37,6 +39,7 @@ struct Seen {
 impl Seen {
     fn add(&mut self, page: &MeterPage) {
         self.is_inexact |= !page.exact;
+        self.is_warned |= !page.warnings.is_empty();
         self.missing.extend(&page.missing_partitions);
         for usage in &page.tenants {
             self.is_erased |= usage.erased;
@@ -79,8 +82,8 @@ pub(super) async fn print_pages(
             0 => UsageError::Client(it),
             listed => UsageError::Incomplete(listed, it),
         })?;
-        if let (Some(first), 0) = (page.tenants.first(), layout.listed()) {
-            first.warnings.iter().for_each(|it| tell(it));
+        if cursor.is_none() {
+            page.warnings.iter().for_each(|it| tell(it));
         }
         seen.add(&page);
         request.keep_period_of(&page);
@@ -121,7 +124,7 @@ async fn hint(
     let has_groups = request.by.iter().all(|it| seen.dimensions.contains(it));
     if seen.is_erased {
         return Some(ERASED_READINGS.to_owned());
-    } else if seen.is_inexact || seen.has_amounts && has_groups {
+    } else if seen.is_inexact || seen.is_warned || seen.has_amounts && has_groups {
         return None;
     }
     let Some(tenant) = &args.tenant else {

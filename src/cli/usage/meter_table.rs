@@ -82,7 +82,12 @@ impl MeterTable<'_> {
             let label = date(&it.from).filter(|_| are_dates).unwrap_or(&it.from);
             (label.to_owned(), it.value.as_deref(), true)
         });
-        self.lines(rows.chain([("total".to_owned(), total, false)]).collect())
+        // Buckets and groups add up only to a sum or a count.
+        let label = match self.args.measure.as_str() {
+            "sum" | "count" => "total",
+            measure => measure,
+        };
+        self.lines(rows.chain([(label.to_owned(), total, false)]).collect())
     }
 
     fn lines(&self, rows: Vec<Row<'_>>) -> String {

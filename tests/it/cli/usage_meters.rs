@@ -50,7 +50,7 @@ async fn each_format_has_the_amounts_of_the_api() {
     assert_eq!(out("a --by model"), models);
     let totals = format!("max of cost {PERIOD}\na  1,200.5  {full}\nb     -3\n");
     assert_eq!(out("--measure max"), totals);
-    let days = "\nmodel=large\n2025-05-01  none\n2025-05-02    -3\ntotal         -3\n";
+    let days = "\nmodel=large\n2025-05-01  none\n2025-05-02    -3\nlatest        -3\n";
     assert!(out("b --step day --by model --measure latest").ends_with(days));
     let times = "2025-05-01T00:00:00Z,2025-05-03T00:00:00Z";
     let csv = format!(
@@ -74,12 +74,10 @@ async fn each_format_has_the_amounts_of_the_api() {
     let none = json!({"tenants": [], "exact": true});
     assert_eq!(parsed(&out("a --at-least 1800.51 --json")), none);
     for (flags, hint) in [
-        ("a --meter costs", "no meter \"costs\"; it has \"cost\"\n"),
-        (
-            "a --meter cost --by modl",
-            "no dimension \"modl\"; it has \"model\"\n",
-        ),
-        ("--meter costs", "no tenant has such readings"),
+        ("a --meter costs", "\"costs\". The nearest is \"cost\""),
+        ("a --meter cost --by modl", "The nearest is \"model\""),
+        ("--meter costs", "\"costs\". The nearest is \"cost\""),
+        ("--prefix z --meter costs", "no tenant has such readings"),
     ] {
         let ran = at(node.url(), &format!("usage {MAY} {flags}"));
         assert!(

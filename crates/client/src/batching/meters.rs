@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Client;
-use super::reads::{decode, exact};
+use super::reads::{decode, exact, within};
 use super::types::ReadError;
 use crate::error::ClientError;
 use crate::meters::{MeterNames, MeterRequest, MeterTenants, MeterUsage, Meters};
@@ -91,6 +91,7 @@ impl Client {
             Err(ReadError::Inexact(all)) => Err(ReadError::Inexact(only(all)?)),
             Err(ReadError::Delivery(error)) => Err(error.into()),
             Err(ReadError::Request(error)) => Err(error.into()),
+            Err(ReadError::Deadline) => Err(ReadError::Deadline),
         }
     }
 
@@ -135,6 +136,7 @@ impl Client {
             request: request.clone(),
             cursor: None,
             open: None,
+            warnings: Vec::new(),
             is_done: false,
         }
     }
@@ -150,10 +152,18 @@ pub struct MeterPages {
     cursor: Option<String>,
     /// The last tenant so far, whose groups may continue.
     open: Option<MeterUsage>,
+    warnings: Vec<String>,
     is_done: bool,
 }
 
 impl MeterPages {
+    /// Why the buckets, the meter or a dimension may not be those that were meant, once a page has
+    /// been read. With a mistyped meter, there is no tenant that could have them.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Returns the next tenants, each with all its groups, or `None` after the last.
     ///
     /// # Errors
@@ -161,6 +171,10 @@ impl MeterPages {
     pub async fn next_page(
         &mut self,
     ) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
+        within(self.client.deadline, self.read_page()).await
+    }
+
+    async fn read_page(&mut self) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
         while !self.is_done {
             let cursor = self.cursor.as_deref();
             let (target, query) = self.request.target(&self.tenants, cursor)?;
@@ -168,6 +182,9 @@ impl MeterPages {
             let page = self.request.page(&self.tenants, cursor, &answer)?;
             page.check_after(self.open.as_ref().map(|it| it.tenant.as_str()))?;
             self.request.keep_period_of(&page);
+            if self.cursor.is_none() {
+                self.warnings.clone_from(&page.warnings);
+            }
             let mut open = match page.exact {
                 true => self.open.take(),
                 false => self.open.clone(),

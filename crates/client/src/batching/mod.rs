@@ -14,7 +14,7 @@ mod types;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 pub use meters::{MeterPages, MeterValue, ReadingLookup};
 pub use reading_list::ReadingPages;
@@ -48,6 +48,10 @@ use types::Entry;
 #[derive(Clone)]
 pub struct Client {
     queue: Arc<Queue>,
+    /// How long a read may take.
+    deadline: Option<Duration>,
+    /// Whether a read flushes first.
+    flushes: bool,
 }
 
 impl Client {
@@ -68,7 +72,49 @@ impl Client {
         options: Options,
     ) -> Result<Self, ClientError> {
         let queue = Arc::new(Queue::new(Transport::new(urls, options)?));
-        Ok(Self { queue })
+        Ok(Self {
+            queue,
+            deadline: None,
+            flushes: true,
+        })
+    }
+
+    /// Returns a clone whose reads end with [`ReadError::Deadline`] after this time, with their
+    /// flush and all retries. In a list, that holds for each call of `next_page`.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// use std::time::Duration;
+    ///
+    /// client.add("", "another request's invalid item").await?;
+    /// let quota = client.with_deadline(Duration::from_secs(30)).without_flush();
+    /// assert_eq!(quota.count("acme").await?, 0);
+    /// assert!(client.flush().await.is_err());
+    /// # service.pause();
+    /// // While the service is frozen:
+    /// let late = client.with_deadline(Duration::from_millis(50)).count("acme").await;
+    /// assert!(matches!(late, Err(headcount_client::ReadError::Deadline)));
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_deadline(&self, deadline: Duration) -> Self {
+        Self {
+            deadline: Some(deadline),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone whose reads include only what is delivered, and leave failed items to
+    /// [`flush`](Self::flush).
+    #[must_use]
+    pub fn without_flush(&self) -> Self {
+        Self {
+            flushes: false,
+            ..self.clone()
+        }
     }
 
     /// Queues an item, and waits while the queue is full. A cancelled call queues nothing.

@@ -3,7 +3,7 @@
 //! Invariant: `Ok` is exact, and a page that fails is asked for again by the next call.
 
 use super::Client;
-use super::reads::decode;
+use super::reads::{decode, within};
 use super::types::ReadError;
 use crate::reading_list::{Listed, ListedReading, ReadingsRequest};
 use crate::route::Route;
@@ -63,6 +63,12 @@ impl ReadingPages {
     /// # Errors
     /// [`ReadError`]. The next call asks for the same page.
     pub async fn next_page(
+        &mut self,
+    ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
+        within(self.client.deadline, self.read_page()).await
+    }
+
+    async fn read_page(
         &mut self,
     ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
         while !self.is_done {

@@ -1,4 +1,4 @@
-//! The reads of the batching client. Each flushes first.
+//! The reads of the batching client. By default each flushes first.
 //!
 //! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
 
@@ -72,8 +72,12 @@ impl Client {
         tenants: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
         let tenants = Vec::from_iter(tenants.into_iter().map(Into::into));
+        within(self.deadline, self.read_counts(&tenants)).await
+    }
+
+    async fn read_counts(&self, tenants: &[String]) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
         let (mut counts, mut is_exact) = (Vec::new(), true);
-        for some in requests(&tenants) {
+        for some in requests(tenants) {
             let query = some.iter().map(|it| ("tenant", it.clone())).collect();
             let answer = self.read("counts", query).await?;
             is_exact &= answer["exact"] == true;
@@ -179,12 +183,14 @@ impl Client {
         }
     }
 
-    pub(super) async fn read<T>(
-        &self,
-        path: &str,
-        mut query: Query,
-    ) -> Result<Value, ReadError<T>> {
-        self.flush().await?;
+    pub(super) async fn read<T>(&self, path: &str, query: Query) -> Result<Value, ReadError<T>> {
+        within(self.deadline, self.read_unbounded(path, query)).await
+    }
+
+    async fn read_unbounded<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
+        if self.flushes {
+            self.flush().await?;
+        }
         let transport = &self.queue.transport;
         let (mut tokens, needs_strong) = {
             let session = transport.session.lock();
@@ -287,6 +293,17 @@ impl<T> Pages<T> {
         self.cursor = next.map(str::to_owned);
         self.is_done = next.is_none();
         Ok(Some(rows))
+    }
+}
+
+/// Ends a call at its deadline, if it has one. A call of several reads needs that as a whole.
+pub(super) async fn within<A, T>(
+    deadline: Option<Duration>,
+    call: impl Future<Output = Result<A, ReadError<T>>>,
+) -> Result<A, ReadError<T>> {
+    match deadline {
+        Some(it) => (tokio::time::timeout(it, call).await).unwrap_or(Err(ReadError::Deadline)),
+        None => call.await,
     }
 }
 

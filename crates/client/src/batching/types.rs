@@ -184,4 +184,7 @@ pub enum ReadError<T> {
     /// The service has only this answer, which may lack items.
     #[error("the answer is not exact and may lack items; ask again later")]
     Inexact(T),
+    /// The time of [`Client::with_deadline`](crate::Client::with_deadline) is over.
+    #[error("no exact answer within the deadline")]
+    Deadline,
 }

@@ -1,0 +1,91 @@
+//! Chooses among the addresses of a host name.
+//!
+//! Invariant: after a request without an answer, the next connection begins with the following
+//! address. Otherwise one that accepts connections and hangs would hide all others.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
+/// The resolver of one client. Clones share what it has learned.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Addresses(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// What the last connection tried first.
+    preferred: Option<SocketAddr>,
+    /// Concurrent requests fail together, and must move on by one address only.
+    has_failed: bool,
+}
+
+impl State {
+    /// Puts the address first that is to be tried first.
+    fn order(&mut self, all: &mut [SocketAddr]) {
+        if let Some(preferred) = self.preferred.filter(|it| all.contains(it)) {
+            // A name server may shuffle them.
+            all.sort_unstable();
+            let at = all.partition_point(|it| *it < preferred) + usize::from(self.has_failed);
+            all.rotate_left(at);
+        }
+        (self.preferred, self.has_failed) = (all.first().copied(), false);
+    }
+}
+
+impl Resolve for Addresses {
+    fn resolve(&self, name: Name) -> Resolving {
+        let state = Arc::clone(&self.0);
+        Box::pin(async move {
+            let mut all = Vec::from_iter(tokio::net::lookup_host((name.as_str(), 0)).await?);
+            state.lock().order(&mut all);
+            Ok(Box::new(all.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// A request that is not answered yet. It has failed if it is dropped so, as at a deadline.
+pub(crate) struct Unanswered<'a>(Option<&'a Addresses>);
+
+impl Addresses {
+    pub(crate) fn begin_request(&self) -> Unanswered<'_> {
+        Unanswered(Some(self))
+    }
+}
+
+impl Unanswered<'_> {
+    pub(crate) fn answered(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(Addresses(state)) = self.0 {
+            state.lock().has_failed = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_lead_through_all_addresses_and_an_answer_keeps_one() {
+        let addresses = Addresses::default();
+        let first = |order: [u16; 3]| {
+            let mut all = order.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+            addresses.0.lock().order(&mut all);
+            all[0].port()
+        };
+        assert_eq!(first([2, 1, 3]), 2);
+        addresses.begin_request().answered();
+        assert_eq!(first([1, 3, 2]), 2);
+        for next in [3, 1, 2] {
+            drop([addresses.begin_request(), addresses.begin_request()]);
+            assert_eq!(first([2, 1, 3]), next);
+        }
+    }
+}
