@@ -61,7 +61,25 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     assert_eq!(cluster.get(0, &sum).await.json["total"], billed.to_string());
     assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
-    cluster.stop_and_verify(attempted().count(), attempted().sum());
+    a_load_compares_a_sample(&mut cluster);
+    cluster.stop_and_verify(attempted().count() + 1, attempted().sum());
+}
+
+/// A cluster's responses do not say what became of a reading.
+fn a_load_compares_a_sample(cluster: &mut Cluster) {
+    let (dir, url) = (
+        TempDir::new().expect("made"),
+        cluster.coordinator(0).process.url(),
+    );
+    let path = dir.path().join("a.csv");
+    let flags = format!("--url {url} --tenant loaded --value-column cost");
+    for (cost, told) in [(1, "rows, all count"), (2, "2 rows: 1 conflicting")] {
+        let rows = format!("id,time,cost\n1,{ORIGIN_S},1\n2,{ORIGIN_S},{cost}\n");
+        std::fs::write(&path, rows).unwrap();
+        let command = format!("load {} {flags}", path.display());
+        let ran = run(&Vec::from_iter(command.split(' ')));
+        assert!(ran.stdout.contains(told), "{ran:?}");
+    }
 }
 
 /// Closes a period. Returns the sum of all that it bills.

@@ -13,7 +13,10 @@ const CURRENCIES: &str = "USD EUR GBP JPY CNY CHF CAD AUD NZD SEK NOK DKK PLN CZ
     MXN SGD HKD KRW ZAR TRY ILS AED US$ CA$ AU$ NZ$ HK$ MX$ A$ C$ R$ S$ kr kr. zł Kč Ft Fr.";
 
 // These continue `value "…"`.
-const NO_NUMBER: &str = "is no number; correct it, or leave such values out with --null TEXT";
+const NO_NUMBER: &str =
+    "is no number; correct it, or leave such values out with --null COLUMN=TEXT";
+const DURATION: &str = "is a duration, whose unit is not guessed; export it as a number, such as \
+    of seconds";
 const NEEDS_FLAG: &str = "is no plain number, and is not guessed; name the character before the \
     decimals with --decimal . or --decimal ,";
 const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
@@ -35,10 +38,23 @@ pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str)
     let read = read.and_then(|point| as_json(text, point));
     match (read, point) {
         (Some((json, currency)), _) => Ok((stored(&json)?, currency)),
+        _ if is_duration(text) => Err(DURATION),
         _ if ['.', ','].iter().all(|it| as_json(text, *it).is_none()) => Err(NO_NUMBER),
         (None, None) => Err(NEEDS_FLAG),
         (None, Some(_)) => Err(MISFIT),
     }
+}
+
+/// Whether it is like `1-00:00:24`, `2 days, 0:12`, `PT5M` or `1h 30m`.
+fn is_duration(text: &str) -> bool {
+    const UNITS: &str = "d day days h hr hrs hour hours m min mins minute minutes s sec secs \
+        second seconds ms";
+    let has_digit = text.contains(|it: char| it.is_ascii_digit());
+    let is_iso = text.starts_with('P') && !text.contains(|it| !"PTWDHMS.0123456789".contains(it));
+    let words = text.split(|it: char| it.is_ascii_digit() || " .,:-".contains(it));
+    let mut words = words.filter(|it| !it.is_empty()).peekable();
+    let has_form = text.contains(':') || words.peek().is_some();
+    has_digit && (is_iso || has_form && words.all(|it| UNITS.split(' ').any(|unit| unit == it)))
 }
 
 /// Whether a plain number with a point, such as `1.137`, is another one with `--decimal ,`.
@@ -96,7 +112,9 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
         if is_bare(text.chars().next()) && is_bare(text.chars().next_back()) {
             break;
         }
-        let rest = if let Some((is_negative, rest)) = without_sign(text) {
+        let rest = if let Some(rest) = without_dash_for_cents(text) {
+            rest
+        } else if let Some((is_negative, rest)) = without_sign(text) {
             sign.replace(is_negative).is_none().then_some(rest)?
         } else if let Some((name, rest)) = without_currency(text) {
             currency.replace(name).is_none().then_some(rest)?
@@ -106,6 +124,24 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
         text = rest.trim();
     }
     Some((sign == Some(true), text, currency.unwrap_or_default()))
+}
+
+/// In `12,-` and `12.–` the dash stands for no cents, and is no minus.
+fn without_dash_for_cents(text: &str) -> Option<&str> {
+    let rest = text.trim_end_matches(['-', '\u{2013}', '\u{2014}', '\u{2212}']);
+    let whole = rest.strip_suffix([',', '.'])?;
+    (rest.len() < text.len() && whole.ends_with(|it: char| it.is_ascii_digit())).then_some(rest)
+}
+
+/// The currency in the number format of a spreadsheet's cell, or `""`.
+#[cfg(feature = "xlsx")]
+pub(crate) fn currency_of_format(code: &str) -> &str {
+    // As in `[$€-407]`. Without a currency, that only names a language.
+    let (plain, named) = code.split_once("[$").unwrap_or((code, ""));
+    let named = named.split(['-', ']']).next().filter(|it| !it.is_empty());
+    let symbols = SYMBOLS.split_inclusive(|_| true);
+    let mut known = CURRENCIES.rsplit(' ').chain(symbols);
+    (named.or_else(|| known.find(|it| plain.contains(it)))).unwrap_or_default()
 }
 
 fn without_sign(text: &str) -> Option<(bool, &str)> {

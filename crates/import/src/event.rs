@@ -5,7 +5,7 @@
 use std::fmt;
 use std::io;
 
-use headcount_model::NameError;
+use headcount_model::{Decimal, NameError};
 use serde::Serialize;
 use thiserror::Error;
 
@@ -44,6 +44,13 @@ pub enum Event<'a> {
     },
     /// A row without a value, which [`crate::Options::nulls`] leaves out.
     Null,
+    /// An amount of the next such row, which lacks its id or its tenant.
+    LeftOut {
+        /// Its meter.
+        meter: &'a str,
+        /// The amount.
+        value: Decimal,
+    },
     /// A row that is no item.
     Invalid {
         /// Where it begins.

@@ -99,6 +99,7 @@ fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, 
         false => (flag, format!("{}={}", it.name, it.column)),
     }));
     flags.extend(options.decimal.map(|it| ("--decimal", it.to_string())));
+    flags.extend((options.revision_column.clone()).map(|it| ("--revision-column", it)));
     flags.extend(options.revision.map(|it| ("--revision", it.to_string())));
     flags
 }

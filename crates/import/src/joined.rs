@@ -53,7 +53,7 @@ impl Rows<'_> {
         if self.options.time_index() == Some(index) {
             return Ok(joined_time(parts));
         }
-        let null = parts.iter().position(|it| self.is_null(it));
+        let null = parts.iter().position(|it| self.is_null(index, it));
         if let Some(at) = null.or_else(|| parts.iter().position(|it| it.filled().is_none())) {
             return Ok(parts.swap_remove(at));
         }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: what is not set is detected from the content.
 
+use crate::names::is_named;
 use crate::{ReadingOptions, TimeOptions};
 
 /// A character encoding.
@@ -99,7 +100,8 @@ pub struct Options {
     pub tenant_column: Option<String>,
     /// The tenant of all rows, in place of a column.
     pub tenant: Option<String>,
-    /// Texts that mean "no value". With any of them, a format's own null does too.
+    /// Texts that mean "no value". With any of them, a format's own null does too. One like
+    /// `COLUMN=TEXT` also makes TEXT a null in that column.
     pub nulls: Vec<String>,
     /// The times of the rows, which make them events.
     pub time: Option<TimeOptions>,
@@ -116,6 +118,7 @@ pub(crate) enum Role {
     Tenant,
     Time,
     Amount,
+    /// Also a revision, which may be any number or time.
     Dimension,
 }
 
@@ -128,7 +131,8 @@ impl Role {
 
 impl Options {
     /// The columns to read: that of the id, that of the tenant unless it is given, then that of
-    /// the time if there is one, then those of values and dimensions. An id from the row has the
+    /// the time if there is one, then those of values, dimensions and the revision.
+    /// An id from the row has the
     /// empty name.
     pub(crate) fn wanted(&self) -> Vec<&str> {
         let id = if self.has_id_from_row() { "" } else { "id" };
@@ -140,8 +144,31 @@ impl Options {
         if let Some(readings) = &self.readings {
             let more = readings.values.iter().chain(&readings.dimensions);
             wanted.extend(more.map(|it| it.column.as_str()));
+            wanted.extend(readings.revision_column.as_deref());
         }
         wanted
+    }
+
+    /// For each of [`Self::wanted`], the texts that mean "no value" in it.
+    pub(crate) fn nulls_by_column(&self) -> Vec<Vec<&str>> {
+        let readings = self.readings.iter();
+        let named = Vec::from_iter(readings.flat_map(|it| it.values.iter().chain(&it.dimensions)));
+        let of_column = |(at, column): (usize, &str)| {
+            let name = at.checked_sub(self.keys()).and_then(|at| named.get(at));
+            let is_its = |given: &str| {
+                let mut names = (column.split(',').chain([column])).chain(name.map(|it| &*it.name));
+                !given.is_empty() && names.any(|it| is_named(it.as_bytes(), given))
+            };
+            let own = self.nulls.iter().flat_map(|null| {
+                let cuts = null
+                    .match_indices('=')
+                    .filter(|(at, _)| is_its(&null[..*at]));
+                cuts.map(|(at, _)| &null[at + 1..])
+            });
+            self.nulls.iter().map(String::as_str).chain(own).collect()
+        };
+        let columns = self.wanted().into_iter().enumerate();
+        columns.map(of_column).collect()
     }
 
     /// How many of [`Self::wanted`] every row needs: the id, the tenant and the time.

@@ -5,17 +5,22 @@
 
 use std::borrow::{Borrow, Cow};
 
+use headcount_calendar::parse_time_us;
 use headcount_model::{
-    DIMENSIONS_MAX, Decimal, ReadingError, VALUES_MAX, check_dimension, check_meter_name,
+    DIMENSIONS_MAX, Decimal, REVISION_MAX, ReadingError, VALUES_MAX, check_dimension,
+    check_meter_name,
 };
 
 use crate::event::shown;
 use crate::rows::Rows;
+use crate::time::without_format;
 use crate::value::Value;
-use crate::{Event, Problem, ReadError, Warning, amount};
+use crate::{Event, Problem, ReadError, TimeOptions, Warning, amount};
 
-const NO_VALUE: &str = "is empty, null or missing; --null '' leaves such values out";
+const NO_VALUE: &str = "is empty, null or missing; --null COLUMN= leaves such values out";
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
+const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one without an offset \
+    needs --tz";
 pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
 
 /// The value of `--value-column` or `--dimension-column`.
@@ -58,6 +63,8 @@ pub struct ReadingOptions {
     pub id_from_row: bool,
     /// The revision of all readings, in place of a CloudEvent's own.
     pub revision: Option<u64>,
+    /// Or the column of each one's revision: a whole number, or a time as Unix microseconds.
+    pub revision_column: Option<String>,
     /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
     pub as_posted: bool,
 }
@@ -126,7 +133,7 @@ pub(crate) struct Spelling {
 
 impl Rows<'_> {
     /// Takes a row whose id, tenant and time are checked. `more` has its values, then its
-    /// dimensions.
+    /// dimensions, then its revision.
     pub(crate) fn reading<'v>(
         &mut self,
         line: u64,
@@ -134,11 +141,9 @@ impl Rows<'_> {
         options: &ReadingOptions,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
-        let revision = match (options.revision, self.own_revision) {
-            (None, Err(why)) if !options.values.is_empty() || options.as_posted => {
-                return self.invalid(line, &Problem::Unusable("revision", why));
-            }
-            (given, own) => given.or(own.unwrap_or_default()).unwrap_or(0),
+        let revision = match self.revision(options, more.last().map(Borrow::borrow)) {
+            Ok(revision) => revision,
+            Err(problem) => return self.invalid(line, &problem),
         };
         let (amounts, texts) = more.split_at(options.values.len());
         let mut values = Vec::with_capacity(amounts.len());
@@ -146,7 +151,7 @@ impl Rows<'_> {
             match self.amount(line, at, value.borrow(), options.decimal)? {
                 Ok(amount) => values.push(amount),
                 Err(why) => {
-                    let problem = problem("value", &options.values[at], value.borrow(), why);
+                    let problem = problem("value", &options.values[at].column, value.borrow(), why);
                     return self.invalid(line, &problem);
                 }
             }
@@ -157,14 +162,15 @@ impl Rows<'_> {
                 false => self.null(),
             };
         }
-        let dimensions = texts.iter().zip(&options.dimensions);
-        let dimensions = dimensions.map(|(value, column)| self.dimension(value.borrow(), column));
+        let columns = (self.options.keys() + amounts.len()..).zip(&options.dimensions);
+        let dimensions = texts.iter().zip(columns);
+        let dimensions = dimensions.map(|(it, (at, named))| self.dimension(at, it.borrow(), named));
         let dimensions = match dimensions.collect::<Result<Vec<_>, _>>() {
             Ok(dimensions) => dimensions,
             Err(problem) => return self.invalid(line, &problem),
         };
         for text in &dimensions {
-            if let Some(kind) = self.garbled(text) {
+            if let Some(kind) = Warning::of_label(text).or_else(|| self.garbled(text)) {
                 self.warn(line, kind, text.as_bytes())?;
             }
         }
@@ -186,6 +192,38 @@ impl Rows<'_> {
         self.tell(Event::Reading { line, reading })
     }
 
+    /// `last` is the row's last wanted value.
+    fn revision(&self, options: &ReadingOptions, last: Option<&Value<'_>>) -> Result<u64, Problem> {
+        if let (Some(column), Some(value)) = (&options.revision_column, last) {
+            let refused = || problem("revision", column, value, NO_REVISION);
+            return revision_of(value, self.options.time.as_ref()).ok_or_else(refused);
+        }
+        match (options.revision, self.own_revision) {
+            (None, Err(why)) if !options.values.is_empty() || options.as_posted => {
+                Err(Problem::Unusable("revision", why))
+            }
+            (given, own) => Ok(given.or(own.unwrap_or_default()).unwrap_or(0)),
+        }
+    }
+
+    /// Tells the amounts of a row that is left out. `more` is as for [`Self::reading`].
+    pub(crate) fn tell_left_out<'v>(
+        &mut self,
+        line: u64,
+        more: &[impl Borrow<Value<'v>>],
+    ) -> Result<(), ReadError> {
+        let Some(options) = &self.options.readings else {
+            return Ok(());
+        };
+        for (at, (named, value)) in options.values.iter().zip(more).enumerate() {
+            if let Ok(Some(value)) = self.amount(line, at, value.borrow(), options.decimal)? {
+                let meter = &named.name;
+                self.tell(Event::LeftOut { meter, value })?;
+            }
+        }
+        Ok(())
+    }
+
     /// The amount of the meter with index `at`, or why there is none.
     fn amount(
         &mut self,
@@ -194,8 +232,9 @@ impl Rows<'_> {
         value: &Value<'_>,
         point: Option<char>,
     ) -> Result<Result<Option<Decimal>, &'static str>, ReadError> {
+        let column = self.options.keys() + at;
         let text = match value {
-            _ if self.is_null(value) => return Ok(Ok(None)),
+            _ if self.is_null(column, value) => return Ok(Ok(None)),
             Value::Null | Value::Missing if self.is_cloud_event => return Ok(Ok(None)),
             Value::Null | Value::Missing | Value::Joined(_) => return Ok(Err(NO_VALUE)),
             Value::Time(_) => return Ok(Err("is a date or a time; format the column as numbers")),
@@ -206,7 +245,7 @@ impl Rows<'_> {
                 Err(_) => return Ok(Err("is not text; name the file's encoding with --encoding")),
             },
         };
-        if self.options.nulls.iter().any(|null| null == text) {
+        if self.nulls[column].contains(&text) {
             return Ok(Ok(None));
         }
         let (amount, currency) = match amount::written(text, point) {
@@ -232,12 +271,13 @@ impl Rows<'_> {
 
     fn dimension<'v>(
         &self,
+        at: usize,
         value: &'v Value<'_>,
         column: &NamedColumn,
     ) -> Result<Cow<'v, str>, Problem> {
-        let refused = |why| problem("dimension", column, value, why);
+        let refused = |why| problem("dimension", &column.column, value, why);
         let text: Cow<'_, str> = match value.spelt().map_err(refused)? {
-            _ if self.is_null(value) => "".into(),
+            _ if self.is_null(at, value) => "".into(),
             Cow::Borrowed(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?.into(),
             Cow::Owned(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
         };
@@ -255,13 +295,25 @@ impl Rows<'_> {
     }
 }
 
-fn problem(
-    what: &'static str,
-    column: &NamedColumn,
-    value: &Value<'_>,
-    why: &'static str,
-) -> Problem {
+fn revision_of(value: &Value<'_>, times: Option<&TimeOptions>) -> Option<u64> {
+    let zone = times.and_then(|it| it.zone.as_ref());
+    if let Value::Time(moment) = value {
+        return moment.microseconds(zone);
+    }
+    let text = value.spelt().ok()?;
+    let text = str::from_utf8(&text).ok()?.trim();
+    // A number with a fraction could be a version or a Unix time.
+    if text.parse::<f64>().is_ok() {
+        return text.parse().ok().filter(|it| *it <= REVISION_MAX);
+    }
+    parse_time_us(text, zone).ok().or_else(|| {
+        let by_format = times.and_then(|it| it.format.as_ref()?.read(text).ok());
+        by_format.or(without_format(text).ok())?.microseconds(zone)
+    })
+}
+
+fn problem(what: &'static str, column: &str, value: &Value<'_>, why: &'static str) -> Problem {
     let text = value.spelt().ok().filter(|it| !it.is_empty());
     let text = text.map(|it| shown(it) + " ").unwrap_or_default();
-    Problem::Cell(what, format!("{text}of {}", shown(&column.column)), why)
+    Problem::Cell(what, format!("{text}of {}", shown(column)), why)
 }

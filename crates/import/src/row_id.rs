@@ -10,7 +10,7 @@ use headcount_model::BYTE_ORDER_MARK;
 
 use crate::rows::Rows;
 use crate::value::Value;
-use crate::{ROW_BYTES_MAX, ReadError};
+use crate::{ROW_BYTES_MAX, ReadError, Warning};
 
 /// Maximum number of different rows that a load numbers. Each takes up to 100 bytes.
 pub const NUMBERED_ROWS_MAX: usize = 20_000_000;
@@ -73,7 +73,13 @@ impl Cells {
 
 impl Rows<'_> {
     /// Notes the cells of the next row. Those of the path are added, unless it has their names.
-    pub(crate) fn hash_row(&mut self, mut cells: Cells) {
+    pub(crate) fn hash_row(&mut self, line: u64, mut cells: Cells) -> Result<(), ReadError> {
+        // No id is missing in a row of subtotals here, so only its label can tell.
+        for (_, text) in &cells.cells {
+            if let Some(kind) = str::from_utf8(text).ok().and_then(Warning::of_label) {
+                self.warn(line, kind, text)?;
+            }
+        }
         for (name, value) in self.path.all() {
             let name = plain_name(name.as_bytes());
             if cells.cells.iter().all(|(own, _)| *own != name) {
@@ -81,6 +87,7 @@ impl Rows<'_> {
             }
         }
         self.row_hash = cells.hash();
+        Ok(())
     }
 }
 
@@ -93,6 +100,8 @@ struct Seen {
     times: u32,
     /// How often any argument did, at most.
     most: u32,
+    /// The first file of the last argument that had it.
+    file: u32,
 }
 
 /// Numbers the equal rows of each argument of a load.
@@ -100,9 +109,22 @@ struct Seen {
 pub struct RowIds {
     seen: HashMap<[u8; HASH_DIGITS / 2], Seen>,
     argument: u32,
+    file: u32,
+    in_other_files: u64,
 }
 
 impl RowIds {
+    /// The following rows are those of another file.
+    pub fn begin_file(&mut self) {
+        self.file += 1;
+    }
+
+    /// The rows so far that an earlier file of their argument had too. They count again.
+    #[must_use]
+    pub fn in_other_files(&self) -> u64 {
+        self.in_other_files
+    }
+
     /// The following rows are those of another export.
     pub fn end_argument(&mut self) {
         self.argument += 1;
@@ -129,6 +151,10 @@ impl RowIds {
         if seen.argument != self.argument {
             (seen.argument, seen.times) = (self.argument, 0);
         }
+        if seen.times == 0 {
+            seen.file = self.file;
+        }
+        self.in_other_files += u64::from(seen.file != self.file);
         seen.times = seen.times.checked_add(1).ok_or_else(too_many)?;
         let is_shared = seen.times <= seen.most;
         seen.most = seen.most.max(seen.times);

@@ -24,6 +24,8 @@ pub(crate) struct Rows<'a> {
     pub options: &'a Options,
     /// [`Options::wanted`].
     pub wanted: Vec<&'a str>,
+    /// [`Options::nulls_by_column`].
+    pub nulls: Vec<Vec<&'a str>>,
     pub path: &'a PathColumns,
     pub earlier: Earlier<'a>,
     pub detected: Detected,
@@ -64,6 +66,7 @@ impl<'a> Rows<'a> {
             name: source.name,
             options,
             wanted: options.wanted(),
+            nulls: options.nulls_by_column(),
             path: source.path,
             earlier: source.earlier,
             detected: Detected::default(),
@@ -101,7 +104,8 @@ impl<'a> Rows<'a> {
 
     /// Notes what the file calls the wanted columns.
     pub(crate) fn name_columns(&mut self, mut names: Vec<String>) {
-        let keys = self.options.keys();
+        let (keys, readings) = (self.options.keys(), self.options.readings.as_ref());
+        names.pop_if(|_| readings.is_some_and(|it| it.revision_column.is_some()));
         self.detected.dimension_columns = names.split_off(keys + self.options.meters());
         self.detected.value_columns = names.split_off(keys);
         self.detected.time_column = names.pop_if(|_| self.options.time.is_some());
@@ -172,7 +176,8 @@ impl<'a> Rows<'a> {
         if self.survey.is_some() {
             return self.survey_time(line, time);
         }
-        if self.is_null(id) || tenant.is_some_and(|tenant| self.is_null(tenant)) {
+        if self.is_null(0, id) || tenant.is_some_and(|tenant| self.is_null(1, tenant)) {
+            self.tell_left_out(line, more)?;
             return self.null();
         }
         let is_joined = matches!(id, Value::Joined(_));
@@ -339,8 +344,9 @@ impl<'a> Rows<'a> {
         (is_used && str::from_utf8(&encoding.encode(value).0).is_ok()).then_some(Warning::Garbled)
     }
 
-    pub(crate) fn is_null(&self, value: &Value<'_>) -> bool {
-        self.options.nulls.iter().any(|null| match value {
+    /// Whether `--null` leaves out this value of the wanted column with index `at`.
+    pub(crate) fn is_null(&self, at: usize, value: &Value<'_>) -> bool {
+        self.nulls[at].iter().any(|null| match value {
             Value::Text(text) => null.as_bytes() == &**text,
             Value::Joined(text) => null.as_bytes() == text,
             Value::Number(text) => null == text,

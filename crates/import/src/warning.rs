@@ -25,6 +25,23 @@ const NULLS: [&str; 19] = [
     "#NULL!",
 ];
 
+/// What spreadsheets write into their rows of subtotals, in any case.
+const TOTALS: [&str; 11] = [
+    "total",
+    "totals",
+    "subtotal",
+    "sub-total",
+    "sous-total",
+    "sum",
+    "summe",
+    "zwischensumme",
+    "gesamt",
+    "ergebnis",
+    "gesamtergebnis",
+];
+
+const SUBTOTAL: &str = "looks like a row of subtotals, whose amounts are added like any others; \
+    if it is one, remove such rows from the file";
 const DECIMAL: &str = "looks like an integer that was exported as a decimal; it counts as written, \
     apart from the same number without the decimal part";
 const EXPONENT: &str = "looks like a long number that a spreadsheet rounded, so that different \
@@ -98,6 +115,8 @@ pub enum Warning {
     Padded,
     /// `Total`.
     Total,
+    /// A cell of a reading like `Subtotal` or `large Total`.
+    Subtotal,
     /// A row with the names of the columns, which is not clearly a header.
     Header,
     /// A later header that differs from the one before it.
@@ -180,10 +199,21 @@ impl Warning {
         let null = NULLS.into_iter().find(is).map(Self::Null);
         null.or(is_error_cell(value).then_some(Self::ErrorCell))
             .or(value.starts_with("=\"").then_some(Self::Formula))
-            .or(["Total", "Totals", "Grand total"]
+            .or(["Total", "Totals", "Subtotal", "Grand total"]
                 .iter()
                 .any(is)
                 .then_some(Self::Total))
+    }
+
+    /// The warning about a cell of a reading that is no amount, if there is one.
+    pub(crate) fn of_label(text: &str) -> Option<Self> {
+        let text = text.trim().trim_end_matches(':');
+        let is_one = |word: &str| TOTALS.iter().any(|it| it.eq_ignore_ascii_case(word));
+        let (first, last) = (text.split(' ').next()?, text.rsplit(' ').next()?);
+        // Many real names begin with `Total`.
+        let is_total_for = is_one(first) && text[first.len()..].starts_with(" for ");
+        let is_introduced = is_total_for || first.eq_ignore_ascii_case("subtotal");
+        (is_one(last) || is_introduced).then_some(Self::Subtotal)
     }
 
     /// The warning about a value of which `rest` follows the first digits.
@@ -224,6 +254,7 @@ impl Warning {
         match self {
             Self::Null(_) => "looks like a missing value, and counts like any other;",
             Self::UnusedTimes => "has times, which are not read; to count the rows by them, add",
+            Self::Subtotal => SUBTOTAL,
             Self::Decimal => DECIMAL,
             Self::Exponent => EXPONENT,
             Self::Grouped => {

@@ -31,6 +31,8 @@ pub(super) struct Told {
     repeated: u64,
     /// The sums that do not count for that reason.
     left_out_by_repeats: Sums,
+    /// The sums of the rows that `--null` has left out for their id or tenant.
+    left_out_totals: Sums,
     /// Whether all ids were compared with each other.
     all_compared: bool,
     /// Whether some meters have no total.
@@ -47,6 +49,12 @@ impl Told {
         if !self.all_compared {
             let most = HumanCount(COMPARED_MAX as u64);
             text += &format!(" (only the ids of the first {most} values are checked for repeats)");
+        }
+        if !self.left_out_totals.is_empty() {
+            text += &format!(
+                "\nLeft out with their rows: {}",
+                listed(&self.left_out_totals)
+            );
         }
         match self.shared {
             0 => text + "\n",
@@ -67,6 +75,16 @@ fn listed(sums: &Sums) -> String {
 struct Meter {
     total: Decimal,
     left_out: Decimal,
+    /// That of rows without an id or a tenant, if there are any.
+    of_nulls: Option<Decimal>,
+}
+
+/// The version that counts. Dimensions only decide between equal amounts, so it has their hash.
+struct Kept {
+    version: Version,
+    dimensions: u32,
+    /// The last argument that had the id.
+    argument: u32,
 }
 
 /// The amounts of a load.
@@ -75,15 +93,16 @@ pub(super) struct Amounts {
     meters: BTreeMap<String, Meter>,
     more_meters: bool,
     as_posted: bool,
-    /// By the hash of tenant, id and meter: the version that counts, and the last argument that had
-    /// the id. Dimensions only decide between equal amounts, so it has none.
-    counting: HashMap<u64, (Version, u32)>,
+    /// By the hash of tenant, id and meter.
+    counting: HashMap<u64, Kept>,
     hasher: RandomState,
     argument: u32,
     is_full: bool,
     shared: u64,
     repeated: u64,
-    /// The place and the id of the first repeat.
+    /// Whether a repeat differs from the row that it repeats.
+    has_differing: bool,
+    /// The place and the id of the first such repeat, or else of the first of all.
     first_repeat: Option<(String, String)>,
 }
 
@@ -111,12 +130,23 @@ impl Amounts {
         }
     }
 
+    /// Adds an amount of a row that is left out.
+    pub(super) fn leave_out(&mut self, meter: &str, value: Decimal) {
+        if let Some(Meter { of_nulls, .. }) = self.meters.get_mut(meter) {
+            *of_nulls = Some(of_nulls.unwrap_or_default() + value);
+        }
+    }
+
     /// Adds a reading with an id of its own.
     pub(super) fn add(&mut self, reading: &Reading<'_>, (file, line): (&str, u64)) {
         let Some(version) = version(reading) else {
             return;
         };
-        let (mut is_shared, mut is_repeat) = (false, false);
+        let (mut is_shared, mut is_repeat, mut differs) = (false, false, false);
+        let (dimensions, argument) = (
+            self.hasher.hash_one(reading.dimensions) as u32,
+            self.argument,
+        );
         for (name, value) in values(reading) {
             if self.meters.len() < METERS_MAX && !self.meters.contains_key(name) {
                 self.meters.insert(name.to_owned(), Meter::default());
@@ -126,24 +156,29 @@ impl Amounts {
                 continue;
             };
             let key = (self.hasher).hash_one((reading.tenant, reading.id, name));
-            let Some((kept, argument)) = self.counting.get_mut(&key) else {
+            let new = || Kept {
+                version: version.clone(),
+                dimensions,
+                argument,
+            };
+            let Some(kept) = self.counting.get_mut(&key) else {
                 meter.total = meter.total + value;
                 self.is_full = self.counting.len() >= COMPARED_MAX;
-                if !self.is_full {
-                    self.counting.insert(key, (version.clone(), self.argument));
-                }
+                self.counting.extend((!self.is_full).then(|| (key, new())));
                 continue;
             };
-            if std::mem::replace(argument, self.argument) != self.argument && *kept == version {
+            let is_same = kept.version == version;
+            if std::mem::replace(&mut kept.argument, argument) != argument && is_same {
                 is_shared = true;
                 continue;
             }
             // A revision is meant to replace the others.
-            let is_meant = kept.parts().revision != reading.revision;
+            let is_meant = kept.version.parts().revision != reading.revision;
+            differs |= !(is_meant || is_same && kept.dimensions == dimensions);
             let mut lost = value;
-            if version < *kept {
-                lost = kept.parts().value(name).unwrap_or_default();
-                *kept = version.clone();
+            if version < kept.version {
+                lost = kept.version.parts().value(name).unwrap_or_default();
+                *kept = new();
             }
             meter.total = meter.total + value + -lost;
             if !is_meant {
@@ -152,8 +187,9 @@ impl Amounts {
         }
         self.shared += u64::from(is_shared && !is_repeat);
         self.repeated += u64::from(is_repeat);
-        if is_repeat && self.first_repeat.is_none() {
+        if is_repeat && self.first_repeat.is_none() || differs && !self.has_differing {
             self.first_repeat = Some((format!("{file}, line {line}"), reading.id.to_owned()));
+            self.has_differing = differs;
         }
     }
 
@@ -162,24 +198,41 @@ impl Amounts {
         Sums::from_iter(meters.map(|(name, it)| (name.clone(), sum(it).to_string())))
     }
 
-    /// The warning about repeated ids, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
+    /// The warning about repeated ids, if there are any. A void is for ever, so it is advised only
+    /// after differing rows were posted, and only together with other ids.
+    pub(super) fn warning(&self, is_posted: bool) -> Option<String> {
         let (place, id) = self.first_repeat.as_ref()?;
         let least = if self.is_full { "at least " } else { "" };
         let rows = if self.repeated == 1 { "row" } else { "rows" };
-        let remedy = match self.as_posted {
+        let other_ids = match self.as_posted {
             true => "give each its own id",
             false => {
                 "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
             }
         };
+        let void = match is_posted {
+            true => ", and only then void these ids with headcount void --readings",
+            false => "",
+        };
+        let remedy = match self.has_differing {
+            true => format!(
+                "If one row corrects the other, it needs a greater revision, as by \
+                 --revision-column. If each row is to count, {other_ids}{void}"
+            ),
+            false => "All of them are exact copies, so the totals are right unless equal rows are \
+                      different readings"
+                .to_owned(),
+        };
         Some(format!(
             "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \
-             with {}. If each row is to count, {remedy}; if this load was posted, take it back \
-             first with headcount void --readings",
+             with {}. {remedy}",
             HumanCount(self.repeated),
             listed(&self.sums(|it| it.left_out)),
         ))
+    }
+
+    pub(super) fn has_left_out(&self) -> bool {
+        self.meters.values().any(|it| it.of_nulls.is_some())
     }
 
     /// `None` if no values are read.
@@ -189,6 +242,9 @@ impl Amounts {
             shared: self.shared,
             repeated: self.repeated,
             left_out_by_repeats: self.sums(|it| it.left_out),
+            left_out_totals: (self.meters.iter())
+                .filter_map(|(name, it)| Some((name.clone(), it.of_nulls?.to_string())))
+                .collect(),
             all_compared: !self.is_full,
             more_meters: self.more_meters,
         })
@@ -196,7 +252,7 @@ impl Amounts {
 }
 
 /// The amounts that a reading has, with their meters.
-fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str, Decimal)> {
+pub(super) fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str, Decimal)> {
     let values = reading.columns.values.iter().zip(reading.values);
     values.filter_map(|(meter, value)| Some((meter.name.as_str(), (*value)?)))
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use headcount_calendar::zone;
 use headcount_import::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, TimeFormat, TimeOptions,
@@ -23,6 +23,8 @@ const COLUMNS: &str = "Columns";
 const TIMES: &str = "Times";
 const READINGS: &str = "Readings";
 const DETECTED: &str = "Detected unless set";
+/// The group of the flags with which rows have times.
+const TIMED: &str = "timed";
 /// The id of `--readings` of `load`.
 const AS_POSTED: &str = "as_posted";
 /// Another name of NDJSON.
@@ -30,6 +32,7 @@ const JSONL: &str = "jsonl";
 
 /// The arguments of `headcount load`.
 #[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new(TIMED).multiple(true))]
 pub struct LoadArgs {
     /// The coordinator.
     #[command(flatten)]
@@ -78,21 +81,22 @@ pub struct LoadArgs {
     #[arg(long, help_heading = COLUMNS)]
     pub no_header: bool,
     /// Leave out rows whose id or tenant is this text, or is null or absent in JSON or Parquet.
-    /// Such a value or dimension is left out alone. Repeatable; '' is an empty field.
+    /// Such a value or dimension is left out alone. Repeatable; '' is an empty field, and
+    /// COLUMN=TEXT applies to one column.
     #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
     /// Column of the time, which makes the rows events for `headcount usage`. It has dates, times
     /// like 2025-05-01T12:00:00Z, or Unix times. Date,Time joins two columns.
-    #[arg(long, value_name = "COLUMN", help_heading = TIMES)]
+    #[arg(long, value_name = "COLUMN", help_heading = TIMES, group = TIMED)]
     pub time_column: Option<String>,
     /// Zone of the times that have no offset, such as UTC or Europe/Berlin.
-    #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = "time_column",
+    #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = TIMED,
           value_parser = zone)]
     pub tz: Option<TimeZone>,
     /// Form of the times, as for strptime, such as '%d/%m/%Y %H:%M'; or excel for a spreadsheet's
     /// numbers of days, excel1904, or ticks for .NET's.
-    #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = "time_column",
+    #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = TIMED,
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,
     /// Whether the rows are readings in the form of a post.
@@ -102,7 +106,7 @@ pub struct LoadArgs {
     /// has the column's name unless it is given one. The time is by default in the column time.
     /// Repeatable.
     #[arg(long = "value-column", value_name = "[METER=]COLUMN", help_heading = READINGS,
-          value_parser = NamedColumn::new)]
+          group = TIMED, value_parser = NamedColumn::new)]
     pub value_columns: Vec<NamedColumn>,
     /// Column by which the amounts can be grouped and filtered. Repeatable.
     #[arg(long = "dimension-column", value_name = "[NAME=]COLUMN", help_heading = READINGS,
@@ -118,6 +122,10 @@ pub struct LoadArgs {
     #[arg(long, value_name = "N", help_heading = READINGS, requires = "value_columns",
           value_parser = whole::<u64>(0..=REVISION_MAX))]
     pub revision: Option<u64>,
+    /// Column of each reading's revision: a whole number, or the time of its update.
+    #[arg(long, value_name = "COLUMN", help_heading = READINGS, requires = "value_columns",
+          conflicts_with = "revision")]
+    pub revision_column: Option<String>,
     /// Make each id of the row's cells and its number among the equal rows of its file or folder,
     /// so that overlapping exports count once. Takes up to 100 bytes a row, for at most 20 million.
     #[arg(long, help_heading = READINGS, requires = "value_columns", conflicts_with = "id_column")]
@@ -162,12 +170,14 @@ impl FromArgMatches for AsPosted {
 impl Args for AsPosted {
     fn augment_args(command: Command) -> Command {
         const CONFLICTS: &str = "id_column tenant_column time_column value_columns \
-            dimension_columns decimal id_from_row nulls no_header quotes delimiter sheet";
+            dimension_columns decimal revision_column id_from_row nulls no_header quotes delimiter \
+            sheet";
         if (command.get_arguments()).any(|it| it.get_long() == Some("readings")) {
             return command;
         }
         let flag = Arg::new(AS_POSTED)
             .long("readings")
+            .group(TIMED)
             .action(ArgAction::SetTrue);
         let flag = flag.help_heading(READINGS).help(
             "The rows are JSON as headcount readings writes it, and as /readings takes it. A row \
@@ -260,6 +270,7 @@ impl LoadArgs {
                 decimal: self.decimal,
                 id_from_row: self.id_from_row,
                 revision: self.revision,
+                revision_column: self.revision_column.clone(),
                 as_posted: self.as_posted.0,
             }),
         }

@@ -8,10 +8,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Warning};
+use indicatif::HumanCount;
 use tokio::sync::mpsc;
 
 use super::Load;
 use super::batch::{SourceBatch, write_item, write_reading};
+use super::overlaps::Overlaps;
 use super::summary::TimeRange;
 use crate::cli::target::Target;
 
@@ -39,6 +41,9 @@ pub(super) struct Cutter<'a> {
     begun: Instant,
     times: TimeRange,
     row_ids: RowIds,
+    /// What `row_ids` said of that before the present argument.
+    in_other_files: u64,
+    overlaps: Overlaps,
     /// Whether a file needed `--tz`.
     is_zone_used: bool,
     /// The first file that did not, with the line and the example of its warning.
@@ -81,6 +86,8 @@ impl<'a> Cutter<'a> {
             begun: Instant::now(),
             times: TimeRange::default(),
             row_ids: RowIds::default(),
+            in_other_files: 0,
+            overlaps: Overlaps::default(),
             is_zone_used: false,
             unused_zone: None,
         }
@@ -89,13 +96,33 @@ impl<'a> Cutter<'a> {
     /// The items of the file before must have been sent.
     pub(super) fn begin_file(&mut self, name: &str, is_part: bool) {
         self.file = name.into();
+        self.row_ids.begin_file();
         self.progress = FileProgress {
             is_part,
             ..FileProgress::default()
         };
     }
 
-    pub(super) fn end_argument(&mut self) {
+    pub(super) fn end_argument(&mut self, name: &str) {
+        let (load, in_other_files) = (self.load, self.row_ids.in_other_files());
+        let repeated = in_other_files - std::mem::replace(&mut self.in_other_files, in_other_files);
+        if repeated > 0 && !load.target.is_void() {
+            load.report.caution(&format!(
+                "{name}: its files share rows, of which {} count again. That is right for the \
+                 parts of one export. Give overlapping exports as separate arguments, as in \
+                 exports/*, and check that with --dry-run before the first load",
+                HumanCount(repeated)
+            ));
+        }
+        if let Some((times, first)) = self.overlaps.end_argument() {
+            load.report.caution(&format!(
+                "{name}: it and an earlier argument have different rows at {} of their common \
+                 times, first at {}. All of these count, so a row with a restated cell counts \
+                 twice; if there are such, load only the latest export of each time",
+                HumanCount(times as u64),
+                load.args.shown_time(first)
+            ));
+        }
         self.row_ids.end_argument();
         self.load.amounts.lock().end_argument();
         let ended = std::mem::take(&mut self.argument);
@@ -129,6 +156,7 @@ impl<'a> Cutter<'a> {
             } => self.add(line, id, tenant, time)?,
             Event::Reading { line, reading } => self.add_reading(line, reading)?,
             Event::Null => totals.left_out.add(1),
+            Event::LeftOut { meter, value } => self.load.amounts.lock().leave_out(meter, value),
             Event::Invalid {
                 line,
                 element,
@@ -243,6 +271,15 @@ impl<'a> Cutter<'a> {
             None => load.amounts.lock().add(&reading, (&self.file, line)),
         }
         let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
+        if !load.target.is_void() {
+            load.sample.lock().add(&Reading { id, ..reading });
+            if let Some(ms) = reading
+                .time_ms
+                .filter(|_| of_row.is_some() && load.args.files.len() > 1)
+            {
+                self.overlaps.add(reading.tenant, ms, id);
+            }
+        }
         match load.target.is_void() {
             true => write_item(&mut self.body, id, reading.tenant, None),
             false => write_reading(&mut self.body, &Reading { id, ..reading }),

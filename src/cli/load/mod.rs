@@ -9,6 +9,8 @@ mod batch;
 mod cutter;
 mod files;
 mod input;
+mod misses;
+mod overlaps;
 mod poster;
 mod report;
 mod source;
@@ -31,6 +33,7 @@ use tokio::time::timeout;
 use self::amounts::Amounts;
 pub use self::args::{AsPosted, LoadArgs};
 use self::batch::SourceBatch;
+use self::misses::{Compared, Sample, correct_it};
 use self::poster::Poster;
 use self::report::Report;
 use self::source::{SourceError, read_files};
@@ -114,6 +117,8 @@ struct Load {
     target: Target,
     totals: Totals,
     amounts: Mutex<Amounts>,
+    sample: Mutex<Sample>,
+    compared: Mutex<Compared>,
     report: Report,
     /// Tells the reader to end.
     stop: AtomicBool,
@@ -129,6 +134,8 @@ impl Load {
         Ok(Self {
             args: args.clone(),
             amounts: Mutex::new(Amounts::new(readings)),
+            sample: Mutex::default(),
+            compared: Mutex::default(),
             options,
             target,
             totals: Totals::default(),
@@ -161,7 +168,8 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
     let client = (!args.dry_run).then(client).transpose()?;
     let load = Arc::new(Load::new(args, target)?);
-    if target == Target::Readings && args.id_from_row && args.revision.is_some() {
+    let is_revised = args.revision.is_some() || args.revision_column.is_some();
+    if target == Target::Readings && args.id_from_row && is_revised {
         load.report.caution(CHANGED_ROWS);
     }
     let interrupted = interrupted(&load).map_err(LoadError::Signals)?;
@@ -189,16 +197,43 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
         refused => outcome.and(Err(LoadError::Skipped(refused))),
     };
     load.report.finish();
-    if let Some(text) = load.amounts.lock().warning().filter(|_| !target.is_void()) {
-        load.report.caution(&text);
+    let elapsed = started.elapsed();
+    if target == Target::Readings {
+        compare(&load, &outcome).await;
+        warn_of_readings(&load, &outcome);
     }
-    let summary = Summary::new(&load, started.elapsed(), &outcome);
+    let summary = Summary::new(&load, elapsed, &outcome);
     // The items are loaded even if the summary can't be written.
     let _ = match args.json {
         true => print_json(&summary),
         false => print(&summary.text()),
     };
     outcome
+}
+
+/// Looks up a sample of the readings, if the responses have not told what became of them.
+async fn compare(load: &Load, outcome: &Result<(), LoadError>) {
+    let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
+    if is_complete && load.totals.accepted.get() > load.compared.lock().compared {
+        let sample = std::mem::take(&mut *load.sample.lock());
+        let compared = sample.compare(&load.args).await;
+        *load.compared.lock() = compared;
+    }
+}
+
+fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
+    let is_posted = load.totals.accepted.get() > 0;
+    let repeats = load.amounts.lock().warning(is_posted);
+    let misses = load.compared.lock().warnings(&load.args);
+    // The error advises other flags, with which the same ids would change nothing.
+    let is_misread = matches!(outcome, Err(LoadError::Source(_) | LoadError::Skipped(_)));
+    let posted = (is_misread && is_posted).then(|| {
+        let remedy = correct_it(&load.args);
+        format!("acknowledged rows stay as they were read; if other flags change them, {remedy}")
+    });
+    for warning in repeats.into_iter().chain(misses).chain(posted) {
+        load.report.caution(&warning);
+    }
 }
 
 /// Stops the reader at the first signal. Ends at the second, or [`GRACE_MAX`] after the first.

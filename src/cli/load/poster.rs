@@ -114,6 +114,11 @@ impl<'a> Poster<'a> {
         let (body, partial) = (part.body.clone(), args.skip_invalid);
         let posted = part.target.post(&self.client, body, partial).await;
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
+        if let Ok(outcome) = &posted
+            && let Some(misses) = outcome.misses
+        {
+            self.load.compared.lock().add(outcome.accepted, misses);
+        }
         *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
         let posted = posted.map_err(|failed| failed.error);
         if let Err(ClientError::Refused {

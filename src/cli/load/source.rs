@@ -72,7 +72,7 @@ pub(super) fn read_files(
                 break 'all;
             }
         }
-        cutter.borrow_mut().end_argument();
+        cutter.borrow_mut().end_argument(name);
     }
     failure.map_or(Ok(()), Err)?;
     cutter.into_inner().end_load();

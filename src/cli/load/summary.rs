@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::amounts::Told;
+use super::misses::Compared;
 use super::{Load, LoadError};
+use crate::cli::target::Target;
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -110,6 +112,9 @@ pub(super) struct Summary {
     latest: Option<String>,
     #[serde(flatten)]
     amounts: Option<Told>,
+    /// Of readings that were acknowledged.
+    #[serde(flatten)]
+    compared: Option<Compared>,
 }
 
 impl Summary {
@@ -118,7 +123,7 @@ impl Summary {
         let (items, refused) = (totals.accepted.get(), totals.refused.get());
         let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
         let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
-        let times = totals.times.lock().0;
+        let (times, amounts) = (totals.times.lock().0, load.amounts.lock());
         Self {
             loaded: outcome.is_ok() && !args.dry_run,
             dry_run: args.dry_run,
@@ -143,7 +148,8 @@ impl Summary {
             seconds: (elapsed.as_secs_f64() * 1e3).round() / 1e3,
             earliest: times.map(|[earliest, _]| args.shown_time(earliest)),
             latest: times.map(|[_, latest]| args.shown_time(latest)),
-            amounts: load.amounts.lock().told().filter(|_| times.is_some()),
+            amounts: (amounts.told()).filter(|_| times.is_some() || amounts.has_left_out()),
+            compared: (target == Target::Readings && items > 0).then(|| *load.compared.lock()),
         }
     }
 
@@ -162,6 +168,7 @@ impl Summary {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
         text.extend(self.amounts.as_ref().map(Told::text));
+        text.extend(self.compared.map(Compared::text));
         if self.in_doubt > 0 {
             text += match self.voids {
                 true => "Items in doubt may be voided or not; void them again\n",

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::export::{at, output, parsed};
 use super::load::{answer, file, server};
-use crate::node::Node;
+use crate::node::{Node, run};
 
 const HEADER: &str = "invoice;time;units;cost;country\n";
 const FIRST: &str = "7;2025-05-02T10:00:00.002Z;1.137;(5,00);FR\n";
@@ -74,6 +74,89 @@ fn overlapping_exports_count_once_and_a_voided_row_stays_void() {
     let again = at(node.url(), &format!("{load} --revision 1"));
     assert!(again.stderr.contains("has a new id"), "{again:?}");
     assert_eq!([total(&node, "cost"), total(&node, "units")], ["0", "18"]);
+}
+
+/// A file of readings of `cost` on May 2: `id,cost,updated` for each.
+fn costs(rows: &str) -> (tempfile::TempDir, String) {
+    let rows = rows.split(' ').map(|it| format!("2025-05-02 10:00,{it}\n"));
+    file(
+        "a.csv",
+        rows.fold("time,id,cost,updated\n".to_owned(), |all, it| all + &it),
+    )
+}
+
+#[test]
+fn a_load_tells_which_rows_the_service_has_otherwise() {
+    let node = Node::start(&["--partitions", "2"]);
+    let load = |rows: &str, flags: &str| {
+        let (_dir, path) = costs(rows);
+        let words = format!("load {path} --tenant a --value-column cost --tz UTC {flags}");
+        at(node.url(), words.trim_end())
+    };
+    let first = "1,1,0 2,1,0 3,1,0 4,1,9 5,1,0 6,1,0 7,1,0";
+    assert_eq!(
+        load(first, "--revision-column updated")
+            .stderr
+            .matches("warning")
+            .count(),
+        0
+    );
+    output(node.url(), "void --readings a 5 6");
+    let later = "1,2,0 2,2,0 3,0,0 4,2,0 5,1,0 6,1,0 7,1,0 8,1,0";
+    let ran = load(later, "");
+    assert!(ran.status.success(), "{ran:?}");
+    assert!(
+        ran.stdout.contains("3 conflicting, 2 voided, 1 outranked"),
+        "{ran:?}"
+    );
+    for remedy in ["--revision 1", "another id", "--revision above"] {
+        assert!(ran.stderr.contains(remedy), "{ran:?}");
+    }
+    let summary = parsed(&load(later, "--revision 10 --json").stdout);
+    let counts = ["compared", "conflicting", "voided", "outranked"].map(|it| &summary[it]);
+    assert_eq!(counts, [8, 0, 2, 0]);
+    assert_eq!(total(&node, "cost"), "8");
+
+    let half = load("9,3.000,0 10,\"12,50\",0", "");
+    assert!(
+        half.stderr.contains("--decimal") && half.stderr.contains("--revision 1"),
+        "{half:?}"
+    );
+    for (rows, advises_a_void) in [("11,1,0 11,1,0", false), ("12,1,0 12,2,0", true)] {
+        let ran = load(rows, "");
+        assert!(ran.stderr.contains("repeats"), "{ran:?}");
+        assert_eq!(ran.stderr.contains("void"), advises_a_void, "{ran:?}");
+    }
+    let left_out = load(",4.5,0 ,0.12,0 13,1,0", "--null id=").stdout;
+    assert!(left_out.contains("their rows: cost 4.62"), "{left_out}");
+}
+
+#[test]
+fn exports_that_would_count_twice_get_a_warning_in_a_dry_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = dir.path().display().to_string();
+    let files = format!("{folder}/a.csv {folder}/b.csv");
+    let other_time = SECOND.replace("05-02", "05-03");
+    let restated = SECOND.replace("DE", "AT");
+    for (second, arguments, warning) in [
+        (SECOND, &folder, Some("its files share rows, of which 1")),
+        (SECOND, &files, None),
+        (&other_time, &folder, None),
+        (&other_time, &files, None),
+        (&restated, &files, Some("different rows at 1 of")),
+    ] {
+        std::fs::write(
+            dir.path().join("a.csv"),
+            [HEADER, FIRST, FIRST, SECOND].concat(),
+        )
+        .unwrap();
+        std::fs::write(dir.path().join("b.csv"), [HEADER, second].concat()).unwrap();
+        let load = format!("load {arguments} {FLAGS} --id-from-row --dry-run");
+        let ran = run(&Vec::from_iter(load.split(' ')));
+        assert!(ran.status.success(), "{ran:?}");
+        assert_eq!(ran.stderr.contains("warning"), warning.is_some(), "{ran:?}");
+        assert!(warning.is_none_or(|it| ran.stderr.contains(it)), "{ran:?}");
+    }
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                     for (name, chunk) in names.iter().zip(&chunks[places.cells.len()..]) {
                         cells.add(name.as_bytes(), &chunk[at]);
                     }
-                    rows.hash_row(cells);
+                    rows.hash_row(rows.lines, cells)?;
                 }
                 rows.table_row(rows.lines, &places, |index| &chunks[index][at])?;
             }

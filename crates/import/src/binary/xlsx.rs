@@ -2,6 +2,7 @@
 //!
 //! Invariant: of several sheets that could be meant, none is chosen.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 
@@ -10,6 +11,7 @@ use jiff::Unit;
 use jiff::civil::Time;
 
 use super::{number, shortest};
+use crate::amount::currency_of_format;
 use crate::columns::Places;
 use crate::hint::listed;
 use crate::names::is_named;
@@ -88,7 +90,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                 rows.warn(line, kind, name.as_bytes())?;
             }
         }
-        Ok(())
+        Ok::<_, ReadError>(())
     };
     each_row(
         &mut book,
@@ -106,17 +108,64 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                 found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
             }
             warn(&formulas, false, rows)?;
-            let value = |at: usize, takes_stored: bool| {
-                let stored = takes_stored
-                    .then(|| in_column(&extras.stored, at))
-                    .flatten();
-                let other = stored.or_else(|| in_column(&extras.others, at));
+            let value = |at: usize, role: Role| {
+                let other = extras.value(at, role);
                 other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
             };
             header.row(record, value, rows).map(|()| true)
         },
     )?;
-    warn(&formulas, true, rows)
+    warn(&formulas, true, rows)?;
+    check_currencies(&mut book, &sheet, &header.places, skipped, rows)
+}
+
+/// Warns of a column of amounts whose number formats have several currencies, below a line.
+fn check_currencies(
+    book: &mut Workbook,
+    sheet: &str,
+    places: &Places,
+    skipped: u64,
+    rows: &mut Rows<'_>,
+) -> Result<(), ReadError> {
+    let columns = places.cells.iter().zip(&places.roles);
+    let amounts = columns.filter(|(_, role)| **role == Role::Amount);
+    let mut firsts = BTreeMap::from_iter(amounts.map(|(column, _)| (*column, "")));
+    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
+    let formats = cells.styles().iter().map(|it| it.number_format.as_ref());
+    let codes = formats.map(|it| it.map_or("", |it| currency_of_format(&it.format_code)));
+    let currencies = Vec::from_iter(codes.map(str::to_owned));
+    // The reader has no formulas together with styles, so this takes a second pass.
+    let different = BTreeSet::from_iter(currencies.iter().filter(|it| !it.is_empty()));
+    if firsts.is_empty() || different.len() < 2 {
+        return Ok(());
+    }
+    while let Some((row, column, style)) = cells.next_style_id().map_err(damaged)? {
+        let (line, currency) = (u64::from(row) + 1, currencies[style].as_str());
+        let is_read = (skipped + 1..=rows.lines).contains(&line) && !currency.is_empty();
+        match firsts.get_mut(&(column as usize)).filter(|_| is_read) {
+            Some(first) if first.is_empty() => *first = currency,
+            Some(first) if *first != currency => {
+                return rows.warn(line, Warning::Currencies, currency.as_bytes());
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Extras {
+    /// A cell as a role has it, unless that is its text.
+    fn value(&self, column: usize, role: Role) -> Option<Value<'static>> {
+        let is_computed = || self.formulas.iter().any(|(at, _)| *at == column);
+        match in_column(&self.stored, column).filter(|_| role.takes_stored()) {
+            // Digits beyond those that the sheet shows are the noise of binary arithmetic.
+            Some(Value::Number(text)) if role == Role::Amount && is_computed() => {
+                let shown = text.parse().map(|it: f64| format!("{it:.14e}").into());
+                Some(Value::Number(shown.unwrap_or(text)))
+            }
+            stored => stored.or_else(|| in_column(&self.others, column)),
+        }
+    }
 }
 
 fn in_column(cells: &[(usize, Value<'static>)], column: usize) -> Option<Value<'static>> {

@@ -71,7 +71,7 @@ pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), Rea
         Ok(event) => event,
         Err(why) => return rows.invalid(line, &Problem::CloudEvent(why)),
     };
-    if rows.is_null(&Value::Text(event.tenant.as_bytes().into())) {
+    if rows.is_null(1, &Value::Text(event.tenant.as_bytes().into())) {
         return rows.null();
     }
     if event.time.is_none() {

@@ -118,7 +118,7 @@ impl Fields {
                 let why = missing(rows.wanted[at], object, rows);
                 // The lack of a time leaves no row out.
                 let needs_time =
-                    time == Some(at) && !values[..at].iter().any(|it| rows.is_null(it));
+                    time == Some(at) && !(0..at).any(|key| rows.is_null(key, &values[key]));
                 if rows.options.nulls.is_empty() || needs_time {
                     return rows.invalid(line, &Problem::NoField(why));
                 }
@@ -263,9 +263,10 @@ fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
         let names = names_of(index, |name| field(name).is_some(), rows);
         Vec::from_iter(names.into_iter().filter_map(field))
     };
-    let is_lacking = |value: Value<'_>| value.filled().is_none() || rows.is_null(&value);
-    is_row(object, rows)
-        || !values(0).is_empty() && (0..rows.options.keys()).flat_map(values).any(is_lacking)
+    let is_lacking = |index: usize| {
+        (values(index).iter()).any(|it| it.filled().is_none() || rows.is_null(index, it))
+    };
+    is_row(object, rows) || !values(0).is_empty() && (0..rows.options.keys()).any(is_lacking)
 }
 
 /// The value at a path, if the object has it. That of `user.id` is null if `user` is.

@@ -89,8 +89,7 @@ pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Resu
     for (name, json) in object {
         add(name, json, 1, &mut cells);
     }
-    rows.hash_row(cells);
-    Ok(())
+    rows.hash_row(line, cells)
 }
 
 fn add(path: &[u8], json: &str, depth: usize, cells: &mut Cells) {

@@ -12,6 +12,7 @@ use crate::columns::{Places, is_among, parts};
 use crate::event::shown;
 use crate::hint::listed;
 use crate::names::{Found, is_named};
+use crate::options::Role;
 use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
@@ -177,7 +178,7 @@ impl Header {
     pub(crate) fn row<'v>(
         &self,
         record: &Record,
-        cell: impl Fn(usize, bool) -> Value<'v>,
+        cell: impl Fn(usize, Role) -> Value<'v>,
         rows: &mut Rows<'_>,
     ) -> Result<(), ReadError> {
         let (line, options, places) = (record.line, rows.options, &self.places);
@@ -187,16 +188,18 @@ impl Header {
         };
         if options.has_id_from_row() {
             let mut cells = Cells::default();
-            (0..record.len()).for_each(|at| cells.add(name(at).as_bytes(), &cell(at, true)));
-            rows.hash_row(cells);
+            (0..record.len())
+                .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, Role::Dimension)));
+            rows.hash_row(line, cells)?;
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));
-            let others = Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, false))));
+            let others =
+                Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, Role::Id))));
             rows.search_times(line, others.into_iter())?;
         }
         rows.table_row(line, places, |index| {
-            cell(places.cells[index], places.roles[index].takes_stored())
+            cell(places.cells[index], places.roles[index])
         })
     }
 

@@ -111,6 +111,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             }),
             Event::Reading { reading, .. } => Some(readings::told(&reading)),
             Event::Null => Some("null".to_owned()),
+            Event::LeftOut { meter, value } => Some(format!("without {meter} {value}")),
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
             Event::Member(name) => Some(format!("> {name}")),

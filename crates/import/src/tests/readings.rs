@@ -6,6 +6,7 @@ use super::*;
 
 const PARQUET: &[u8] = include_bytes!("../../samples/amounts.parquet");
 const XLSX: &[u8] = include_bytes!("../../samples/amounts.xlsx");
+const MONEY: &[u8] = include_bytes!("../../samples/money.xlsx");
 
 /// The manual's example.
 const ROW: &str = "6bbae5bbccd49bbbaa33773899961939";
@@ -15,6 +16,7 @@ pub(super) fn set(options: &mut ReadingOptions, key: &str, value: &str) {
         "value" => options.values.push(NamedColumn::new(value).unwrap()),
         "by" => options.dimensions.push(NamedColumn::new(value).unwrap()),
         "decimal" => options.decimal = value.chars().next(),
+        "revision" => options.revision_column = Some(value.into()),
         "row" => options.id_from_row = true,
         "posted" => options.as_posted = true,
         "readings" => {}
@@ -54,6 +56,9 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
         ("$ (5)", "-5", "-5"),
         ("\u{2212}R$5", "-5", "-5"),
         ("5,5-", "misfit", "-5.5"),
+        ("12,- €", "misfit", "12"),
+        ("Fr. 1'200.\u{2013}", "1200", "misfit"),
+        ("-1.200,--", "misfit", "-1200"),
         ("0,125", "misfit", "0.125"),
         ("1,5e-3", "misfit", "0.0015"),
     ] {
@@ -79,6 +84,9 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
         "5%", "5K", "5 MIO", "-(5)", "$5€", "1,2,3", "-", ".", "1e", "NaN", "1-2",
     ] {
         assert!(amount(text, "decimal=.").contains("is no number"), "{text}");
+    }
+    for text in ["1-00:00:24", "0:12", "2 days, 0:12:00", "PT5M", "1h 30m"] {
+        assert!(amount(text, "").contains("is a duration"), "{text}");
     }
     assert!(amount("1e20", "").ends_with("use a larger unit"));
 }
@@ -113,6 +121,73 @@ fn a_null_leaves_out_its_value_alone() {
     check(rows, words, &told);
     let long = format!("id,n,m,k\na,1,2,{}\n", "x".repeat(513));
     check(long, words, &["2: dimension …and no character U+0000"]);
+}
+
+#[test]
+fn a_null_may_name_its_column_and_the_amounts_of_a_row_without_a_tenant_are_told() {
+    let rows = "id,tenant,n,m,k\na,t,x,1,x\nb,t,2,k=1,k=1\nc,,4,5,\n";
+    let words = "value=cost=n value=m by=k null=k=1 null=tenant=";
+    let told = [
+        "a@t _ 1 [x]",
+        "b@t 2 _ []",
+        "without cost 4",
+        "without m 5",
+        "null",
+    ];
+    for null in ["n=x", "N=x", "cost=x"] {
+        check(rows, &format!("{words} null={null}"), &told);
+    }
+    let other = events(rows.as_bytes(), &format!("{words} null=m=x"));
+    assert!(other[0].contains("--null COLUMN=TEXT"), "{other:?}");
+}
+
+#[test]
+fn a_revision_is_a_whole_number_or_a_time_in_microseconds() {
+    for (cell, told) in [
+        ("10", "… r10"),
+        ("2025-05-01T14:00:00.0000019+02:00", "… r1746100800000001"),
+        ("2025-05-01 12:00:00.5", "… r1746100800500000"),
+        ("1.5", "2: revision \"1.5\" of \"v\" must…"),
+        ("-1", "2: revision…"),
+        ("9223372036854775808", "2: revision…"),
+        ("", "2: revision of \"v\" must…"),
+    ] {
+        let row = format!("id,at,n,v\na,2025-05-01,1,{cell}\n");
+        check(row, "for=t time=at tz=UTC value=n revision=v", &[told]);
+    }
+}
+
+#[test]
+fn a_row_of_subtotals_counts_with_a_warning() {
+    for (label, is_warned) in [
+        ("Total", true),
+        ("large Total", true),
+        ("Subtotal large", true),
+        ("Total for acme:", true),
+        ("Summe", true),
+        ("Total Recall", false),
+    ] {
+        for words in ["row", "by=k"] {
+            let rows = format!("id,k,n\na,{label},1\n");
+            let told = events(rows.as_bytes(), &format!("for=t value=n {words}")).join(" ");
+            assert_eq!(told.contains("2? Subtotal"), is_warned, "{label}: {told}");
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
+fn a_sheet_has_currencies_in_its_formats_and_formulas_have_fifteen_digits() {
+    let told = ["a@t 5", "b@t 5", "c@t 5", "3? Currencies"];
+    check(MONEY, "for=t value=named", &told);
+    check(MONEY, "for=t value=quoted", &told);
+    check(MONEY, "for=t value=one", &told[..3]);
+    let told = [
+        "a@t 110000",
+        "b@t 33333.3333333333",
+        "c@t 1234567890.123456",
+    ];
+    check(MONEY, "for=t value=computed", &told);
 }
 
 #[test]
@@ -266,7 +341,7 @@ fn a_sheet_has_numbers_beside_text() {
         "ab056a72beb6d028f900c0aa83182fdb@t +250 1.137 [true]",
         "… +0 1137 []",
         "… +0 2000000000000000 []",
-        "5: value \"0.5 days\" of \"n\" is no number…",
+        "5: value \"0.5 days\" of \"n\" is a duration…",
     ];
     check(XLSX, words, &told);
 }

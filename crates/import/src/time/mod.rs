@@ -78,6 +78,17 @@ impl Moment {
         }
     }
 
+    /// Its Unix microseconds; `None` if it lacks its zone, or is before 1970.
+    pub(crate) fn microseconds(self, zone: Option<&TimeZone>) -> Option<u64> {
+        let (seconds, nanoseconds) = match self {
+            Self::Instant(seconds, nanoseconds) => (seconds, nanoseconds),
+            Self::Local(civil) => (in_zone(civil, zone?).ok()?.0, civil.subsec_nanosecond()),
+            Self::Abbreviated(civil, it) => (it.instant(civil, zone?)?, civil.subsec_nanosecond()),
+        };
+        let whole = seconds.checked_mul(1_000_000)?;
+        u64::try_from(whole.checked_add(i64::from(nanoseconds) / 1_000)?).ok()
+    }
+
     /// Its Unix seconds, give or take the offset of its zone.
     pub(crate) fn roughly(self) -> i64 {
         match self {
