@@ -120,3 +120,9 @@ def test_the_warnings_of_a_list_are_logged(
     proxy.faults = [changed(warnings=["odd period"])] * 2
     assert "odd period" in python('list(client.readings("a"))').stderr
     assert "odd period" in node('await client.readings("a").next();').stderr
+
+
+def test_an_invoice_run_of_a_mistyped_meter_logs_the_nearest(python, node):
+    posted = 'client.add_reading("a", "r", {"cost": 1})\n'
+    assert '"cost"' in python(posted + 'assert not list(client.meter_by_tenant("COST", "2025-05-01"))').stderr
+    assert '"cost"' in node('await client.meterByTenant("COST", {from: "2025-05-01"}).next();').stderr

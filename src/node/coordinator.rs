@@ -24,6 +24,9 @@ use headcount_log_amqp::{AmqpOptions, Announcement, Role};
 use headcount_model::Epoch;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
+const KEYS_NEED_A_SECRET: &str = "it needs cluster-secret-file: without it, everybody who reaches \
+    the coordinator may accept losses";
+
 /// Runs a coordinator until it receives a signal to stop.
 ///
 /// # Errors
@@ -44,12 +47,8 @@ pub async fn coordinator(
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
     let secret = config.cluster.secret.cluster_secret_file.clone();
     if keys.are_needed() && secret.is_none() {
-        return Err(NodeError::Setting {
-            key: "keys-file",
-            detail: "it needs cluster-secret-file: without it, everybody who reaches the \
-                     coordinator may accept losses"
-                .to_owned(),
-        });
+        let (key, detail) = ("keys-file", KEYS_NEED_A_SECRET.to_owned());
+        return Err(NodeError::Setting { key, detail });
     }
     let amqp = amqp_options(&config.cluster, &supervisor);
     let health = amqp.health.clone();

@@ -227,6 +227,18 @@ fn encoded_snapshot(store: &DiskStore) -> Vec<u8> {
     parts.flat_map(|part| part.expect("encoded")).collect()
 }
 
+/// Applies a batch. Returns the cost of `acme`, and the ids that its list has.
+fn cost_and_ids(store: &mut DiskStore, batch: &Batch) -> (String, Vec<Box<str>>) {
+    apply(store, batch).expect("applied");
+    store.commit().expect("committed");
+    let entries = list(store, "acme");
+    let costs = entries
+        .iter()
+        .filter_map(|it| it.version.parts().value("cost"));
+    let cost = costs.fold(Decimal::ZERO, |sum, it| sum + it).to_string();
+    (cost, entries.into_iter().filter_map(|it| it.id).collect())
+}
+
 #[test]
 fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_later() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -255,20 +267,6 @@ fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_late
         encode(&batch) == bytes("../a7edb554/batch.bin"),
         "the bytes of a batch"
     );
-    let cost_and_ids = |store: &mut DiskStore, batch: &Batch| {
-        apply(store, batch)
-            .and_then(|_| store.commit())
-            .expect("committed");
-        let entries = list(store, "acme");
-        let costs = entries
-            .iter()
-            .filter_map(|it| it.version.parts().value("cost"));
-        let cost = costs.fold(Decimal::ZERO, |sum, it| sum + it).to_string();
-        (
-            cost,
-            Vec::from_iter(entries.into_iter().filter_map(|it| it.id)),
-        )
-    };
     assert_eq!(
         cost_and_ids(&mut store, &batch),
         ("142.5".to_owned(), vec![])

@@ -3,6 +3,7 @@
 // Invariant: all pages have one period, and a tenant comes once, with all its groups.
 
 import { InexactError, RequestError } from "./errors.js";
+import { log } from "./log.js";
 import { dimension, entries, name } from "./readings.js";
 import type { MeterGroup, MeterQuery, MeterUsage } from "./types.js";
 
@@ -51,6 +52,10 @@ export async function* joined(
     if (!page.exact) {
       if (!("tenants" in page)) throw new InexactError(usageOf(page, warnings));
       throw new InexactError(page.tenants.flatMap((row) => (row.continued ? [] : [usageOf(row, warnings)])));
+    }
+    // With a mistyped name, there may be no tenant that could have them.
+    if ("tenants" in page && page.tenants.length === 0 && warnings.length > 0) {
+      log("warn", `the service warns: ${warnings.join("; ")}`);
     }
     for (const row of "tenants" in page ? page.tenants : [page]) {
       if (row.continued || (last && !("tenants" in page))) {

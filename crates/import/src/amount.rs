@@ -129,8 +129,9 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
 /// In `12,-` and `12.–` the dash stands for no cents, and is no minus.
 fn without_dash_for_cents(text: &str) -> Option<&str> {
     let rest = text.trim_end_matches(['-', '\u{2013}', '\u{2014}', '\u{2212}']);
-    let whole = rest.strip_suffix([',', '.'])?;
-    (rest.len() < text.len() && whole.ends_with(|it: char| it.is_ascii_digit())).then_some(rest)
+    let whole = rest.trim_end().strip_suffix([',', '.'])?;
+    (rest.len() < text.len() && whole.ends_with(|it: char| it.is_ascii_digit()))
+        .then_some(rest.trim_end())
 }
 
 /// The currency in the number format of a spreadsheet's cell, or `""`.
@@ -138,10 +139,11 @@ fn without_dash_for_cents(text: &str) -> Option<&str> {
 pub(crate) fn currency_of_format(code: &str) -> &str {
     // As in `[$€-407]`. Without a currency, that only names a language.
     let (plain, named) = code.split_once("[$").unwrap_or((code, ""));
-    let named = named.split(['-', ']']).next().filter(|it| !it.is_empty());
+    let (named, rest) = named.split_once(']').unwrap_or_default();
+    let named = named.split('-').next().filter(|it| !it.is_empty());
     let symbols = SYMBOLS.split_inclusive(|_| true);
     let mut known = CURRENCIES.rsplit(' ').chain(symbols);
-    (named.or_else(|| known.find(|it| plain.contains(it)))).unwrap_or_default()
+    (named.or_else(|| known.find(|it| plain.contains(it) || rest.contains(it)))).unwrap_or_default()
 }
 
 fn without_sign(text: &str) -> Option<(bool, &str)> {

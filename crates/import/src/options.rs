@@ -124,6 +124,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// Whether it takes every stored number and boolean, which an id does not.
+    #[cfg(any(feature = "xlsx", feature = "parquet"))]
     pub(crate) fn takes_stored(self) -> bool {
         matches!(self, Self::Amount | Self::Dimension)
     }

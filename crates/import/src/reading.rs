@@ -169,6 +169,9 @@ impl Rows<'_> {
             Ok(dimensions) => dimensions,
             Err(problem) => return self.invalid(line, &problem),
         };
+        for text in [id, tenant] {
+            self.warn_of_label(line, text.as_bytes())?;
+        }
         for text in &dimensions {
             if let Some(kind) = Warning::of_label(text).or_else(|| self.garbled(text)) {
                 self.warn(line, kind, text.as_bytes())?;
@@ -190,6 +193,12 @@ impl Rows<'_> {
             (reading.values, reading.dimensions) = (&posted.values, &posted.dimensions);
         }
         self.tell(Event::Reading { line, reading })
+    }
+
+    /// Warns if a cell of a reading looks like the label of subtotals.
+    pub(crate) fn warn_of_label(&mut self, line: u64, cell: &[u8]) -> Result<(), ReadError> {
+        let kind = str::from_utf8(cell).ok().and_then(Warning::of_label);
+        kind.map_or(Ok(()), |kind| self.warn(line, kind, cell))
     }
 
     /// `last` is the row's last wanted value.
@@ -304,7 +313,8 @@ fn revision_of(value: &Value<'_>, times: Option<&TimeOptions>) -> Option<u64> {
     let text = str::from_utf8(&text).ok()?.trim();
     // A number with a fraction could be a version or a Unix time.
     if text.parse::<f64>().is_ok() {
-        return text.parse().ok().filter(|it| *it <= REVISION_MAX);
+        let whole = text.strip_suffix(".0").unwrap_or(text);
+        return whole.parse().ok().filter(|it| *it <= REVISION_MAX);
     }
     parse_time_us(text, zone).ok().or_else(|| {
         let by_format = times.and_then(|it| it.format.as_ref()?.read(text).ok());

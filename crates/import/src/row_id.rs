@@ -10,7 +10,7 @@ use headcount_model::BYTE_ORDER_MARK;
 
 use crate::rows::Rows;
 use crate::value::Value;
-use crate::{ROW_BYTES_MAX, ReadError, Warning};
+use crate::{ROW_BYTES_MAX, ReadError};
 
 /// Maximum number of different rows that a load numbers. Each takes up to 100 bytes.
 pub const NUMBERED_ROWS_MAX: usize = 20_000_000;
@@ -76,9 +76,7 @@ impl Rows<'_> {
     pub(crate) fn hash_row(&mut self, line: u64, mut cells: Cells) -> Result<(), ReadError> {
         // No id is missing in a row of subtotals here, so only its label can tell.
         for (_, text) in &cells.cells {
-            if let Some(kind) = str::from_utf8(text).ok().and_then(Warning::of_label) {
-                self.warn(line, kind, text)?;
-            }
+            self.warn_of_label(line, text)?;
         }
         for (name, value) in self.path.all() {
             let name = plain_name(name.as_bytes());

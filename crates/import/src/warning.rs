@@ -32,7 +32,7 @@ const TOTALS: [&str; 11] = [
     "subtotal",
     "sub-total",
     "sous-total",
-    "sum",
+    "gesamtsumme",
     "summe",
     "zwischensumme",
     "gesamt",
@@ -210,10 +210,16 @@ impl Warning {
         let text = text.trim().trim_end_matches(':');
         let is_one = |word: &str| TOTALS.iter().any(|it| it.eq_ignore_ascii_case(word));
         let (first, last) = (text.split(' ').next()?, text.rsplit(' ').next()?);
-        // Many real names begin with `Total`.
-        let is_total_for = is_one(first) && text[first.len()..].starts_with(" for ");
-        let is_introduced = is_total_for || first.eq_ignore_ascii_case("subtotal");
-        (is_one(last) || is_introduced).then_some(Self::Subtotal)
+        // Many real names begin with `Total`, but few continue in these ways.
+        let rest = text[first.len()..].trim_matches([' ', '(', ')']);
+        let is_currency = rest.len() == 3 && rest.bytes().all(|it| it.is_ascii_uppercase());
+        let is_qualified = is_currency || rest.starts_with("for ") || rest == "général";
+        let is_introduced = ["subtotal", "summe"]
+            .iter()
+            .any(|it| first.eq_ignore_ascii_case(it));
+        // As in AWS's `InvoiceTotal`.
+        let is_ended = is_one(last) || last.ends_with("Total") || text == "Sum";
+        (is_ended || is_introduced || is_one(first) && is_qualified).then_some(Self::Subtotal)
     }
 
     /// The warning about a value of which `rest` follows the first digits.

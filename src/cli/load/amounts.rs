@@ -100,6 +100,9 @@ pub(super) struct Amounts {
     is_full: bool,
     shared: u64,
     repeated: u64,
+    /// The rows whose id an earlier one had, and whether any of them had another revision.
+    met_again: u64,
+    has_revised: bool,
     /// Whether a repeat differs from the row that it repeats.
     has_differing: bool,
     /// The place and the id of the first such repeat, or else of the first of all.
@@ -143,6 +146,7 @@ impl Amounts {
             return;
         };
         let (mut is_shared, mut is_repeat, mut differs) = (false, false, false);
+        let mut is_revised = false;
         let (dimensions, argument) = (
             self.hasher.hash_one(reading.dimensions) as u32,
             self.argument,
@@ -174,6 +178,7 @@ impl Amounts {
             }
             // A revision is meant to replace the others.
             let is_meant = kept.version.parts().revision != reading.revision;
+            is_revised |= is_meant;
             differs |= !(is_meant || is_same && kept.dimensions == dimensions);
             let mut lost = value;
             if version < kept.version {
@@ -187,6 +192,8 @@ impl Amounts {
         }
         self.shared += u64::from(is_shared && !is_repeat);
         self.repeated += u64::from(is_repeat);
+        self.met_again += u64::from(is_shared || is_repeat || is_revised);
+        self.has_revised |= is_revised;
         if is_repeat && self.first_repeat.is_none() || differs && !self.has_differing {
             self.first_repeat = Some((format!("{file}, line {line}"), reading.id.to_owned()));
             self.has_differing = differs;
@@ -211,7 +218,10 @@ impl Amounts {
             }
         };
         let void = match is_posted {
-            true => ", and only then void these ids with headcount void --readings",
+            true => {
+                "; then void all of this load's ids, by this command with void --readings in place \
+                 of load"
+            }
             false => "",
         };
         let remedy = match self.has_differing {
@@ -229,6 +239,12 @@ impl Amounts {
             HumanCount(self.repeated),
             listed(&self.sums(|it| it.left_out)),
         ))
+    }
+
+    /// How many rows at most the service may find in conflict with other rows of this load, or
+    /// outranked by them.
+    pub(super) fn rivals(&self) -> u64 {
+        u64::from(self.has_differing || self.has_revised) * self.met_again
     }
 
     pub(super) fn has_left_out(&self) -> bool {

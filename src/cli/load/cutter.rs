@@ -110,7 +110,8 @@ impl<'a> Cutter<'a> {
             load.report.caution(&format!(
                 "{name}: its files share rows, of which {} count again. That is right for the \
                  parts of one export. Give overlapping exports as separate arguments, as in \
-                 exports/*, and check that with --dry-run before the first load",
+                 exports/*. Loading again removes no row that has counted twice: the manual has \
+                 the remedy under \"A wrong load\"",
                 HumanCount(repeated)
             ));
         }
@@ -273,6 +274,9 @@ impl<'a> Cutter<'a> {
         let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
         if !load.target.is_void() {
             load.sample.lock().add(&Reading { id, ..reading });
+            let mut revisions = load.revisions.lock();
+            let [least, most] = revisions.unwrap_or([reading.revision; 2]);
+            *revisions = Some([least.min(reading.revision), most.max(reading.revision)]);
             if let Some(ms) = reading
                 .time_ms
                 .filter(|_| of_row.is_some() && load.args.files.len() > 1)

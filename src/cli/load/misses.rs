@@ -8,11 +8,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use headcount_client::{Client, Misses, Options, ReadingLookup};
+use headcount_calendar::{Numbers, parse_instant_ms};
+use headcount_client::{Client, MeterValue, Misses, Options, ReadingLookup};
 use headcount_import::Reading;
-use headcount_model::Decimal;
+use headcount_model::{Version, Versions};
 use indicatif::HumanCount;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::LoadArgs;
 use super::amounts::values;
@@ -23,24 +24,29 @@ const LOOKUPS_AT_ONCE: usize = 32;
 /// How long the look-ups may delay the end of a load.
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(15);
 
+/// A retry may have a slightly other time. A wrong zone moves it by this or more.
+const OTHER_TIME_MS: u64 = 15 * 60 * 1_000;
+
+/// What the files have of one id.
 struct Row {
     tenant: String,
     id: String,
-    revision: u64,
-    values: Vec<(String, Decimal)>,
-    dimensions: BTreeMap<String, String>,
+    versions: Versions,
 }
 
 impl Row {
-    fn of(reading: &Reading<'_>) -> Self {
-        let dimensions = reading.columns.dimensions.iter().zip(reading.dimensions);
-        let dimensions = dimensions.filter(|(_, text)| !text.is_empty());
-        Self {
-            tenant: reading.tenant.to_owned(),
-            id: reading.id.to_owned(),
-            revision: reading.revision,
-            values: values(reading).map(|it| (it.0.into(), it.1)).collect(),
-            dimensions: (dimensions.map(|it| (it.0.name.clone(), it.1.to_string()))).collect(),
+    fn add(&mut self, reading: &Reading<'_>) {
+        let names = reading.columns.dimensions.iter().map(|it| it.name.as_str());
+        let texts = reading.dimensions.iter().map(|it| &**it);
+        let mut dimensions = Vec::from_iter(names.zip(texts).filter(|it| !it.1.is_empty()));
+        let rank = (
+            reading.revision,
+            reading.time_ms.unwrap_or(0).unsigned_abs(),
+        );
+        if let Ok(version) =
+            Version::new(rank, &mut Vec::from_iter(values(reading)), &mut dimensions)
+        {
+            self.versions.add(&version, |_, _, _| {});
         }
     }
 
@@ -51,39 +57,54 @@ impl Row {
 
     /// Counts it if the service has something else.
     fn compare(&self, found: &ReadingLookup, misses: &mut Misses) {
-        let counting = self.values.iter();
-        let mut counting = counting.filter_map(|it| Some((it.1, found.meters.get(&it.0)?)));
+        let both = self.versions.counting();
+        let both = both.filter_map(|(meter, own)| Some((meter, own, found.meters.get(meter)?)));
+        let both = Vec::from_iter(both);
         if found.voided {
             misses.voided += 1;
-        } else if counting.clone().any(|it| it.1.revision > self.revision) {
+        } else if (both.iter()).any(|(_, own, stored)| stored.revision > own.parts().revision) {
             misses.outranked += 1;
-        } else if counting
-            .any(|it| it.0.to_string() != it.1.value || it.1.dimensions != self.dimensions)
-        {
+        } else if !(both.iter()).all(|(meter, own, stored)| is_same(meter, own, stored)) {
             misses.conflicting += 1;
         }
     }
 }
 
-/// A uniform sample of rows: those with the least random keys.
+fn is_same(meter: &str, own: &Version, stored: &MeterValue) -> bool {
+    let (own, time) = (
+        own.parts(),
+        parse_instant_ms(&stored.time, Numbers::Plain, None),
+    );
+    let dimensions = stored.dimensions.iter().map(|it| (&**it.0, &**it.1));
+    own.value(meter)
+        .is_some_and(|it| it.to_string() == stored.value)
+        && own.dimensions().eq(dimensions)
+        && time.is_ok_and(|it| it.unsigned_abs().abs_diff(own.time_ms) < OTHER_TIME_MS)
+}
+
+/// A uniform sample of ids: those with the least hashes.
 #[derive(Default)]
 pub(super) struct Sample {
     rows: BTreeMap<u64, Row>,
-    seen: u64,
     hasher: RandomState,
 }
 
 impl Sample {
     pub(super) fn add(&mut self, reading: &Reading<'_>) {
-        self.seen += 1;
-        let key = self.hasher.hash_one(self.seen);
-        if self.rows.len() == SAMPLE_ROWS_MAX {
-            match self.rows.last_entry().filter(|it| *it.key() > key) {
-                Some(last) => drop(last.remove()),
-                None => return,
-            }
+        let key = self.hasher.hash_one((reading.tenant, reading.id));
+        let is_full = self.rows.len() == SAMPLE_ROWS_MAX;
+        if is_full && self.rows.last_key_value().is_some_and(|it| *it.0 < key) {
+            return;
         }
-        self.rows.insert(key, Row::of(reading));
+        let row = self.rows.entry(key).or_insert_with(|| Row {
+            tenant: reading.tenant.to_owned(),
+            id: reading.id.to_owned(),
+            versions: Versions::default(),
+        });
+        row.add(reading);
+        if self.rows.len() > SAMPLE_ROWS_MAX {
+            self.rows.pop_last();
+        }
     }
 
     /// Looks its rows up, until one can't be: the key need not read.
@@ -116,15 +137,27 @@ impl Sample {
     }
 }
 
-/// What a comparison with the service has found. It is a part of the summary.
-#[derive(Clone, Copy, Default, Serialize)]
+/// What a comparison with the service has found.
+#[derive(Clone, Copy, Default)]
 pub(super) struct Compared {
     /// The rows that were compared.
     pub compared: u64,
-    #[serde(skip)]
     is_sample: bool,
-    #[serde(flatten)]
     misses: Misses,
+}
+
+impl Serialize for Compared {
+    /// As a part of the summary. Without a comparison, the numbers are unknown and not 0.
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let counts = self
+            .all()
+            .map(|(rows, name)| (name, (self.compared > 0).then_some(rows)));
+        to.collect_map(
+            [("compared", Some(self.compared))]
+                .into_iter()
+                .chain(counts),
+        )
+    }
 }
 
 impl Compared {
@@ -136,13 +169,28 @@ impl Compared {
         self.misses.outranked += misses.outranked;
     }
 
-    fn counts(self) -> impl Iterator<Item = (u64, &'static str)> {
-        let counts = [
+    /// Takes away as many as the load's own rows may have caused, by repeating or revising each
+    /// other. What is left is certain.
+    pub(super) fn without(mut self, rivals: u64) -> Self {
+        self.misses.conflicting = self.misses.conflicting.saturating_sub(rivals);
+        self.misses.outranked = self.misses.outranked.saturating_sub(rivals);
+        self
+    }
+
+    pub(super) fn found(self) -> u64 {
+        self.counts().map(|(rows, _)| rows).sum()
+    }
+
+    fn all(self) -> [(u64, &'static str); 3] {
+        [
             (self.misses.conflicting, "conflicting"),
             (self.misses.voided, "voided"),
             (self.misses.outranked, "outranked"),
-        ];
-        counts.into_iter().filter(|(rows, _)| *rows > 0)
+        ]
+    }
+
+    fn counts(self) -> impl Iterator<Item = (u64, &'static str)> {
+        self.all().into_iter().filter(|(rows, _)| *rows > 0)
     }
 
     /// Its line in the summary. There is none if the service has found nothing.
@@ -163,38 +211,40 @@ impl Compared {
         }
     }
 
-    /// A warning for each kind of miss, with its remedy.
-    pub(super) fn warnings(self, args: &LoadArgs) -> Vec<String> {
+    /// A warning for each kind of miss, with its remedy. `revision` is as for [`correct_it`].
+    pub(super) fn warnings(self, revision: Option<u64>) -> Vec<String> {
         let rows = |count: u64| match (self.is_sample, count) {
             (true, _) => format!("{count} of {} sampled rows", HumanCount(self.compared)),
             (false, 1) => "1 row".to_owned(),
             (false, _) => format!("{} rows", HumanCount(count)),
         };
         let conflicting = format!(
-            "the service had other amounts or dimensions under the same id and revision, and only \
-             the earlier or lesser ones count. If the files are right, {}",
-            correct_it(args)
+            "the service had other amounts, times or dimensions under the same id and revision, \
+             and only the earlier or lesser ones count. If the files are right, {}",
+            correct_it(revision)
         );
         let voided = "the id is voided, and never counts again. If the row is right, it needs \
                       another id";
-        let outranked = "a greater revision of the id counts instead. If the row is right, load it \
-                         with a --revision above the one that headcount readings shows";
+        let outranked = format!(
+            "a greater revision of the id counts instead. Only if the row is right, it needs {} \
+             above the one that headcount readings shows",
+            revision.map_or("a revision", |_| "a --revision")
+        );
         let all = [
             (self.misses.conflicting, conflicting.as_str()),
             (self.misses.voided, voided),
-            (self.misses.outranked, outranked),
+            (self.misses.outranked, &outranked),
         ];
         let found = all.into_iter().filter(|(count, _)| *count > 0);
         (found.map(|(count, why)| format!("in {}, {why}", rows(count)))).collect()
     }
 }
 
-/// How to replace what this load has posted.
-pub(super) fn correct_it(args: &LoadArgs) -> String {
-    match args.revision.unwrap_or(0).saturating_add(1) {
-        _ if args.revision_column.is_some() => {
-            "raise their revisions, or load them with a --revision above all of them".to_owned()
-        }
-        next => format!("load them with --revision {next}"),
+/// How to replace what this load has posted. `revision` is that of all its rows, if they have the
+/// same: one `--revision` for different ones would let an older row win.
+pub(super) fn correct_it(revision: Option<u64>) -> String {
+    match revision {
+        Some(it) => format!("load them with --revision {}", it.saturating_add(1)),
+        None => "give each a greater revision of its own, as by --revision-column".to_owned(),
     }
 }

@@ -119,6 +119,8 @@ struct Load {
     amounts: Mutex<Amounts>,
     sample: Mutex<Sample>,
     compared: Mutex<Compared>,
+    /// The least and the greatest revision that was read.
+    revisions: Mutex<Option<[u64; 2]>>,
     report: Report,
     /// Tells the reader to end.
     stop: AtomicBool,
@@ -136,6 +138,7 @@ impl Load {
             amounts: Mutex::new(Amounts::new(readings)),
             sample: Mutex::default(),
             compared: Mutex::default(),
+            revisions: Mutex::default(),
             options,
             target,
             totals: Totals::default(),
@@ -211,24 +214,33 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     outcome
 }
 
-/// Looks up a sample of the readings, if the responses have not told what became of them.
+/// Looks up a sample of the readings, unless the responses account for all of them. They do not
+/// tell of another time, and in a cluster of nothing.
 async fn compare(load: &Load, outcome: &Result<(), LoadError>) {
+    let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
+    let mut compared = load.compared.lock().without(rivals);
     let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
-    if is_complete && load.totals.accepted.get() > load.compared.lock().compared {
+    if is_complete && accepted > load.totals.new.get() + compared.found() {
         let sample = std::mem::take(&mut *load.sample.lock());
-        let compared = sample.compare(&load.args).await;
-        *load.compared.lock() = compared;
+        let sampled = sample.compare(&load.args).await;
+        if compared.compared < accepted || sampled.found() > compared.found() {
+            compared = sampled;
+        }
     }
+    *load.compared.lock() = compared;
 }
 
 fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
     let is_posted = load.totals.accepted.get() > 0;
     let repeats = load.amounts.lock().warning(is_posted);
-    let misses = load.compared.lock().warnings(&load.args);
+    let revisions = *load.revisions.lock();
+    let revision = revisions.filter(|_| load.args.revision_column.is_none());
+    let revision = revision.and_then(|[least, most]| (least == most).then_some(most));
+    let misses = load.compared.lock().warnings(revision);
     // The error advises other flags, with which the same ids would change nothing.
     let is_misread = matches!(outcome, Err(LoadError::Source(_) | LoadError::Skipped(_)));
     let posted = (is_misread && is_posted).then(|| {
-        let remedy = correct_it(&load.args);
+        let remedy = correct_it(revision);
         format!("acknowledged rows stay as they were read; if other flags change them, {remedy}")
     });
     for warning in repeats.into_iter().chain(misses).chain(posted) {

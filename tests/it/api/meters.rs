@@ -176,6 +176,7 @@ async fn a_name_that_no_selected_tenant_has_gets_a_warning_with_the_nearest() {
         ("/meters/cost?where=model:unused", None),
         ("/meters/cost?at_least=5", None),
         ("/meters/cost?by=Model&prefix=b", None),
+        ("/meters/cost?where=model:s&prefix=b", Some("cost")),
         ("/meters/COST?prefix=c", None),
     ] {
         let answer = node.get(&format!("{path}&{MAY}")).await.json;

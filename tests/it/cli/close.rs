@@ -188,6 +188,11 @@ async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
         "--to 2025-08-01 --meter cots",
         "no tenant has the meter",
     );
+    changed_books_are_refused(&node, &books);
+}
+
+/// `books` has May and June.
+fn changed_books_are_refused(node: &Node, books: &Books) {
     for name in FILES {
         // Nothing else has a hash of the last manifest.
         let path = books.closings()[1].join(name);

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::export::{at, output, parsed};
 use super::load::{answer, file, server};
-use crate::node::{Node, run};
+use crate::node::{Node, Ran, run};
 
 const HEADER: &str = "invoice;time;units;cost;country\n";
 const FIRST: &str = "7;2025-05-02T10:00:00.002Z;1.137;(5,00);FR\n";
@@ -76,23 +76,23 @@ fn overlapping_exports_count_once_and_a_voided_row_stays_void() {
     assert_eq!([total(&node, "cost"), total(&node, "units")], ["0", "18"]);
 }
 
-/// A file of readings of `cost` on May 2: `id,cost,updated` for each.
-fn costs(rows: &str) -> (tempfile::TempDir, String) {
-    let rows = rows.split(' ').map(|it| format!("2025-05-02 10:00,{it}\n"));
-    file(
-        "a.csv",
-        rows.fold("time,id,cost,updated\n".to_owned(), |all, it| all + &it),
-    )
+/// Loads readings of `cost` on May 2, with `id,cost,updated` for each.
+fn load_costs(node: &Node, rows: &str, flags: &str) -> Ran {
+    let rows = String::from_iter(rows.split(' ').map(|it| format!("2025-05-02 10:00,{it}\n")));
+    let (_dir, path) = file("a.csv", format!("time,id,cost,updated\n{rows}"));
+    let zone = if flags.contains("--tz") {
+        ""
+    } else {
+        " --tz UTC"
+    };
+    let words = format!("load {path} --tenant a --value-column cost{zone} {flags}");
+    at(node.url(), words.trim_end())
 }
 
 #[test]
 fn a_load_tells_which_rows_the_service_has_otherwise() {
     let node = Node::start(&["--partitions", "2"]);
-    let load = |rows: &str, flags: &str| {
-        let (_dir, path) = costs(rows);
-        let words = format!("load {path} --tenant a --value-column cost --tz UTC {flags}");
-        at(node.url(), words.trim_end())
-    };
+    let load = |rows, flags| load_costs(&node, rows, flags);
     let first = "1,1,0 2,1,0 3,1,0 4,1,9 5,1,0 6,1,0 7,1,0";
     assert_eq!(
         load(first, "--revision-column updated")
@@ -117,6 +117,25 @@ fn a_load_tells_which_rows_the_service_has_otherwise() {
     assert_eq!(counts, [8, 0, 2, 0]);
     assert_eq!(total(&node, "cost"), "8");
 
+    let moved = load("7,1,0", "--revision 10 --tz Asia/Kathmandu");
+    assert!(
+        !moved.stdout.contains("conflicting"),
+        "the earlier time counts: {moved:?}"
+    );
+    let back = load("7,1,0 8,1,0", "--revision 10");
+    assert!(
+        back.stdout.contains("1 conflicting") && back.stderr.contains("--revision 11"),
+        "{back:?}"
+    );
+}
+
+#[test]
+fn hints_lead_to_a_revision_and_only_from_wrong_totals_to_a_void() {
+    let node = Node::start(&[]);
+    let load = |rows, flags| load_costs(&node, rows, flags);
+    let revised = load("20,5,2 20,1,1 21,1,1 21,4,2", "--revision-column updated");
+    assert!(!revised.stderr.contains("warning"), "{revised:?}");
+
     let half = load("9,3.000,0 10,\"12,50\",0", "");
     assert!(
         half.stderr.contains("--decimal") && half.stderr.contains("--revision 1"),
@@ -124,7 +143,10 @@ fn a_load_tells_which_rows_the_service_has_otherwise() {
     );
     for (rows, advises_a_void) in [("11,1,0 11,1,0", false), ("12,1,0 12,2,0", true)] {
         let ran = load(rows, "");
-        assert!(ran.stderr.contains("repeats"), "{ran:?}");
+        assert!(
+            ran.stderr.contains("repeats") && !ran.stdout.contains("conflicting"),
+            "{ran:?}"
+        );
         assert_eq!(ran.stderr.contains("void"), advises_a_void, "{ran:?}");
     }
     let left_out = load(",4.5,0 ,0.12,0 13,1,0", "--null id=").stdout;

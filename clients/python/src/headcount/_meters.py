@@ -5,12 +5,14 @@ Invariant: an amount never passes through a float, and a tenant comes once, with
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from decimal import Decimal
 from urllib.parse import quote
 
 from . import _readings
+from ._log import log
 from ._reads import Read, begins_with, encodable, instant, is_tenant, route, understood
 from ._transport import Json
 from ._types import (
@@ -85,6 +87,9 @@ def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Js
         # This path has no twin with a query.
         if page["meter"] != name:
             raise RequestError("the response has another meter; check the proxy's paths", 200)
+        # With a mistyped name, there may be no tenant that could have them.
+        if not page["tenants"] and (warnings := page.get("warnings")):
+            log(logging.WARNING, "the service warns: " + "; ".join(warnings))
         return [_usage(row, page) for row in page["tenants"] if not _continues(row)]
 
     least = None if at_least is None else _readings.decimal("at_least", at_least)

@@ -28,7 +28,7 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'
     known.min_by_key(|it| strsim::osa_distance(&name, &it.to_lowercase()))
 }
 
-/// There is none if the tenants have no names of the kind.
+/// If the tenants have no names of the kind, there is one only where that hides readings.
 fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let meter = &asked.meter;
     let Some(dimensions) = names.get(meter) else {
@@ -39,11 +39,11 @@ fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Ve
     let used = BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()));
     let unknown = used.into_iter().filter(|it| !dimensions.contains(*it));
     let warning = |name: &String| {
-        let nearest = nearest(name, dimensions.iter())?;
-        Some(format!(
-            "No selected tenant has the dimension {name:?} in the meter {meter:?}. The nearest is \
-             {nearest:?}."
-        ))
+        let lack = format!("No selected tenant has the dimension {name:?} in the meter {meter:?}.");
+        match nearest(name, dimensions.iter()) {
+            Some(nearest) => Some(format!("{lack} The nearest is {nearest:?}.")),
+            None => (asked.filter.get(name)).and_then(|it| (!it.contains("")).then_some(lack)),
+        }
     };
     unknown.filter_map(warning).collect()
 }

@@ -191,6 +191,8 @@ impl Header {
             (0..record.len())
                 .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, Role::Dimension)));
             rows.hash_row(line, cells)?;
+        } else if options.meters() > 0 {
+            (record.cells()).try_for_each(|cell| rows.warn_of_label(line, cell))?;
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));

@@ -57,6 +57,7 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
         ("\u{2212}R$5", "-5", "-5"),
         ("5,5-", "misfit", "-5.5"),
         ("12,- €", "misfit", "12"),
+        ("12, -", "misfit", "12"),
         ("Fr. 1'200.\u{2013}", "1200", "misfit"),
         ("-1.200,--", "misfit", "-1200"),
         ("0,125", "misfit", "0.125"),
@@ -145,6 +146,7 @@ fn a_null_may_name_its_column_and_the_amounts_of_a_row_without_a_tenant_are_told
 fn a_revision_is_a_whole_number_or_a_time_in_microseconds() {
     for (cell, told) in [
         ("10", "… r10"),
+        ("3.0", "… r3"),
         ("2025-05-01T14:00:00.0000019+02:00", "… r1746100800000001"),
         ("2025-05-01 12:00:00.5", "… r1746100800500000"),
         ("1.5", "2: revision \"1.5\" of \"v\" must…"),
@@ -165,9 +167,12 @@ fn a_row_of_subtotals_counts_with_a_warning() {
         ("Subtotal large", true),
         ("Total for acme:", true),
         ("Summe", true),
+        ("TOTAL (EUR)", true),
+        ("InvoiceTotal", true),
         ("Total Recall", false),
+        ("Lump sum", false),
     ] {
-        for words in ["row", "by=k"] {
+        for words in ["row", "by=k", ""] {
             let rows = format!("id,k,n\na,{label},1\n");
             let told = events(rows.as_bytes(), &format!("for=t value=n {words}")).join(" ");
             assert_eq!(told.contains("2? Subtotal"), is_warned, "{label}: {told}");
