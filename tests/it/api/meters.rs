@@ -196,7 +196,8 @@ async fn a_name_that_no_selected_tenant_has_gets_a_warning_with_the_nearest() {
 #[tokio::test]
 async fn a_path_that_no_reading_has_is_flagged_and_a_revision_may_be_a_time() {
     let node = Node::start(&[]);
-    let line = |cost: u32, updated: &str| json!({"id": 1, "time": "2025-05-02T12:00:00Z", "cost": cost, "updated": updated});
+    let time = "2025-05-02T12:00:00Z";
+    let line = |cost: u32, at: &str| json!({"id": 1, "time": time, "cost": cost, "updated": at});
     let mut lines = [
         line(1, "2025-06-01T13:00:00+02:00"),
         line(7, "2025-06-01T12:00:00.000001Z"),
