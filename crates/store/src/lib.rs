@@ -268,10 +268,8 @@ impl Snapshot {
     /// Makes a snapshot of those keys and counts that no mark of `committed` hides.
     fn of_visible(
         committed: CommittedState,
-        (items, readings): (
-            impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
-            impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
-        ),
+        items: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+        readings: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
         counts: impl FnOnce() -> Result<AllCounts, StoreError> + Send + 'static,
     ) -> Self {
         let erased = Arc::clone(committed.erased());
@@ -294,7 +292,7 @@ impl Snapshot {
 }
 
 /// A read that was begun in one commit, and belongs to it however long it takes.
-pub enum Reading<T> {
+pub enum PendingRead<T> {
     /// Memory was sufficient.
     Known(T),
     /// The read has failed.
@@ -303,13 +301,15 @@ pub enum Reading<T> {
     OnDisk(Box<dyn FnOnce() -> Result<T, StoreError> + Send>),
 }
 
-impl<T> From<Result<T, StoreError>> for Reading<T> {
+pub use PendingRead as Reading;
+
+impl<T> From<Result<T, StoreError>> for PendingRead<T> {
     fn from(read: Result<T, StoreError>) -> Self {
         read.map_or_else(Self::Failed, Self::Known)
     }
 }
 
-impl<T> Reading<T> {
+impl<T> PendingRead<T> {
     /// Returns the value in the commit in which the read was begun, independent of later commits.
     /// May read from disk.
     ///
@@ -324,23 +324,27 @@ impl<T> Reading<T> {
     }
 }
 
-impl<T: Send + 'static> Reading<T> {
+impl<T: Send + 'static> PendingRead<T> {
     /// Converts the value, once it is read.
-    pub fn map<U>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Reading<U> {
-        self.zip_with(Reading::Known(()), |value, ()| convert(value))
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> PendingRead<U> {
+        self.zip_with(PendingRead::Known(()), |value, ()| convert(value))
     }
 
     /// Combines two reads of the same commit.
     pub fn zip_with<U: Send + 'static, V>(
         self,
-        other: Reading<U>,
+        other: PendingRead<U>,
         combine: impl FnOnce(T, U) -> V + Send + 'static,
-    ) -> Reading<V> {
+    ) -> PendingRead<V> {
         match (self, other) {
-            (Self::Known(one), Reading::Known(other)) => Reading::Known(combine(one, other)),
-            (Self::Failed(error), _) | (_, Reading::Failed(error)) => Reading::Failed(error),
+            (Self::Known(one), PendingRead::Known(other)) => {
+                PendingRead::Known(combine(one, other))
+            }
+            (Self::Failed(error), _) | (_, PendingRead::Failed(error)) => {
+                PendingRead::Failed(error)
+            }
             (one, other) => {
-                Reading::OnDisk(Box::new(|| Ok(combine(one.finish()?, other.finish()?))))
+                PendingRead::OnDisk(Box::new(|| Ok(combine(one.finish()?, other.finish()?))))
             }
         }
     }
@@ -361,7 +365,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool>;
+    ) -> PendingRead<bool>;
 
     /// Begins to look up whether an id is voided, as [`look_up`](Self::look_up) does whether it
     /// counts. A reader that knows no voids says no.
@@ -370,8 +374,8 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         _committed: &RwLockReadGuard<'_, CommittedState>,
         _tenant: &TenantName,
         _hash: &ItemHash,
-    ) -> Reading<bool> {
-        Reading::Known(false)
+    ) -> PendingRead<bool> {
+        PendingRead::Known(false)
     }
 
     /// Begins to look up whether an id counts, and whether it is voided.
@@ -380,7 +384,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<(bool, bool)> {
+    ) -> PendingRead<(bool, bool)> {
         let is_voided = self.look_up_void(committed, tenant, hash);
         let counts = self.look_up(committed, tenant, hash);
         counts.zip_with(is_voided, |counts, is_voided| (counts, is_voided))
@@ -399,7 +403,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<PartitionCounts>>;
+    ) -> PendingRead<Vec<PartitionCounts>>;
 
     /// Begins to list the tenants of `range` in the commit of `committed`, a guard that this reader
     /// returned. One that has only readings has zeros.
@@ -407,7 +411,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> Reading<Vec<TenantCounts>>;
+    ) -> PendingRead<Vec<TenantCounts>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
     /// returned. The reading itself is short; it leaves a long scan to its caller. New ids need
@@ -416,7 +420,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
-    ) -> Reading<Scan>;
+    ) -> PendingRead<Scan>;
 
     /// Begins to answer a question about readings, as [`usage`](Self::usage) does. A reader that
     /// knows no readings has none.
@@ -424,8 +428,8 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         _committed: &RwLockReadGuard<'_, CommittedState>,
         _question: &MeterQuestion,
-    ) -> Reading<Scan<Metered>> {
-        Reading::Known(Scan::Done(Metered::default()))
+    ) -> PendingRead<Scan<Metered>> {
+        PendingRead::Known(Scan::Done(Metered::default()))
     }
 
     /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
@@ -434,7 +438,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         position: StoredPosition,
         read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
-    ) -> Reading<T> {
+    ) -> PendingRead<T> {
         read(&position).into()
     }
 

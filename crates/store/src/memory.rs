@@ -29,8 +29,8 @@ use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{Tenants, TenantsCopy, take_off};
 use crate::usage::{Scan, UsageOf};
 use crate::{
-    AllCounts, CommittedState, KEY_BYTES, Key, Reading, Snapshot, Store, StoreError, StoreReader,
-    StoreShape, StoreStats, TenantCounts, WriteBatch,
+    AllCounts, CommittedState, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
+    StoreReader, StoreShape, StoreStats, TenantCounts, WriteBatch,
 };
 
 /// Maximum number of items of a tenant that a snapshot returns at once.
@@ -462,9 +462,9 @@ impl StoreReader for MemoryReader {
         _: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
+    ) -> PendingRead<bool> {
         let items = self.shared.items.read();
-        Reading::Known(items.has(tenant, hash) && !items.has(&tenant.voids(), hash))
+        PendingRead::Known(items.has(tenant, hash) && !items.has(&tenant.voids(), hash))
     }
 
     fn look_up_void(
@@ -472,32 +472,32 @@ impl StoreReader for MemoryReader {
         _: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
-        Reading::Known(self.shared.items.read().has(&tenant.voids(), hash))
+    ) -> PendingRead<bool> {
+        PendingRead::Known(self.shared.items.read().has(&tenant.voids(), hash))
     }
 
     fn counts(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<PartitionCounts>> {
         let items = self.shared.items.read();
         if committed.voids() > 0 {
-            return Reading::Known(tenants.iter().map(|it| items.counts(it)).collect());
+            return PendingRead::Known(tenants.iter().map(|it| items.counts(it)).collect());
         }
         let counts = tenants.iter().map(|tenant| {
             let mut counts = committed.partitioning().zeros();
             items.tenants.add_to(&mut counts, tenant.as_str());
             counts
         });
-        Reading::Known(counts.collect())
+        PendingRead::Known(counts.collect())
     }
 
     fn list(
         &self,
         _: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> Reading<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCounts>> {
         let items = self.shared.items.read();
         let is_before = |name: &str| range.begins_after(name);
         let mut listed = items.tenants.list(is_before, usize::MAX);
@@ -512,14 +512,14 @@ impl StoreReader for MemoryReader {
             metered.filter(|it| !is_before(it.as_str()) && it.as_str().starts_with(&range.prefix));
         let all =
             BTreeMap::from_iter(shown.chain(metered.map(|it| (it.clone(), items.counts(it)))));
-        Reading::Known(all.into_iter().take(range.limit).collect())
+        PendingRead::Known(all.into_iter().take(range.limit).collect())
     }
 
     fn meters(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
-    ) -> Reading<Scan<Metered>> {
+    ) -> PendingRead<Scan<Metered>> {
         let mut begun = Begun::new(question.clone(), Arc::default(), committed.reading_ids());
         begun.add(&self.shared.items.read().meters());
         let found = begun.finish(&[], &|_| false);
@@ -530,7 +530,7 @@ impl StoreReader for MemoryReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
-    ) -> Reading<Scan> {
+    ) -> PendingRead<Scan> {
         let items = self.shared.items.read();
         let each = asked.tenants.iter().map(|it| items.usage(it, asked));
         let each = each.map(|usage| match asked.measure {
@@ -540,7 +540,7 @@ impl StoreReader for MemoryReader {
                 ..usage
             },
         });
-        Reading::Known(Scan::Done(each.collect()))
+        PendingRead::Known(Scan::Done(each.collect()))
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {

@@ -14,7 +14,7 @@ use headcount_model::{EpochsDigest, LossId, Requirement};
 use headcount_rpc::{
     Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision, TakenBack,
 };
-use headcount_store::{CommittedState, Reading, StoreReader};
+use headcount_store::{CommittedState, PendingRead, StoreReader};
 
 /// A read guard on the committed state. No commit finishes while it is held.
 pub(crate) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
@@ -47,7 +47,7 @@ impl<R: StoreReader> LocalCounter<R> {
     pub(crate) async fn answer<T: Send + 'static>(
         &self,
         requirement: &ReadRequirement,
-        value: impl Fn(&CommittedGuard<'_>) -> Reading<T>,
+        value: impl Fn(&CommittedGuard<'_>) -> PendingRead<T>,
     ) -> Result<Answer<T>, QueryError> {
         // The last commit usually covers the requirement, so look there first: all readers share
         // the memory in which waiters register.
@@ -71,7 +71,7 @@ impl<R: StoreReader> LocalCounter<R> {
             Box::pin(self.report_cold(&mut coverage, &requirement.cold)).await?;
         }
         let value = match value {
-            Reading::Known(value) => value,
+            PendingRead::Known(value) => value,
             other => Box::pin(self.finish(other)).await?,
         };
         Ok(Answer { coverage, value })

@@ -25,7 +25,7 @@ use headcount_rpc::{
     Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, ErasureReply, ErasureRequest,
     GROWTH_TENANTS, ListQuery, Listing, MeterQuery, QueryError, ReadRequirement, Replica, Status,
 };
-use headcount_store::{Reading, StoreReader};
+use headcount_store::{PendingRead, StoreReader};
 
 /// The query handle of a [`CounterTask`](crate::CounterTask); cheap to clone.
 #[derive(Clone)]
@@ -148,12 +148,12 @@ impl<R: StoreReader> LocalCounter<R> {
     /// Finishes a read, on disk where necessary.
     pub(crate) async fn finish<T: Send + 'static>(
         &self,
-        reading: Reading<T>,
+        reading: PendingRead<T>,
     ) -> Result<T, QueryError> {
         let unreadable = |error: &dyn Display| QueryError::Store(error.to_string());
         let on_disk = match reading {
-            Reading::Known(value) => return Ok(value),
-            Reading::Failed(error) => return Err(unreadable(&error)),
+            PendingRead::Known(value) => return Ok(value),
+            PendingRead::Failed(error) => return Err(unreadable(&error)),
             on_disk => on_disk,
         };
         let permit = Arc::clone(&self.disk_reads).acquire_owned();

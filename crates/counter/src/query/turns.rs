@@ -1,7 +1,7 @@
 //! Which long scan runs next, and which is refused when there are too many.
 //!
-//! Invariant: a share that is alone may use every place and every turn. It gives a place up to any
-//! share that has at least two fewer, and no share waits behind more than one scan of each other.
+//! Invariant: queuing is fair. A lone caller may use all slots, and gives one up to any caller that
+//! has at least two fewer. No caller waits behind more than one scan of each other.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -39,8 +39,8 @@ struct Entry {
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<Vec<Entry>>);
 
-/// The place of a scan, and then its turn, until it is dropped.
-pub(crate) struct Place<'t> {
+/// The slot of a scan, queued and then running, until it is dropped.
+pub(crate) struct ScanSlot<'t> {
     turns: &'t Turns,
     number: Number,
     /// `None` once it has its turn.
@@ -48,8 +48,8 @@ pub(crate) struct Place<'t> {
 }
 
 impl Turns {
-    /// Gives a scan of `counter` a place, if necessary that of a scan of a larger share.
-    pub(crate) fn enter(&self, counter: Number, share: Share) -> Result<Place<'_>, QueryError> {
+    /// Gives a scan of `counter` a slot, if necessary that of a caller that has more.
+    pub(crate) fn enter(&self, counter: Number, share: Share) -> Result<ScanSlot<'_>, QueryError> {
         let entries = &mut *self.0.lock();
         if entries.iter().filter(|it| it.counter == counter).count() >= LONG_SCANS_MAX {
             let at = displaced(entries, counter, &share).ok_or(QueryError::Busy)?;
@@ -63,7 +63,7 @@ impl Turns {
             waiting: Some(tell),
         });
         give_turn(entries);
-        Ok(Place {
+        Ok(ScanSlot {
             turns: self,
             number,
             told: Some(told),
@@ -71,7 +71,7 @@ impl Turns {
     }
 }
 
-impl Place<'_> {
+impl ScanSlot<'_> {
     pub(crate) fn has_turn(&mut self) -> bool {
         self.told.take_if(|told| told.try_recv().is_ok());
         self.told.is_none()
@@ -88,7 +88,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ScanSlot<'_> {
     fn drop(&mut self) {
         let entries = &mut *self.turns.0.lock();
         entries.retain(|it| it.number != self.number);
@@ -133,17 +133,17 @@ mod tests {
 
     use super::*;
 
-    fn enter<'t>(turns: &'t Turns, counter: Number, key: &str) -> Option<Place<'t>> {
+    fn enter<'t>(turns: &'t Turns, counter: Number, key: &str) -> Option<ScanSlot<'t>> {
         turns.enter(counter, Share::Key(key.to_owned())).ok()
     }
 
     /// Takes as many places as the key gets.
-    fn fill<'t>(turns: &'t Turns, counter: Number, key: &str) -> Vec<Place<'t>> {
+    fn fill<'t>(turns: &'t Turns, counter: Number, key: &str) -> Vec<ScanSlot<'t>> {
         std::iter::from_fn(|| enter(turns, counter, key)).collect()
     }
 
-    fn running(places: &mut [Place<'_>]) -> usize {
-        let each = places.iter_mut().map(Place::has_turn);
+    fn running(places: &mut [ScanSlot<'_>]) -> usize {
+        let each = places.iter_mut().map(ScanSlot::has_turn);
         each.filter(|has_turn| *has_turn).count()
     }
 

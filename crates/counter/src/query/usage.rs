@@ -10,14 +10,14 @@ use futures_util::FutureExt;
 use tokio::time::timeout;
 
 use super::answer::CommittedGuard;
-use super::turns::{Place, Turns};
+use super::turns::{ScanSlot, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
     Answer, Answering, Answers, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned,
     Share, UsageQuery,
 };
 use headcount_store::usage::{RunScan, Scan, UsageOf};
-use headcount_store::{Reading, StoreReader};
+use headcount_store::{PendingRead, StoreReader};
 
 /// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors,
 /// if they are of few ids (docs/performance/profiles.md).
@@ -85,7 +85,7 @@ impl<R: StoreReader> LocalCounter<R> {
         &self,
         requirement: &ReadRequirement,
         share: Share,
-        begin: impl Fn(&CommittedGuard<'_>) -> Reading<Scan<T>>,
+        begin: impl Fn(&CommittedGuard<'_>) -> PendingRead<Scan<T>>,
     ) -> Result<Answer<Result<T, u64>>, QueryError> {
         let scanned = self.scan_in_turn(requirement, share, begin);
         let scanned = timeout(requirement.wait + SCAN_TIME_MAX, scanned);
@@ -101,7 +101,7 @@ impl<R: StoreReader> LocalCounter<R> {
         &self,
         requirement: &ReadRequirement,
         share: Share,
-        begin: impl Fn(&CommittedGuard<'_>) -> Reading<Scan<T>>,
+        begin: impl Fn(&CommittedGuard<'_>) -> PendingRead<Scan<T>>,
     ) -> Result<Answer<Result<T, u64>>, QueryError> {
         let mut with_turn = None;
         loop {
@@ -128,7 +128,10 @@ impl<R: StoreReader> LocalCounter<R> {
 }
 
 /// Runs a scan, which keeps its turn until its threads have ended.
-async fn scan<T: Send + 'static>(run: RunScan<T>, turn: Place<'static>) -> Result<T, QueryError> {
+async fn scan<T: Send + 'static>(
+    run: RunScan<T>,
+    turn: ScanSlot<'static>,
+) -> Result<T, QueryError> {
     let cancellation = Cancellation(Arc::default());
     let is_cancelled = Arc::clone(&cancellation.0);
     #[expect(

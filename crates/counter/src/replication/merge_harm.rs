@@ -48,11 +48,11 @@ pub enum Harm {
 pub struct MergeHarm {
     /// Whether the restored history has forked from the live one.
     is_fork: bool,
-    harms: BTreeMap<Harm, Tally>,
+    harms: BTreeMap<Harm, CountsByTenant>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Tally {
+struct CountsByTenant {
     named: BTreeMap<TenantName, u64>,
     others: u64,
 }
@@ -89,7 +89,7 @@ impl MergeHarm {
     /// Adds the harm to another partition.
     pub fn add_all(&mut self, other: Self) {
         self.is_fork |= other.is_fork;
-        for (harm, Tally { named, others }) in other.harms {
+        for (harm, CountsByTenant { named, others }) in other.harms {
             named
                 .into_iter()
                 .for_each(|(tenant, keys)| self.add(harm, tenant, keys));

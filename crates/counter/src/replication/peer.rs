@@ -96,7 +96,7 @@ mod tests {
     use headcount_store::memory::MemoryStore;
     use headcount_store::usage::{Scan, UsageOf};
     use headcount_store::{
-        CommittedState, Reading, Snapshot, Store, StoreShape, StoreStats, TenantCounts,
+        CommittedState, PendingRead, Snapshot, Store, StoreShape, StoreStats, TenantCounts,
     };
 
     /// A reader that counts the keys it has read.
@@ -116,7 +116,7 @@ mod tests {
             committed: &RwLockReadGuard<'_, CommittedState>,
             tenant: &TenantName,
             hash: &ItemHash,
-        ) -> Reading<bool> {
+        ) -> PendingRead<bool> {
             self.inside.look_up(committed, tenant, hash)
         }
 
@@ -124,7 +124,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             tenants: &[TenantName],
-        ) -> Reading<Vec<PartitionCounts>> {
+        ) -> PendingRead<Vec<PartitionCounts>> {
             self.inside.counts(committed, tenants)
         }
 
@@ -132,7 +132,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             range: &TenantRange,
-        ) -> Reading<Vec<TenantCounts>> {
+        ) -> PendingRead<Vec<TenantCounts>> {
             self.inside.list(committed, range)
         }
 
@@ -140,7 +140,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             asked: &UsageOf,
-        ) -> Reading<Scan> {
+        ) -> PendingRead<Scan> {
             self.inside.usage(committed, asked)
         }
 

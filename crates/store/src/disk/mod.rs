@@ -8,17 +8,17 @@
 //! # Overview
 //!
 //! A log-structured merge tree (O'Neil et al., 1996) without updates. A key is in exactly one
-//! place, rows (`ledger`, `meters`) combine in any order, and so places have none among them. A key
-//! is the name of a tenant and the hash of an item. Sightings, voids and the marks of erased
-//! tenants are keys too, under [names of their own](headcount_model::GroupName). Only the keys of
-//! erased tenants ever go.
+//! memtable or run, and rows (`ledger`, `meters`) combine in any order, so memtables and runs need
+//! no ordering. A key is the name of a tenant and the hash of an item. Sightings, voids and the
+//! marks of erased tenants are keys too, under [names of their own](headcount_model::GroupName).
+//! Only the keys of erased tenants ever go.
 //!
 //! No list of tenants exists besides the keys, so neither memory nor the work of a flush grows with
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
-//! ordered by name. A tenant's count in a run is the difference of two places in that order
+//! ordered by name. A tenant's count in a run is the difference of two ranks in that order
 //! (`counts`), and its whole count is the sum over memtables and runs. Counts that were read last
-//! are kept in memory (`count_cache`). A recount ([`verify`](super::verify)) proves that the
-//! counts are equal to the set.
+//! are kept in memory (`count_cache`). A recount ([`verify`](super::verify)) proves that the counts
+//! are equal to the set.
 //!
 //! ```text
 //!  insert ──► absent from staged keys, memtable, frozen memtable and runs? ──► staged keys
@@ -73,9 +73,9 @@
 //! cost a few cache misses per run and one block read per run for about one key in two hundred.
 //! Duplicates cost one block read, from the page cache if the block is cached.
 //!
-//! A whole batch is looked up at once, one place after the other. The lookups in one place do not
-//! depend on each other, so the processor waits for many cache misses at the same time. That
-//! includes the searches in an index (`search`). Large filters are in huge pages.
+//! A whole batch is looked up at once, one memtable or run after the other. The lookups in one of
+//! them do not depend on each other, so the processor waits for many cache misses at the same time.
+//! That includes the searches in an index (`search`). Large filters are in huge pages.
 //!
 //! # Ledger
 //!

@@ -1,4 +1,4 @@
-//! Sorts more hashes than fit into memory, each with a number.
+//! An external merge sort of hashes, each with a number.
 //!
 //! Invariant: its memory is bounded, and its file has no name, so nothing of it outlasts a crash or
 //! is in a backup. It never takes the space that the store needs for a flush.
@@ -90,7 +90,7 @@ pub(crate) struct Sorter {
     records_max: usize,
     records: Vec<Record>,
     file: Option<(Arc<dyn Files>, DiskFile)>,
-    /// The places of each chunk's records in the file.
+    /// The positions of each chunk's records in the file.
     chunks: Vec<Range<u64>>,
     /// The sum of the records in the file, which stands for a checksum.
     sum: u128,
@@ -212,7 +212,7 @@ impl Sorter {
         );
         let at_once = (self.records_max / chunks.len()).max(READ_RECORDS_MIN);
         match self.file.take() {
-            Some((_, file)) => merge(&file, chunks, (at_once, sum), take),
+            Some((_, file)) => merge(&file, chunks, at_once, sum, take),
             None => Ok(()),
         }
     }
@@ -221,7 +221,8 @@ impl Sorter {
 fn merge(
     file: &DiskFile,
     chunks: Vec<Range<u64>>,
-    (at_once, mut sum): (usize, u128),
+    at_once: usize,
+    mut sum: u128,
     mut take: impl FnMut(&[Record]) -> Result<bool, StoreError>,
 ) -> Result<(), StoreError> {
     let unmerged = |in_file| Unmerged {

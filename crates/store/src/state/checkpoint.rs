@@ -136,10 +136,11 @@ pub(crate) fn read(
     }
     let tenants = DistinctNames::restored(tenants)
         .ok_or_else(|| frames.bad("the numbers of the tenants are invalid"))?;
-    let (totals, complete) = ((tenants, head.items), head.complete == 1);
+    let complete = head.complete == 1;
     Ok(CommittedState::restored(
         partitioning,
-        totals,
+        tenants,
+        head.items,
         position,
         complete,
     ))

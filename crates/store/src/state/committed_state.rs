@@ -44,13 +44,14 @@ impl CommittedState {
     #[must_use]
     pub fn new(partitioning: Partitioning) -> Self {
         let tenants = DistinctNames::default();
-        Self::restored(partitioning, (tenants, 0), Position::default(), false)
+        Self::restored(partitioning, tenants, 0, Position::default(), false)
     }
 
     /// Restores a stored committed state from its tenants and items, position and completeness.
     pub(crate) fn restored(
         partitioning: Partitioning,
-        (tenants, items): (DistinctNames, u64),
+        tenants: DistinctNames,
+        items: u64,
         position: Position,
         complete: bool,
     ) -> Self {

@@ -1,6 +1,6 @@
 //! A file of checksummed frames: the container format of checkpoints and of cold epochs.
 //!
-//! Invariant: a frame that a reader returns was written at that place. The reader keeps one frame
+//! Invariant: a frame that a reader returns was written at that offset. The reader keeps one frame
 //! in memory at a time, and never more bytes than the file has.
 //!
 //! Layout, little-endian: magic (of a checkpoint `HCCP`), version (u32), number (u64), CRC-32 of

@@ -233,7 +233,7 @@ impl Tenants {
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
         let mut least = BinaryHeap::new();
-        self.keep_least(0..self.len(), is_before, (&mut least, limit));
+        self.keep_least(0..self.len(), is_before, &mut least, limit);
         let listed = least.into_sorted_vec().into_iter();
         listed
             .map(|(name, number)| (name, self.counts_of(number).into()))
@@ -246,7 +246,8 @@ impl Tenants {
         &self,
         numbers: Range<usize>,
         is_before: impl Fn(&str) -> bool,
-        (least, limit): (&mut BinaryHeap<(GroupName, TenantNumber)>, usize),
+        least: &mut BinaryHeap<(GroupName, TenantNumber)>,
+        limit: usize,
     ) {
         for (name, number) in self.names[numbers.clone()].iter().zip(numbers) {
             let greatest = least.peek().filter(|_| least.len() >= limit);

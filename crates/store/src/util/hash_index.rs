@@ -1,4 +1,4 @@
-//! A hash index over a list that only grows: it leads from the hash of a value to its place.
+//! A hash index over a list that only grows: it leads from the hash of a value to its position.
 //!
 //! Invariant: an entry is in the first bucket, from that of its hash on, that had room for it.
 //! Buckets fill from their first slot, and at least one is never full.
@@ -6,8 +6,8 @@
 //! A bucket is one cache line, as in F14's vector map
 //! (<https://engineering.fb.com/2019/04/25/developer-tools/f14/>). So a lookup and the insertion
 //! after it cost one cache miss, and a batch can [load](HashIndex::touch) all of its lines at once,
-//! which the tables of libraries do not offer. An entry has the place plus one in its low bits, and
-//! bits of the hash in the others. An empty slot is 0.
+//! which the tables of libraries do not offer. An entry has the position plus one in its low bits,
+//! and bits of the hash in the others. An empty slot is 0.
 
 use super::huge_pages::Pages;
 
@@ -77,14 +77,15 @@ impl HashIndex {
         std::hint::black_box(first_bytes.fold(0, |all, byte| all | byte));
     }
 
-    /// The place of the value with this hash in most cases, without a branch. Otherwise any number.
+    /// The position of the value with this hash in most cases, without a branch. Otherwise any
+    /// number.
     #[inline]
     pub(crate) fn guess(&self, hash: u64) -> u32 {
         let buckets = self.buckets();
         self.place(self.matches(&buckets[home(hash, buckets.len())], hash))
     }
 
-    /// The place of a value with this hash for which `is_at` is true.
+    /// The position of a value with this hash for which `is_at` is true.
     #[inline(always)]
     pub(crate) fn find(&self, hash: u64, is_at: impl Fn(usize) -> bool) -> Option<usize> {
         let buckets = self.buckets();
@@ -103,7 +104,7 @@ impl HashIndex {
         }
     }
 
-    /// Adds values at the places from `first` on.
+    /// Adds values at the positions from `first` on.
     pub(crate) fn extend(&mut self, mut first: usize, mut hashes: impl Iterator<Item = u64>) {
         let mut part = [0; TOUCHED_AT_ONCE];
         loop {
@@ -122,7 +123,7 @@ impl HashIndex {
         }
     }
 
-    /// Adds a value. Its place must be new, and less than the capacity.
+    /// Adds a value. Its position must be new, and less than the capacity.
     #[inline(always)]
     pub(crate) fn insert(&mut self, hash: u64, place: usize) {
         debug_assert!(place < self.capacity, "the index is full");

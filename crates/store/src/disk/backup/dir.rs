@@ -104,7 +104,7 @@ impl BackupDir {
         Ok(has_shrunk?.unwrap_or(false))
     }
 
-    /// Checks that the backup in `newer` may take the place of that of another store in `older`.
+    /// Checks that the backup in `newer` may replace that of another store in `older`.
     ///
     /// # Errors
     /// [`BackupError::Forked`] if it lacks a part of that history, or a file can't be read.

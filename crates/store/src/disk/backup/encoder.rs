@@ -180,8 +180,13 @@ impl DiskReader {
         }
         let unflushed = numbers.map(|numbers| (Unflushed::of(shared), numbers));
         drop(manifest);
-        if let Some((unflushed, numbers)) = unflushed {
-            entries.extend(flush_in_memory(&unflushed, numbers, &mut index.manifest)?);
+        if let Some((unflushed, (of_run, of_checkpoint))) = unflushed {
+            entries.extend(flush_in_memory(
+                &unflushed,
+                of_run,
+                of_checkpoint,
+                &mut index.manifest,
+            )?);
         }
         BackupEncoder::new(&index, entries.into_iter().map(Ok))
     }
@@ -216,7 +221,8 @@ fn take_numbers(shared: &Shared) -> Result<(u64, u64), StoreError> {
 /// Makes the files that a flush would write, and adds them to `manifest`.
 fn flush_in_memory(
     unflushed: &Unflushed,
-    (of_run, of_checkpoint): (u64, u64),
+    of_run: u64,
+    of_checkpoint: u64,
     manifest: &mut Manifest,
 ) -> Result<Vec<Entry>, StoreError> {
     let memory = MemoryFile::default();

@@ -1,4 +1,4 @@
-//! Whether a backup may take the place of another.
+//! Whether a backup may replace another.
 //!
 //! Invariant: a backup is replaced only by one whose history contains its own, whatever kinds of
 //! data they hold. Only one that cannot tell its history is judged by its number of keys alone.

@@ -159,8 +159,9 @@ impl DiskStore {
         // The checks before and after the append ensure that nothing is written into a directory of
         // another process, and that no commit is acknowledged that the next start would not find.
         self.shared.check_dir_before_append()?;
-        let keys = (self.staged_keys.as_slice(), &older[..]);
-        self.journal.append(self.commit + 1, &self.staged, keys)?;
+        let keys = self.staged_keys.as_slice();
+        self.journal
+            .append(self.commit + 1, &self.staged, keys, &older)?;
         self.check_dir().map(|()| older)
     }
 

@@ -71,7 +71,8 @@ pub(crate) fn derive(
     files: &Arc<dyn Files>,
     hold: &Weak<DirLock>,
     options: &DiskOptions,
-    (store, commit): (&mut Recovered, u64),
+    store: &mut Recovered,
+    commit: u64,
 ) -> Result<(), StoreError> {
     let mut manifest = store.manifest.clone();
     let name = run::name(manifest.next_number);

@@ -177,7 +177,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
                 after: found.record,
             });
         }
-        spill.make_room(config)?;
+        spill.flush_if_full(config)?;
         if told.elapsed() >= PROGRESS_EVERY {
             told = Instant::now();
             let percent = (100 * read / readings.max(1)).min(100);

@@ -219,14 +219,15 @@ impl DiskStore {
                 committed.add_ingested(tenant, hashes.len() as u64);
             }
         }
-        self.write_rows(ingest, (run, number), committed.erased())
+        self.write_rows(ingest, run, number, committed.erased())
     }
 
     /// Appends the rows of an ingest to the run `number`, which exists if it has keys.
     fn write_rows(
         &self,
         ingest: &mut IngestKeys,
-        (run, number): (Option<RunWriter>, u64),
+        run: Option<RunWriter>,
+        number: u64,
         erased: &ErasedTenants,
     ) -> Result<Option<Run>, StoreError> {
         let readings = std::mem::take(&mut ingest.readings).changes(&self.shared, erased)?;

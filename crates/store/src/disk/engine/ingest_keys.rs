@@ -20,10 +20,11 @@ use headcount_model::{GroupName, ItemHash};
 /// Number of runs at which the smaller half is compacted into one. It bounds the memory for reading
 /// all of them at once, about 150 KiB each.
 pub(crate) const RUNS_MAX: usize = 32;
-/// Memory of a tenant in keys: its name, and its place while keys are sorted.
+/// Memory of a tenant in keys: its name, and its index while keys are sorted.
 const TENANT_KEYS: usize = 3;
 
-/// Keys with their tenants, in order of arrival. The numbers of the keys are places in `tenants`.
+/// Keys with their tenants, in order of arrival. The numbers of the keys are indexes into
+/// `tenants`.
 #[derive(Default)]
 pub(crate) struct KeyBuffer {
     pub(crate) tenants: Vec<GroupName>,

@@ -49,7 +49,7 @@ pub(crate) fn upgrade(
     let last = last_segment(&**files)?.max(former.first_segment);
     let mut store = read_checkpoint(&**files, former)?;
     read_journal(&**files, former.first_segment..=last, &mut store)?;
-    write(files, hold, options, former, (store, last))
+    write(files, hold, options, former, store, last)
 }
 
 /// Converts the backup of `former`, which has no journal.
@@ -64,7 +64,8 @@ pub(crate) fn upgrade_backup(
         &Weak::new(),
         options,
         former,
-        (store, former.first_segment),
+        store,
+        former.first_segment,
     )
 }
 
@@ -74,7 +75,8 @@ fn write(
     hold: &Weak<DirLock>,
     options: &DiskOptions,
     former: &Manifest,
-    (store, last): (LegacyState, u64),
+    store: LegacyState,
+    last: u64,
 ) -> Result<(), StoreError> {
     tracing::info!(
         items = store.items,

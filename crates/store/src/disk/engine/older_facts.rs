@@ -1,10 +1,10 @@
 //! Looks up what the store knew of the ids to which the write batch gives a time or a void.
 //!
-//! Invariant: it runs after the last freeze before the commit, so "older" means all places but the
-//! memtable that gets the commit. The journal keeps its result, so that a replay looks nothing up.
+//! Invariant: it runs after the last freeze before the commit, so "older" means all but the active
+//! memtable. The journal keeps its result, so that a replay looks nothing up.
 
 use crate::disk::DiskStore;
-use crate::disk::ledger::lookup::{Sought, find};
+use crate::disk::ledger::lookup::{LedgerLookup, find};
 use crate::state::earliest::{Earliest, facts};
 use crate::{Key, StoreError, TenantNumber};
 
@@ -24,38 +24,42 @@ impl DiskStore {
         let frozen = frozen.as_ref().map(|it| &it.ledger);
         self.dated.follow(&version.runs);
         let name = |number| self.staged.name(number, &memtable.tenants);
-        let (mut older, mut places, mut sought) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut older, mut indexes, mut lookups) = (Vec::new(), Vec::new(), Vec::new());
         for (tenant, fact, keys) in facts(self.staged_keys.as_slice(), name) {
             let of_ids = self.staged.number(tenant.as_str(), &memtable.tenants);
             let is_new = |key: &Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
             let recent = memtable.ledger.number(tenant.as_str());
             let in_frozen = frozen.and_then(|it| Some((it, it.number(tenant.as_str())?)));
-            let first = places.len();
+            let first = indexes.len();
             for key in keys {
-                let (hash, mut found) = (key.hash(), Earliest::NONE);
-                // The value of a later place is less than those of all earlier ones.
+                let (hash, mut stored) = (key.hash(), Earliest::NONE);
+                // A newer memtable has a lesser value than all older ones.
                 if of_ids.is_some_and(|of| is_new(key, of))
                     || recent.is_some_and(|of| memtable.ledger.earliest(of, &hash).is_some())
                 {
                 } else if let Some(known) = in_frozen.and_then(|(it, of)| it.earliest(of, &hash)) {
-                    found = known;
+                    stored = known;
                 } else {
-                    places.push(older.len());
-                    sought.push(Sought {
+                    indexes.push(older.len());
+                    lookups.push(LedgerLookup {
                         tenant: tenant.as_str(),
                         hash,
-                        fact,
-                        found,
+                        incoming: fact,
+                        stored,
                     });
                 }
-                older.push(found);
+                older.push(stored);
             }
-            let all = (&memtables[..], &version.runs[..]);
-            self.dated.spare(tenant, &mut sought[first..], all)?;
+            self.dated.skip_redundant_lookups(
+                tenant,
+                &mut lookups[first..],
+                &memtables,
+                &version.runs,
+            )?;
         }
-        find(&version.runs, &mut sought)?;
-        for (at, id) in places.into_iter().zip(sought) {
-            older[at] = id.found;
+        find(&version.runs, &mut lookups)?;
+        for (at, id) in indexes.into_iter().zip(lookups) {
+            older[at] = id.stored;
         }
         if older.iter().all(|it| *it == Earliest::NONE) {
             older.clear();

@@ -28,7 +28,7 @@ use crate::disk::scan::plan::Sizes;
 use crate::state::tenants::{TenantsCopy, add_up, take_off};
 use crate::usage::{Scan, UsageOf};
 use crate::{
-    AllCounts, CommittedState, Key, Reading, Snapshot, StoreError, StoreReader, StoreShape,
+    AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreShape,
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
@@ -108,7 +108,7 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
+    ) -> PendingRead<bool> {
         let both = self.look_up_both(committed, tenant, hash);
         both.map(|(counts, _)| counts)
     }
@@ -118,7 +118,7 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<(bool, bool)> {
+    ) -> PendingRead<(bool, bool)> {
         let is_voided = self.look_up_void(committed, tenant, hash);
         let is_known = self.has_key(committed, tenant, hash);
         is_known.zip_with(is_voided, |known, voided| (known && !voided, voided))
@@ -129,9 +129,9 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
+    ) -> PendingRead<bool> {
         match committed.voids() {
-            0 => Reading::Known(false),
+            0 => PendingRead::Known(false),
             _ => self.has_key(committed, &tenant.voids(), hash),
         }
     }
@@ -145,7 +145,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<PartitionCounts>> {
         let ids = self.count_keys(committed, tenants.iter().map(|tenant| &**tenant));
         if committed.voids() == 0 {
             return ids;
@@ -162,7 +162,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> Reading<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCounts>> {
         let commit = ListedCommit::of(committed, self.shared.version());
         let range = range.clone();
         self.read(commit.is_slow(), move |_| commit.list(&range))
@@ -172,7 +172,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
-    ) -> Reading<Scan> {
+    ) -> PendingRead<Scan> {
         let asked = asked.clone();
         match asked.measure {
             Measure::New => self.new_ids(committed, asked).map(Scan::Done),
@@ -190,10 +190,10 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
-    ) -> Reading<Scan<Metered>> {
+    ) -> PendingRead<Scan<Metered>> {
         let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
         match committed.reading_ids() {
-            0 => return Reading::Known(Scan::Done(Metered::default())),
+            0 => return PendingRead::Known(Scan::Done(Metered::default())),
             _ if shared.lacks_lines => return self.lacks_ledger(),
             _ => {}
         }
@@ -207,7 +207,7 @@ impl StoreReader for DiskReader {
         &self,
         position: StoredPosition,
         read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
-    ) -> Reading<T> {
+    ) -> PendingRead<T> {
         self.read(position.file.is_some(), move |_| read(&position))
     }
 
@@ -251,7 +251,7 @@ impl StoreReader for DiskReader {
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
         };
-        Ok(Snapshot::of_visible(committed, (keys, readings), counts))
+        Ok(Snapshot::of_visible(committed, keys, readings, counts))
     }
 
     fn generation(&self) -> Option<KeptGeneration> {
@@ -314,7 +314,7 @@ impl StoreReader for DiskReader {
 impl DiskReader {
     /// Begins to add up totals. Those of the memtable are read now, since later commits change
     /// them.
-    fn new_ids(&self, committed: &CommittedState, asked: UsageOf) -> Reading<Vec<Usage>> {
+    fn new_ids(&self, committed: &CommittedState, asked: UsageOf) -> PendingRead<Vec<Usage>> {
         if self.shared.lacks_ledger {
             return self.lacks_ledger();
         }
@@ -333,8 +333,8 @@ impl DiskReader {
         )
     }
 
-    fn lacks_ledger<T>(&self) -> Reading<T> {
-        Reading::Failed(StoreError::Foreign {
+    fn lacks_ledger<T>(&self) -> PendingRead<T> {
+        PendingRead::Failed(StoreError::Foreign {
             path: self.shared.files.dir_path().to_owned(),
             detail: "it has no totals yet; start the service once".to_owned(),
         })
@@ -346,9 +346,9 @@ impl DiskReader {
         committed: &CommittedState,
         group: &GroupName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
+    ) -> PendingRead<bool> {
         if committed.erased().hides(group) {
-            return Reading::Known(false);
+            return PendingRead::Known(false);
         }
         // No commit and no ingest can end while the committed state is locked. So the keys of this
         // state are those in the memtable now, and those of the frozen memtable and the runs, which
@@ -359,7 +359,7 @@ impl DiskReader {
             .memtables()
             .any(|memtable| memtable.read().contains(group, hash));
         if is_in_memory {
-            return Reading::Known(true);
+            return PendingRead::Known(true);
         }
         let (group, hash) = (group.clone(), *hash);
         self.read_older(version, move |_, version| {
@@ -376,7 +376,7 @@ impl DiskReader {
         &self,
         committed: &CommittedState,
         tenants: impl ExactSizeIterator<Item = impl Borrow<GroupName>>,
-    ) -> Reading<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<PartitionCounts>> {
         // Not a copy: all readers would write to its reference count.
         let current = self.shared.version.read();
         let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
@@ -404,7 +404,7 @@ impl DiskReader {
             }
         }
         if unknown.is_empty() {
-            return Reading::Known(all);
+            return PendingRead::Known(all);
         }
         let version = Arc::clone(&current);
         drop(current);
@@ -428,7 +428,7 @@ impl DiskReader {
         &self,
         version: Arc<Version>,
         read: impl FnOnce(&Shared, &Version) -> Result<T, StoreError> + Send + 'static,
-    ) -> Reading<T> {
+    ) -> PendingRead<T> {
         self.read(!version.runs.is_empty(), move |shared| {
             read(shared, &version)
         })
@@ -439,13 +439,13 @@ impl DiskReader {
         &self,
         is_slow: bool,
         read: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
-    ) -> Reading<T> {
+    ) -> PendingRead<T> {
         // Another thread would make a simulation depend on its timing.
         let is_later = is_slow && self.shared.background == Background::Threads;
         let shared = Arc::clone(&self.shared);
         let read = move || read(&shared).inspect_err(|error| shared.fail(error.clone()));
         match is_later {
-            true => Reading::OnDisk(Box::new(read)),
+            true => PendingRead::OnDisk(Box::new(read)),
             false => read().into(),
         }
     }
@@ -480,7 +480,7 @@ impl Version {
         }
         let mut loaded = LoadedBlock::default();
         for run in &self.runs {
-            run.add_counts(group, partitioning, (&mut counts, &mut loaded))?;
+            run.add_counts(group, partitioning, &mut counts, &mut loaded)?;
         }
         Ok(counts)
     }

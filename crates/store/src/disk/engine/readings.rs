@@ -103,8 +103,8 @@ impl Shared {
     }
 
     /// Writes what a spill has in memory as a run, if that is too much.
-    fn make_room_in(&self, spill: &mut Spill) -> Result<(), StoreError> {
-        spill.make_room(&SpillConfig {
+    fn flush_if_full(&self, spill: &mut Spill) -> Result<(), StoreError> {
+        spill.flush_if_full(&SpillConfig {
             files: &self.files,
             take_number: &|| self.take_number(),
             bytes_max: self.options.meters_bytes_max() / 2,
@@ -169,7 +169,7 @@ impl IngestReadings {
             let stored = version.with_memtables(|it| facts.look_up(&mut lookup, it))?;
             if let Some(change) = facts.applied_to(stored) {
                 self.kept.memory.keep(&change);
-                shared.make_room_in(&mut self.kept)?;
+                shared.flush_if_full(&mut self.kept)?;
             }
         }
         Ok(())
@@ -197,7 +197,7 @@ impl IngestReadings {
                         before,
                         after,
                     });
-                    shared.make_room_in(&mut changes)?;
+                    shared.flush_if_full(&mut changes)?;
                 }
             }
         }

@@ -109,7 +109,7 @@ pub(crate) fn recover(
     let commit = reader.next_commit().saturating_sub(1);
     let journal = reader.into_journal(options.journal_ahead_bytes)?;
     if manifest.lacks_ledger() {
-        first_ledger::derive(files, hold, options, (&mut recovered, commit))?;
+        first_ledger::derive(files, hold, options, &mut recovered, commit)?;
     }
     first_lines::derive(files, hold, options, &mut recovered, commit)?;
     Ok((recovered, journal, commit))
@@ -216,7 +216,7 @@ fn read(
     }
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
     let erased_in_runs = committed.erased().len();
-    let mut replay = Replay::new(&manifest, (committed, &runs), options);
+    let mut replay = Replay::new(&manifest, committed, &runs, options);
     let (reader, flush) = replay.segments(&**files)?;
     if manifest.last_derived() >= reader.next_commit() {
         return Err(reader.bad_end("commits are missing: the runs have totals of later ones"));
@@ -372,7 +372,8 @@ struct Replay<'r> {
 impl<'r> Replay<'r> {
     fn new(
         manifest: &Manifest,
-        (committed, runs): (CommittedState, &'r [Arc<Run>]),
+        committed: CommittedState,
+        runs: &'r [Arc<Run>],
         options: &DiskOptions,
     ) -> Self {
         let memtable_keys_max = options.memtable_keys_max();

@@ -1,6 +1,6 @@
 //! The state that the writer, the readers and the background threads of one store share.
 //!
-//! Invariant: every committed key that no mark hides is in exactly one place of the version: its
+//! Invariant: every committed key that no mark hides is in exactly one part of the version: its
 //! memtable, its frozen memtable or one of its runs. A version that is in use stays complete while
 //! the store continues.
 //!
@@ -38,7 +38,7 @@ use crate::{CommittedState, StoreError};
 use headcount_model::{KeptGeneration, Partitioning};
 use headcount_runtime::supervisor::{self, Task};
 
-/// A version: the places of the keys of the last commit.
+/// A version: the memtables and runs of the last commit.
 #[derive(Clone)]
 pub(crate) struct Version {
     pub(crate) memtable: Arc<SharedMemtable>,

@@ -19,8 +19,8 @@ const UNKNOWN: TenantNumber = TenantNumber(u32::MAX);
 impl DiskStore {
     /// Stages those of `items` that are neither committed nor staged. Returns their number.
     ///
-    /// All keys are looked up in one place before the next place. The lookups of one loop do not
-    /// depend on each other, so the processor waits for many cache misses at the same time.
+    /// All keys are looked up in one memtable or run before the next. The lookups of one loop do
+    /// not depend on each other, so the processor waits for many cache misses at the same time.
     pub(crate) fn stage(&mut self, items: &[TenantItems]) -> Result<u64, StoreError> {
         if !items.is_empty() && self.only_erases != Some(false) {
             self.only_erases = Some(only_erases(items));
@@ -57,7 +57,7 @@ impl DiskStore {
         Ok(added)
     }
 
-    /// Removes the committed keys from `keys`, whose numbers are places in `tenants`. Keeps the
+    /// Removes the committed keys from `keys`, whose numbers are indexes into `tenants`. Keeps the
     /// numbers of the tenants in the memtable in `self.numbers`.
     pub(crate) fn remove_committed(
         &mut self,
@@ -66,9 +66,9 @@ impl DiskStore {
     ) -> Result<(), StoreError> {
         let version = self.shared.version();
         if let Some(frozen) = &version.frozen {
-            remove_in(&frozen.read(), tenants, (keys, &mut self.numbers));
+            remove_in(&frozen.read(), tenants, keys, &mut self.numbers);
         }
-        remove_in(&version.memtable.read(), tenants, (keys, &mut self.numbers));
+        remove_in(&version.memtable.read(), tenants, keys, &mut self.numbers);
         if keys.is_empty() || version.runs.is_empty() {
             return Ok(());
         }
@@ -122,7 +122,8 @@ impl DiskStore {
 fn remove_in(
     memtable: &Memtable,
     tenants: &[AskedTenant<'_>],
-    (keys, numbers): (&mut Vec<Key>, &mut Vec<TenantNumber>),
+    keys: &mut Vec<Key>,
+    numbers: &mut Vec<TenantNumber>,
 ) {
     let names = tenants.iter().map(|tenant| tenant.name);
     memtable.tenants.numbers(names, UNKNOWN, numbers);

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::shared::{Background, Shared, Version};
 use crate::disk::memtable::view::MemtableView;
-use crate::disk::scan::plan::{Plan, Sizes};
+use crate::disk::scan::plan::{Plan, ScanSource, Sizes};
 use crate::disk::scan::worker::THREADS_MAX;
 use crate::usage::{Scan, UsageOf};
 use crate::{CommittedState, StoreError};
@@ -43,15 +43,13 @@ impl ScannedCommit {
     /// Plans a scan, and runs it if it is short.
     pub(crate) fn begin(self, asked: UsageOf, sizes: Sizes) -> Result<Scan, StoreError> {
         let shared = self.shared;
-        let keys = (&self.version.runs[..], self.memtables);
-        let erasures = (&*self.erased, self.reopenings);
-        let plan = Plan::new(
-            asked,
-            keys,
-            erasures,
-            &shared.usage_cache,
-            (sizes, shared.scratch()),
-        )?;
+        let source = ScanSource {
+            runs: &self.version.runs,
+            memtables: self.memtables,
+            erased: &self.erased,
+            reopenings: self.reopenings,
+        };
+        let plan = Plan::new(asked, source, &shared.usage_cache, sizes, shared.scratch())?;
         let sightings = plan.sightings();
         // Another thread would make a simulation depend on its timing.
         let is_long = sightings > SHORT_SIGHTINGS_MAX && shared.background == Background::Threads;

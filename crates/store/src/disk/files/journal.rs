@@ -160,9 +160,10 @@ impl Journal {
         &mut self,
         commit: u64,
         staged: &WriteBatch,
-        keys: (&[Key], &[Earliest]),
+        keys: &[Key],
+        older: &[Earliest],
     ) -> Result<(), StoreError> {
-        if !record::encode(&mut self.record, self.salt, commit, staged, keys) {
+        if !record::encode(&mut self.record, self.salt, commit, staged, keys, older) {
             return Err(StoreError::CommitTooLarge {
                 bytes_max: record::PAYLOAD_BYTES_MAX as u64,
             });

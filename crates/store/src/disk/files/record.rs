@@ -9,7 +9,7 @@
 //! preceding header bytes (u32). Payload: completeness (u8: 0 unchanged, 1 incomplete, 2 complete);
 //! tenants that are new in the segment (u32 count; each u16 length in bytes, then UTF-8); applied
 //! batches (u32 count; each partition u16, epoch u128, sequence u64, checksum u32); new keys (u32
-//! count; each 16 bytes, with the place of its tenant among those of the segment). Then, unless
+//! count; each 16 bytes, with the index of its tenant among those of the segment). Then, unless
 //! both are empty: what the store knew of the id of each sighting and void among them (u32 count, 0
 //! if it knew nothing; each a u32: 0 if it was voided, its earliest quarter-hour plus 1, or all
 //! ones); readings (u32 count; each the name of its group as above, and its hash). Zeros follow up
@@ -82,7 +82,8 @@ pub(crate) fn encode(
     salt: u64,
     commit: u64,
     staged: &WriteBatch,
-    (keys, older): (&[Key], &[Earliest]),
+    keys: &[Key],
+    older: &[Earliest],
 ) -> bool {
     out.clear();
     out.resize(HEAD_BYTES, 0);
@@ -296,7 +297,7 @@ mod tests {
             flip in 1_u8..=255,
         ) {
             let mut bytes = Vec::new();
-            prop_assert!(encode(&mut bytes, salt, commit, &staged, (&keys, &older)));
+            prop_assert!(encode(&mut bytes, salt, commit, &staged, &keys, &older));
             let head = bytes.first_chunk().expect("long enough");
             let head = RecordHead::unseal(head).expect("intact");
             prop_assert_eq!((head.salt, head.commit), (salt, commit));

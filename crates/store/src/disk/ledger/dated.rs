@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::lookup::Sought;
+use super::lookup::LedgerLookup;
 use crate::StoreError;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;
@@ -51,22 +51,23 @@ impl DatedTenants {
         }
     }
 
-    /// Gives those `ids` of a tenant a value whose facts are proven to change nothing, so that they
-    /// are not looked up. They are all in the store already.
-    pub(crate) fn spare(
+    /// Sets `stored` for those `ids` whose new time cannot be their earliest, so that they are not
+    /// looked up. All of them are in the store already.
+    pub(crate) fn skip_redundant_lookups(
         &mut self,
         tenant: CheckedTenant<'_>,
-        ids: &mut [Sought<'_>],
-        (memtables, runs): (&[&Memtable], &[Arc<Run>]),
+        ids: &mut [LedgerLookup<'_>],
+        memtables: &[&Memtable],
+        runs: &[Arc<Run>],
     ) -> Result<(), StoreError> {
         if ids.is_empty() {
             return Ok(());
         }
-        let latest = self.latest((tenant, ids.len()), memtables, runs)?;
+        let latest = self.latest(tenant, ids.len(), memtables, runs)?;
         let group = GroupName::from(tenant);
-        for id in ids.iter_mut().filter(|id| latest <= id.fact) {
+        for id in ids.iter_mut().filter(|id| latest <= id.incoming) {
             if !memtables.iter().any(|it| it.contains(&group, &id.hash)) {
-                id.found = latest;
+                id.stored = latest;
             }
         }
         Ok(())
@@ -75,7 +76,8 @@ impl DatedTenants {
     /// A value that no id of a tenant in `runs` exceeds, before so many of them are looked up.
     fn latest(
         &mut self,
-        (tenant, ids): (CheckedTenant<'_>, usize),
+        tenant: CheckedTenant<'_>,
+        ids: usize,
         memtables: &[&Memtable],
         runs: &[Arc<Run>],
     ) -> Result<Earliest, StoreError> {
@@ -111,7 +113,8 @@ fn blocks_of_totals(run: &Run, tenant: CheckedTenant<'_>) -> u64 {
     block(Quarter::LAST) - block(Quarter::FIRST) + 1
 }
 
-/// It compares all places together: the run of a first derivation has the rows of a memtable too.
+/// It compares all memtables and runs together: the run of a first derivation has the rows of a
+/// memtable too.
 fn prove(
     tenant: CheckedTenant<'_>,
     memtables: &[&Memtable],

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::lookup::{Sought, find};
+use super::lookup::{LedgerLookup, find};
 use crate::StoreError;
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
@@ -119,17 +119,17 @@ impl Facts<'_> {
                 end_tenant(&present, std::mem::take(&mut totals), output)?;
                 present = tenant.clone();
             }
-            let mut ids = Vec::from_iter(ids.iter().map(|id| Sought {
+            let mut ids = Vec::from_iter(ids.iter().map(|id| LedgerLookup {
                 tenant: tenant.as_str(),
                 hash: id.hash(),
-                fact: Earliest(id.tag()),
-                found: Earliest::NONE,
+                incoming: Earliest(id.tag()),
+                stored: Earliest::NONE,
             }));
             find(runs, &mut ids)?;
             for id in ids {
                 let add = |quarter, ids| *totals.entry(quarter).or_default() += ids;
-                if id.found.yields_to(id.fact, add) {
-                    output.push_row(id.tenant.as_bytes(), Row::Id(id.hash, id.fact))?;
+                if id.stored.yields_to(id.incoming, add) {
+                    output.push_row(id.tenant.as_bytes(), Row::Id(id.hash, id.incoming))?;
                 }
             }
             Ok(())

@@ -1,7 +1,7 @@
-//! Finds what runs know of ids.
+//! Point lookups of the earliest times of ids in runs.
 //!
-//! Invariant: a fact that replaces the value that is found replaces the least value of all runs. So
-//! the search for an id ends early only at a value that its fact does not replace.
+//! Invariant: the lookup of an id stops early only once a stored time is no later than the new one.
+//! Otherwise it finds the earliest time of all runs.
 //!
 //! Rows have no filter: a new id is not looked up at all. The row of a known id is nearly always in
 //! the run with its key, so the filters of keys choose which runs are read first.
@@ -17,48 +17,50 @@ use crate::state::earliest::Earliest;
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use headcount_model::ItemHash;
 
-/// An id that has got a new fact.
-pub(crate) struct Sought<'t> {
+/// An id that has got a new time or a void.
+pub(crate) struct LedgerLookup<'t> {
     pub(crate) tenant: &'t str,
     pub(crate) hash: ItemHash,
-    pub(crate) fact: Earliest,
-    /// The least value so far.
-    pub(crate) found: Earliest,
+    /// What the write batch says of it.
+    pub(crate) incoming: Earliest,
+    /// The least value that was found so far.
+    pub(crate) stored: Earliest,
 }
 
-/// Lowers `found` of each id to what `runs` have of it.
-pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [Sought<'_>]) -> Result<(), StoreError> {
+/// Lowers `stored` of each id to what `runs` have of it.
+pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<(), StoreError> {
     let runs = || runs.iter().filter(|run| run.has_rows());
     if runs().next().is_none() {
         return Ok(());
     }
     let fingerprint =
-        |id: &Sought<'_>| Fingerprint::of(name_hash(id.tenant, STORED_SEEDS), &id.hash);
-    let open = ids.iter_mut().filter(|id| id.fact < id.found);
+        |id: &LedgerLookup<'_>| Fingerprint::of(name_hash(id.tenant, STORED_SEEDS), &id.hash);
+    let open = ids.iter_mut().filter(|id| id.incoming < id.stored);
     let mut open = Vec::from_iter(open.map(|id| (fingerprint(id), id)));
     // In this order, a block is read once.
     open.sort_unstable_by_key(|(_, id)| (id.tenant, id.hash));
-    // By run: the places in `open` of the ids that its filter lacks.
+    // By run: the indexes in `open` of the ids that its filter lacks.
     let (mut unlikely, mut key) = (Vec::new(), Vec::new());
-    let mut search = |run: &Run, open: &mut [(Fingerprint, &mut Sought<'_>)], places: &[usize]| {
-        let mut reader = RowReader::new(run, 1);
-        for at in places {
-            let id = &mut *open[*at].1;
-            if id.fact < id.found {
-                Row::Id(id.hash, id.fact).put_key(id.tenant.as_bytes(), &mut key);
-                reader.seek(&key)?;
-                let is_found = reader.bytes().is_some_and(|(found, _)| found == key);
-                if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| is_found) {
-                    id.found = id.found.min(value);
+    let mut search =
+        |run: &Run, open: &mut [(Fingerprint, &mut LedgerLookup<'_>)], indexes: &[usize]| {
+            let mut reader = RowReader::new(run, 1);
+            for at in indexes {
+                let id = &mut *open[*at].1;
+                if id.incoming < id.stored {
+                    Row::Id(id.hash, id.incoming).put_key(id.tenant.as_bytes(), &mut key);
+                    reader.seek(&key)?;
+                    let is_found = reader.bytes().is_some_and(|(found, _)| found == key);
+                    if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| is_found) {
+                        id.stored = id.stored.min(value);
+                    }
                 }
             }
-        }
-        Ok::<_, StoreError>(())
-    };
+            Ok::<_, StoreError>(())
+        };
     for run in runs() {
         let filter = run.filter.read();
         let may_have = |at: &usize| filter.as_ref().is_none_or(|it| it.may_contain(open[*at].0));
-        let unknown = (0..open.len()).filter(|at| open[*at].1.fact < open[*at].1.found);
+        let unknown = (0..open.len()).filter(|at| open[*at].1.incoming < open[*at].1.stored);
         let (likely, others): (Vec<_>, Vec<_>) = unknown.partition(may_have);
         drop(filter);
         search(run, &mut open, &likely)?;
@@ -66,5 +68,5 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [Sought<'_>]) -> Result<(), Stor
     }
     runs()
         .zip(unlikely)
-        .try_for_each(|(run, places)| search(run, &mut open, &places))
+        .try_for_each(|(run, indexes)| search(run, &mut open, &indexes))
 }

@@ -6,11 +6,11 @@
 //! never send them to each other.
 //!
 //! A commit changes the ledger of its memtable (`memtable::ledger`), after a look-up of what older
-//! places know of its ids (`lookup`), unless it can only be an earlier time (`dated`). A flush
-//! writes that ledger as the rows of its run (`run::row`). Unlike a key, a row may be in several
-//! runs: compactions and reads take the least of an id's, and add up totals. Keys that come in
-//! bulk, by an ingest or from an earlier release, are sorted by id and get their rows in one pass
-//! (`derive`). `totals` answers reads.
+//! memtables and runs know of its ids (`lookup`), unless it can only be an earlier time (`dated`).
+//! A flush writes that ledger as the rows of its run (`run::row`). Unlike a key, a row may be in
+//! several runs: compactions and reads take the least of an id's, and add up totals. Keys that come
+//! in bulk, by an ingest or from an earlier release, are sorted by id and get their rows in one
+//! pass (`derive`). `totals` answers reads.
 
 pub(crate) mod dated;
 pub(crate) mod derive;

@@ -13,7 +13,8 @@ use crate::disk::run::row_reader::RowReader;
 use crate::usage::UsageOf;
 use headcount_model::{Quarter, Usage};
 
-/// Sums of totals, by tenant and bucket. A sum may be negative until all places are added.
+/// Sums of totals, by tenant and bucket. A sum may be negative until all memtables and runs are
+/// added.
 pub(crate) struct NewIds {
     asked: UsageOf,
     range: Range<Quarter>,

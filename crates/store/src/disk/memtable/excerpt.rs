@@ -1,7 +1,7 @@
 //! The chunks of a memtable's tenants, and an excerpt of them that is read without its lock.
 //!
-//! Invariant: an excerpt shows nothing of a later commit. It shares the chunks, and a writer copies
-//! the last one of a tenant before it appends to a shared one.
+//! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and the last one of a
+//! tenant is copied on write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

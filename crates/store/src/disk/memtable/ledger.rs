@@ -1,7 +1,7 @@
 //! The ledger of a memtable: the rows of its commits.
 //!
-//! Invariant: it has an id only with a value that is less than all that older places have of it.
-//! Its totals are what its commits have added and subtracted.
+//! Invariant: an id has a row here only if that is earlier than its rows in all older memtables and
+//! runs. Its totals are what its commits have added and subtracted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,8 +31,9 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Adds the keys of a commit, whose numbers are places in `groups`. `older` has what older
-    /// places knew of the id of each of their [`facts`]; it is empty if they knew nothing.
+    /// Adds the keys of a commit, whose numbers are indexes into `groups`. `older` has what older
+    /// memtables and runs knew of the id of each of their [`facts`]; it is empty if they knew
+    /// nothing.
     pub(crate) fn apply(&mut self, groups: &[GroupName], keys: &[Key], older: &[Earliest]) {
         let mut older = older.iter().copied();
         for (tenant, fact, keys) in facts(keys, |number| groups.get(number.0 as usize)) {

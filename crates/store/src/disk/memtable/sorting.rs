@@ -9,9 +9,9 @@ use crate::disk::run::block::{DecodedKeys, number};
 use crate::disk::run::name_heads::{common_prefix, head};
 use headcount_model::{GroupName, ItemHash};
 
-/// Sorts keys. Their numbers are places in `tenants`, which may repeat a name.
+/// Sorts keys. Their numbers are indexes into `tenants`, which may repeat a name.
 pub(crate) fn sort_keys(tenants: &[GroupName], keys: &[Key]) -> DecodedKeys {
-    // For each tenant the number of its keys, then the place of its next one.
+    // For each tenant the number of its keys, then the position of its next one.
     let mut places = vec![0_u32; tenants.len()];
     for key in keys {
         places[key.tenant().0 as usize] += 1;
@@ -36,7 +36,7 @@ pub(crate) fn sort_keys(tenants: &[GroupName], keys: &[Key]) -> DecodedKeys {
     sort_groups(DecodedKeys { ends, hashes })
 }
 
-/// The places of the tenants, in the order of their names.
+/// The indexes of the tenants, in the order of their names.
 fn ascending(tenants: &[GroupName]) -> impl Iterator<Item = usize> {
     let skipped = common_prefix(tenants).len();
     let heads = tenants.iter().map(|name| head(name.as_str(), skipped));

@@ -99,7 +99,7 @@ impl MemtableView {
         scattered.sort_unstable_by_key(|slice| (slice.start / SLICE).reverse_bits());
         for slice in scattered {
             let tenants = &self.memtable.read().tenants;
-            tenants.keep_least(slice, &is_before, (&mut least, limit));
+            tenants.keep_least(slice, &is_before, &mut least, limit);
         }
         let least = least.into_sorted_vec();
         let places: HashMap<_, usize> = least.iter().map(|(_, number)| *number).zip(0..).collect();

@@ -1,4 +1,4 @@
-//! Finds the records of ids in memtables and runs.
+//! Point lookups of the records of ids in memtables and runs.
 //!
 //! Invariant: the record that it returns is whole.
 //!

@@ -1,4 +1,4 @@
-//! Merges one tenant's records or lines from runs and memtables.
+//! A k-way merge of one tenant's records or lines from runs and memtables.
 //!
 //! Invariant: each sort key comes once, in order, with the rows that all sources have for it. Lines
 //! that cancel each other are left out.

@@ -5,7 +5,7 @@
 //!
 //! | what | sorted by | content | combined by |
 //! |---|---|---|---|
-//! | key | tenant, hash | nothing: the id exists | it is in one place |
+//! | key | tenant, hash | nothing: the id exists | it is in one memtable or run |
 //! | record | tenant, hash | the id and its whole versions | union |
 //! | line | tenant, time, hash | an entry of the list, with a sign | opposite signs cancel |
 //! | summary | tenant, time | counts and sums of a stretch of lines | made anew |

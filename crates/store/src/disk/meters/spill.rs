@@ -1,5 +1,5 @@
-//! More readings than fit into memory, on their way into one run: those of an ingest, or
-//! of a store that gets its lines.
+//! Spills readings to temporary runs and merges those into one: those of an ingest, or of a store
+//! that gets its lines.
 //!
 //! Invariant: no manifest contains its runs, so nothing of them remains after a crash or a drop.
 
@@ -38,7 +38,7 @@ impl Spill {
     }
 
     /// Writes what it has in memory as a run, if that is too much.
-    pub(crate) fn make_room(&mut self, config: &SpillConfig<'_>) -> Result<(), StoreError> {
+    pub(crate) fn flush_if_full(&mut self, config: &SpillConfig<'_>) -> Result<(), StoreError> {
         if self.memory.bytes() < config.bytes_max {
             return Ok(());
         }

@@ -1,7 +1,7 @@
-//! Writes the readings of some runs and memtables into one run.
+//! Flush and compaction of readings: writes those of some runs and memtables into one run.
 //!
-//! Invariant: the output says what the inputs say together, less the erased tenants. Summaries are
-//! not merged, but made anew from the lines.
+//! Invariant: the output is the merge of the inputs, without the erased tenants. Summaries are not
+//! merged, but made anew from the lines.
 
 use std::sync::Arc;
 

@@ -253,7 +253,7 @@ impl Examination {
             last = keys.last().or(last);
             if keys
                 .groups()
-                .any(|(tenant, hashes)| denies((run, part), tenant, hashes))
+                .any(|(tenant, hashes)| denies(run, part, tenant, hashes))
             {
                 self.note(run.wrong_block(number, DENIED));
             }
@@ -262,7 +262,7 @@ impl Examination {
 }
 
 /// Whether a part of a filter rules out one of these keys.
-fn denies((run, part): (&Run, &FilterPart<'_>), group: &GroupName, hashes: &[ItemHash]) -> bool {
+fn denies(run: &Run, part: &FilterPart<'_>, group: &GroupName, hashes: &[ItemHash]) -> bool {
     if let (Filtered::Ids(latest), Some(quarter)) = (run.filtered, group.quarter()) {
         return quarter > latest;
     }

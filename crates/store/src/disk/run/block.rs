@@ -1,6 +1,6 @@
 //! A block of a run: a few hundred keys in ascending order, with a checksum.
 //!
-//! Invariant: bytes that pass [`is_intact`] are exactly the bytes that were written at that place
+//! Invariant: bytes that pass [`is_intact`] are exactly the bytes that were written at that offset
 //! of that run.
 //!
 //! Layout, little-endian, [`BLOCK_BYTES`] in total: CRC-32 (u32) of the run's number (u64), the
@@ -169,17 +169,17 @@ impl<'b> Groups<'b> {
 
 /// Where a key is in a block, or would be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct KeyPosition {
     /// The number of keys before it in the block.
     pub(crate) before: u64,
     pub(crate) is_there: bool,
 }
 
-/// Finds the place of a key. `None` if the bytes cannot be decoded.
-pub(crate) fn find(bytes: &[u8], group: &GroupName, hash: &ItemHash) -> Option<Place> {
+/// Finds the position of a key. `None` if the bytes cannot be decoded.
+pub(crate) fn find(bytes: &[u8], group: &GroupName, hash: &ItemHash) -> Option<KeyPosition> {
     let (before, hashes) = hashes_of(bytes, group)?;
     let found = hashes.binary_search_by_key(&number(*hash), |other| number(ItemHash(*other)));
-    Some(Place {
+    Some(KeyPosition {
         before: before + found.unwrap_or_else(|before| before) as u64,
         is_there: found.is_ok(),
     })
@@ -260,7 +260,7 @@ impl DecodedKeys {
         (0..self.ends.len()).map(|at| self.group(at))
     }
 
-    /// The keys of the group at a place.
+    /// The keys of the group at a position.
     pub(crate) fn group(&self, at: usize) -> (&GroupName, &[ItemHash]) {
         let (tenant, end) = &self.ends[at];
         let first = at.checked_sub(1).map_or(0, |before| self.ends[before].1);
@@ -333,11 +333,11 @@ mod tests {
             prop_assert!(is_intact(&bytes, 3, 4));
             prop_assert!(!is_intact(&bytes, 3, 5));
             for (before, (tenant, hash)) in (0..).zip(&taken) {
-                let place = Place { before, is_there: true };
+                let place = KeyPosition { before, is_there: true };
                 prop_assert_eq!(find(&bytes, tenant, hash), Some(place));
             }
             let before = taken.iter().filter(|key| **key < absent).count() as u64;
-            let place = Place { before, is_there: taken.contains(&absent) };
+            let place = KeyPosition { before, is_there: taken.contains(&absent) };
             prop_assert_eq!(find(&bytes, &absent.0, &absent.1), Some(place));
             let mut decoded = DecodedKeys::default();
             prop_assert_eq!(decoded.append(&bytes), Some(()));

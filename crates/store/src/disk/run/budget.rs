@@ -18,7 +18,7 @@ const BITS_SET: f64 = 8.0;
 
 /// The share of one filter in the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct FilterAllocation {
     /// Number of keys of its run; 0 if no lookup needs the filter any more.
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Share {
     pub(crate) is_fixed: bool,
 }
 
-impl Share {
+impl FilterAllocation {
     /// Approximate fraction of absent keys that pass.
     fn passing(&self) -> f64 {
         if self.keys == 0 {
@@ -56,7 +56,7 @@ impl Share {
 }
 
 /// Shrinks filters until all are within `bytes_max`.
-pub(crate) fn shrink(shares: &mut [Share], bytes_max: u64) {
+pub(crate) fn shrink(shares: &mut [FilterAllocation], bytes_max: u64) {
     while room(shares, bytes_max).is_none() {
         // Among filters of equal cost the last is taken, which is the new one.
         let foldable = shares
@@ -72,8 +72,8 @@ pub(crate) fn shrink(shares: &mut [Share], bytes_max: u64) {
 
 /// Makes room for the filter of a new run of `keys` keys. Returns the size of that filter in bytes,
 /// or 0 for none.
-pub(crate) fn admit(shares: &mut Vec<Share>, keys: u64, bytes_max: u64) -> u64 {
-    let full = Share {
+pub(crate) fn admit(shares: &mut Vec<FilterAllocation>, keys: u64, bytes_max: u64) -> u64 {
+    let full = FilterAllocation {
         keys,
         bytes: full_bytes(keys),
         is_fixed: false,
@@ -97,7 +97,7 @@ pub(crate) fn admit(shares: &mut Vec<Share>, keys: u64, bytes_max: u64) -> u64 {
 }
 
 /// Number of free bytes, or `None` if the budget is exceeded.
-fn room(shares: &[Share], bytes_max: u64) -> Option<u64> {
+fn room(shares: &[FilterAllocation], bytes_max: u64) -> Option<u64> {
     let largest = shares.iter().map(|share| share.bytes).max().unwrap_or(0);
     shares
         .iter()
@@ -114,8 +114,8 @@ mod tests {
 
     use super::*;
 
-    fn share(keys: u64, bytes: u64) -> Share {
-        Share {
+    fn share(keys: u64, bytes: u64) -> FilterAllocation {
+        FilterAllocation {
             keys,
             bytes,
             is_fixed: false,
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn what_is_being_built_stays() {
         let bytes = full_bytes(8_000);
-        let fixed = Share {
+        let fixed = FilterAllocation {
             is_fixed: true,
             ..share(8_000, bytes)
         };
@@ -173,7 +173,7 @@ mod tests {
             runs in prop::collection::vec(1_u64..40, 1..20),
         ) {
             let full = |size: u64| share(size * 4_096, full_bytes(size * 4_096));
-            let mut shares: Vec<Share> = runs.iter().copied().map(full).collect();
+            let mut shares: Vec<FilterAllocation> = runs.iter().copied().map(full).collect();
             shrink(&mut shares, bytes_max);
             shares.sort_by_key(|share| (share.keys, Reverse(share.bytes)));
             let parts = shares.iter().map(|share| share.bytes * 4_096 / share.keys);
@@ -185,7 +185,7 @@ mod tests {
             bytes_max in 0_u64..100_000,
             steps in prop::collection::vec((1_u64..50_000, any::<[bool; 2]>(), 0_usize..8), 1..40),
         ) {
-            let mut shares: Vec<Share> = Vec::new();
+            let mut shares: Vec<FilterAllocation> = Vec::new();
             for (keys, [is_fixed, is_retired], at) in steps {
                 let before = shares.clone();
                 let bytes = admit(&mut shares, keys, bytes_max);
@@ -194,7 +194,7 @@ mod tests {
                     prop_assert!(after.bytes == 0 || before.bytes % after.bytes == 0);
                     prop_assert!(!before.is_fixed || before == after);
                 }
-                shares.push(Share { keys, bytes, is_fixed });
+                shares.push(FilterAllocation { keys, bytes, is_fixed });
                 let largest = shares.iter().map(|share| share.bytes).max().unwrap_or(0);
                 let sum: u64 = shares.iter().map(|share| share.bytes).sum();
                 prop_assert!(sum + largest / 2 <= bytes_max, "{:?}", shares);

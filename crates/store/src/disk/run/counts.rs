@@ -1,6 +1,6 @@
 //! Counts of tenants in a run, and lists of them.
 //!
-//! Invariant: a count is the difference of two places in the order of the run's keys, so it cannot
+//! Invariant: a count is the difference of two ranks in the order of the run's keys, so it cannot
 //! differ from the number of keys, as long as the index is right.
 
 use std::cmp::Reverse;
@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use super::Run;
-use super::block::{self, DecodedKeys, Place};
+use super::block::{self, DecodedKeys, KeyPosition};
 use crate::state::tenants::add_up;
 use crate::{GroupCounts, StoreError};
 use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, Partitioning, TenantPartitioning};
@@ -53,7 +53,8 @@ impl Run {
         &self,
         group: &GroupName,
         partitioning: Partitioning,
-        (sum, loaded): (&mut [u64], &mut LoadedBlock),
+        sum: &mut [u64],
+        loaded: &mut LoadedBlock,
     ) -> Result<(), StoreError> {
         let first = self.index.block_of(group, &ItemHash([0; _]));
         if let Some(block) = first
@@ -84,20 +85,20 @@ impl Run {
         Ok(())
     }
 
-    /// The place of a key among all keys of the run.
+    /// The rank of a key among all keys of the run.
     pub(crate) fn place(
         &self,
         group: &GroupName,
         hash: &ItemHash,
         loaded: &mut LoadedBlock,
-    ) -> Result<Place, StoreError> {
+    ) -> Result<KeyPosition, StoreError> {
         let Some(number) = self.index.block_of(group, hash) else {
-            return Ok(Place::default());
+            return Ok(KeyPosition::default());
         };
         loaded.load(self, number)?;
         let place = block::find(&loaded.bytes, group, hash);
         let place = place.ok_or_else(|| self.bad_block(number))?;
-        Ok(Place {
+        Ok(KeyPosition {
             before: self.index.before(number) + place.before,
             ..place
         })
@@ -178,8 +179,8 @@ impl RunTenants {
             return Ok(Some((tenant, counts)));
         }
         // The last tenant of a block may have more keys in the next ones.
-        let sums = (&mut counts[..], &mut self.loaded);
-        self.run.add_counts(&tenant, self.partitioning, sums)?;
+        self.run
+            .add_counts(&tenant, self.partitioning, &mut counts, &mut self.loaded)?;
         let last = self.run.index.block_of(&tenant, &LAST_HASH);
         if let Some(last) = last.filter(|last| *last >= self.next_block) {
             self.next_block = last;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::Run;
-use super::budget::{self, Share};
+use super::budget::{self, FilterAllocation};
 use super::filter::{Filter, Fingerprint, full_bytes};
 use super::head::Filtered;
 use crate::StoreError;
@@ -136,9 +136,9 @@ impl Filters {
     }
 
     /// Folds the filters to the shares that `divide` leaves them.
-    fn make_room<T>(&self, divide: impl FnOnce(&mut Vec<Share>) -> T) -> T {
+    fn make_room<T>(&self, divide: impl FnOnce(&mut Vec<FilterAllocation>) -> T) -> T {
         let held = self.held();
-        let mut shares: Vec<Share> = held.iter().map(|filter| filter.share()).collect();
+        let mut shares: Vec<FilterAllocation> = held.iter().map(|filter| filter.share()).collect();
         let divided = divide(&mut shares);
         for (filter, share) in held.iter().zip(shares) {
             if !share.is_fixed {
@@ -209,11 +209,11 @@ impl RunFilter {
         }
     }
 
-    fn share(&self) -> Share {
+    fn share(&self) -> FilterAllocation {
         let is_retired = self.is_retired.load(Ordering::Acquire);
         // Before its size, which is final once it is built.
         let is_fixed = !self.is_built.load(Ordering::Acquire);
-        Share {
+        FilterAllocation {
             keys: if is_retired { 0 } else { self.keys },
             bytes: self.bytes(),
             is_fixed,

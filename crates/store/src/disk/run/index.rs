@@ -23,7 +23,7 @@ use headcount_model::{GroupName, ItemHash};
 
 /// Where a block begins.
 struct Begin {
-    /// Its tenant, by the place in [`Index::tenants`].
+    /// Its tenant, as an index into [`Index::tenants`].
     tenant: u32,
     hash: ItemHash,
     /// The number of keys in the blocks before.
@@ -45,8 +45,8 @@ pub(crate) struct Index {
     keys: u64,
 }
 
-/// The shortest place between a key of the tenant `before`, which precedes a block, and the block's
-/// first key.
+/// The shortest separator between a key of the tenant `before`, which precedes a block, and the
+/// block's first key.
 pub(crate) fn between(
     before: Option<&GroupName>,
     group: &GroupName,
@@ -153,7 +153,7 @@ impl Index {
             .map(|search| (search.range.end as u64).checked_sub(1))
     }
 
-    /// The first block that begins at the name with this place.
+    /// The first block that begins at the name with this index.
     fn first_of(&self, place: usize) -> usize {
         let first = self.firsts.get(place);
         first.map_or(self.begins.len(), |first| *first as usize)

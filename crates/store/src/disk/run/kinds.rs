@@ -1,6 +1,6 @@
 //! What runs hold of each kind of key, and of erased tenants.
 //!
-//! Invariant: every number is a difference of places, and costs a few blocks however large it is.
+//! Invariant: every number is a difference of ranks, and costs a few blocks however large it is.
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ use headcount_model::{GroupName, Quarter};
 /// outstanding.
 const SEARCHED_AT_ONCE: usize = 32;
 
-/// A tenant whose keys are looked up. Their numbers are places in a list of such tenants.
+/// A tenant whose keys are looked up. Their numbers are indexes into a list of such tenants.
 #[derive(Clone, Copy)]
 pub(crate) struct AskedTenant<'t> {
     pub(crate) name: &'t GroupName,

@@ -31,7 +31,7 @@ pub(crate) struct Source {
     next_block: u64,
     bytes: Vec<u8>,
     keys: DecodedKeys,
-    /// The places of the next key, and of its group.
+    /// The positions of the next key, and of its group.
     at: usize,
     group: usize,
 }

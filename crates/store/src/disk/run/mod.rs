@@ -41,7 +41,7 @@ use crate::fs::vfs::{DiskFile, Files};
 use crate::util::bytes::{Cursor, append_checksum, layout};
 use crate::{KEY_BYTES, StoreError};
 use block::BLOCK_BYTES;
-use budget::Share;
+use budget::FilterAllocation;
 use filter::Filter;
 use filters::RunFilter;
 use head::{Filtered, Head, Rows};
@@ -132,7 +132,8 @@ impl Run {
         files: Arc<dyn Files>,
         file: DiskFile,
         foot: Foot,
-        (index, rows): (Index, RowIndex),
+        index: Index,
+        rows: RowIndex,
         filter: Arc<RunFilter>,
         head: Head,
     ) -> Self {
@@ -187,12 +188,12 @@ impl Run {
             Filtered::All => keys,
             Filtered::Ids(_) => keys - sightings_min(&index),
         });
-        Ok(Self::new(files, file, foot, (index, rows), filter, head))
+        Ok(Self::new(files, file, foot, index, rows, filter, head))
     }
 
     /// The share of the filter with the size that it has in the file.
-    pub(crate) fn stored_share(&self) -> Share {
-        Share {
+    pub(crate) fn stored_share(&self) -> FilterAllocation {
+        FilterAllocation {
             keys: self.filter.keys,
             bytes: self.foot.filter_bytes,
             is_fixed: false,

@@ -80,7 +80,8 @@ impl NameHeads {
         narrow(searches, names, |name, search| name <= search.tenant);
     }
 
-    /// The first place before `end` that has the head `wanted`, or `end`. No head there is greater.
+    /// The first position before `end` that has the head `wanted`, or `end`. No head there is
+    /// greater.
     fn first_alike(&self, end: usize, wanted: u64) -> usize {
         match &self.heads[..end] {
             heads @ [.., before, _] if *before == wanted => {

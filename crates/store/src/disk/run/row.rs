@@ -1,4 +1,4 @@
-//! The rows of the ledger as bytes, and how two rows with one key become one.
+//! The rows of the ledger as bytes, and their merge operator.
 //!
 //! Invariant: keys sort by tenant, then by kind, then by hash or time, so the rows of a tenant are
 //! adjacent. Combining is commutative and associative.

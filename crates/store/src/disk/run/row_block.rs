@@ -107,7 +107,7 @@ impl RowBlockBuilder {
     }
 }
 
-/// A place in a block, with the row before it.
+/// A cursor in a block, with the row before it.
 #[derive(Default)]
 pub(crate) struct RowCursor {
     at: usize,

@@ -1,4 +1,5 @@
-//! The index of the rows of a run: where each of their blocks begins, and when its totals are.
+//! The sparse index of the rows of a run: a separator key for each block, and the time range of the
+//! run's totals and lines.
 //!
 //! Invariant: it leads to the only block that can contain a row. A block begins at the shortest key
 //! after the last row before it, and a tenant's name is kept once.
@@ -24,7 +25,7 @@ pub(super) const MARK: [u8; 2] = [0xff; 2];
 pub(crate) struct RowIndex {
     tenants: Vec<Box<[u8]>>,
     tenants_bytes: usize,
-    /// By block: the place of its tenant, and that of its rest in `rests`.
+    /// By block: the index of its tenant, and the offset of its rest in `rests`.
     begins: Vec<(u32, Range<u32>)>,
     rests: Vec<u8>,
     /// The first and the last quarter-hour that has a total.

@@ -1,7 +1,7 @@
 //! Merges the rows of events and the shapes of runs and of memory.
 //!
 //! Invariant: it has each key once, ascending, with all its values combined, or ends with an error.
-//! Rows that say nothing are left out.
+//! Rows that sum to zero are left out.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -20,7 +20,7 @@ const BLOCKS_AHEAD: u64 = 16;
 #[derive(Default)]
 pub(crate) struct RowBuffer {
     bytes: Vec<u8>,
-    /// The place of each key, and the end of the value after it.
+    /// The offset of each key, and the end of the value after it.
     rows: Vec<(Range<usize>, usize)>,
 }
 
@@ -93,11 +93,11 @@ impl Source<'_> {
     }
 }
 
-/// A place among the merged rows. It has no row before a seek.
+/// A cursor over the merged rows. It has no row before a seek.
 pub(crate) struct RowMerge<'r> {
     sources: Vec<Source<'r>>,
-    /// The places of those that have a row, ascending by its key. Runs mostly hold different times,
-    /// so the first tends to stay first, which one comparison shows.
+    /// The indexes of those that have a row, ascending by its key. Runs mostly hold different
+    /// times, so the first tends to stay first, which one comparison shows.
     order: Vec<usize>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -199,7 +199,7 @@ impl<'r> RowMerge<'r> {
         Ok(())
     }
 
-    /// Advances the first source of the order, and moves it to its new place there.
+    /// Advances the first source of the order, and moves it to its new position there.
     #[inline]
     fn advance_first(&mut self, at: usize) -> Result<(), StoreError> {
         self.sources[at].advance()?;

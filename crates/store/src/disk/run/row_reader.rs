@@ -14,7 +14,7 @@ use headcount_model::ErasedTenants;
 
 pub(super) const BAD_ROW: &str = "a row of this block is invalid or out of order";
 
-/// A place among the rows of a run. Blocks are numbered from the first with rows.
+/// A cursor over the rows of a run. Blocks are numbered from the first with rows.
 pub(crate) struct RowReader<'r> {
     run: &'r Run,
     blocks_ahead: u64,

@@ -20,7 +20,7 @@ pub(crate) struct Search<'t> {
     pub(crate) head: u64,
     /// The [`number`] of its hash.
     pub(crate) hash: u128,
-    /// The places that are left.
+    /// The positions that are left.
     pub(crate) range: Range<usize>,
 }
 

@@ -11,7 +11,7 @@
 //! | 0xFD, records | see [`super::chunk_rows`] | a chunk of records |
 //! | 0xFE, lines | the same | a chunk of lines or of their summaries |
 //!
-//! Release 0.4 used 0xF8 for [records](crate::disk::legacy::records), and 0xF9 to 0xFC for totals.
+//! Release 0.4 used 0xF8 for [records](super::legacy_records), and 0xF9 to 0xFC for totals.
 
 use super::row::{SEPARATOR, split};
 use crate::util::bytes::{Cursor, put_signed};

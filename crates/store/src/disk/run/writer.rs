@@ -231,7 +231,8 @@ impl RunWriter {
             self.files,
             self.file,
             foot,
-            (self.index, self.rows),
+            self.index,
+            self.rows,
             self.filter,
             head,
         ))

@@ -1,4 +1,4 @@
-//! The usage that long scans have found.
+//! A cache of the results of long scans.
 //!
 //! Invariant: the sightings and voids of a tenant that is read are only added, until its name is
 //! reopened. So within one open store, an equal [`Stamp`] proves that a scan reads the same ones.

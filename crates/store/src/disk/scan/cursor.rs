@@ -49,7 +49,7 @@ pub(super) struct Wanted<'w> {
     pub(super) slice: &'w Slice,
 }
 
-/// A place among the sightings of a run. It keeps its buffers for the next use.
+/// A cursor over the sightings of a run. It keeps its buffers for the next use.
 #[derive(Default)]
 pub(super) struct Cursor {
     /// The blocks that are not read yet.

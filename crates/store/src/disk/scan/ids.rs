@@ -1,4 +1,4 @@
-//! Tells the ids of one slice apart: in a table, or by sorting them if they are too many.
+//! Deduplicates the ids of one slice: in a hash table, or by an external sort if they are too many.
 //!
 //! Invariant: both ways give the same tally. One that fails gives none.
 

@@ -10,7 +10,7 @@ use crate::disk::run::block::number;
 use crate::usage::UsageOf;
 use headcount_model::{GroupKind, GroupName, ItemHash, Shape, split_sightings};
 
-/// Where the sightings of a group count: the place of the tenant among those asked for, and the
+/// Where the sightings of a group count: the index of the tenant among those asked for, and the
 /// number of boundaries that their time has [passed](headcount_model::Period::passed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cell {

@@ -18,7 +18,7 @@ use headcount_model::{ItemHash, Quarter, TenantName};
 /// The most blocks of one read.
 const BLOCKS_AT_ONCE: u64 = 8;
 
-/// A place among the ids of a tenant in a run.
+/// A cursor over the ids of a tenant in a run.
 pub(super) struct Older<'r> {
     reader: RowReader<'r>,
     tenant: &'r [u8],
@@ -30,7 +30,8 @@ impl<'r> Older<'r> {
     /// Begins at the first id of a slice.
     pub(super) fn new(
         run: &'r Run,
-        (tenant, from): (&'r TenantName, Quarter),
+        tenant: &'r TenantName,
+        from: Quarter,
         slice: &Slice,
         is_cancelled: &'r AtomicBool,
     ) -> Result<Self, StoreError> {

@@ -58,6 +58,14 @@ impl Default for Sizes {
     }
 }
 
+/// The state of the store that a scan reads.
+pub(crate) struct ScanSource<'s> {
+    pub(crate) runs: &'s [Arc<Run>],
+    pub(crate) memtables: Vec<MemtableView>,
+    pub(crate) erased: &'s ErasedTenants,
+    pub(crate) reopenings: u64,
+}
+
 /// The sightings of some tenants in one slice.
 #[derive(Debug, Clone)]
 pub(super) struct Job {
@@ -144,11 +152,17 @@ impl Plan {
     /// the others.
     pub(crate) fn new(
         asked: UsageOf,
-        (runs, memtables): (&[Arc<Run>], Vec<MemtableView>),
-        (erased, reopenings): (&ErasedTenants, u64),
+        source: ScanSource<'_>,
         cache: &Mutex<UsageCache>,
-        (sizes, scratch): (Sizes, Scratch),
+        sizes: Sizes,
+        scratch: Scratch,
     ) -> Result<Self, StoreError> {
+        let ScanSource {
+            runs,
+            memtables,
+            erased,
+            reopenings,
+        } = source;
         let memtables = memtables.into_iter().map(|it| InMemory::new(it, &asked));
         let mut plan = Self {
             sizes,

@@ -34,7 +34,7 @@ impl Slice {
         (start < middle).then_some([Self(start..middle), Self(middle..end)])
     }
 
-    /// The places of its hashes among ascending ones.
+    /// The positions of its hashes among ascending ones.
     pub(super) fn within(&self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> Range<usize> {
         let before = |end: u128| hashes.partition_point(|hash| number(ItemHash(*hash)) < end);
         match *self == Self::ALL {

@@ -154,7 +154,7 @@ impl<'w> Worker<'w> {
         copies.len() < copies_max
     }
 
-    /// The ids in a slice of the tenant at a place that cohorts leave out, by run.
+    /// The ids in a slice of the tenant with this index that cohorts leave out, by run.
     fn older(
         &self,
         at: usize,
@@ -166,14 +166,14 @@ impl<'w> Worker<'w> {
             runs_with_rows,
             ..
         } = self.plan;
-        let of = (&asked.tenants[at], asked.period.quarters().start);
         let runs = runs_with_rows.iter().filter(|_| extent.rows > 0);
-        runs.map(|run| Older::new(run, of, slice, self.is_cancelled))
+        let (tenant, from) = (&asked.tenants[at], asked.period.quarters().start);
+        runs.map(|run| Older::new(run, tenant, from, slice, self.is_cancelled))
             .collect()
     }
 
-    /// Puts the voids in a slice of the tenant at a place into the table. Returns `false` if it
-    /// overflows.
+    /// Puts the voids in a slice of the tenant with this index into the table. Returns `false` if
+    /// it overflows.
     fn read_voids(&mut self, at: usize, slice: &Slice) -> Result<bool, StoreError> {
         let (_, copies) = copies_of(&self.copies, at);
         let mut fits = copies.iter().all(|(_, hash)| self.ids.void(&[hash.0]));
@@ -190,8 +190,8 @@ impl<'w> Worker<'w> {
         Ok(fits)
     }
 
-    /// Reads a slice of the tenant at a place. Returns `None` if the table overflows, or the scan
-    /// is cancelled.
+    /// Reads a slice of the tenant with this index. Returns `None` if the table overflows, or the
+    /// scan is cancelled.
     fn read(
         &mut self,
         at: usize,
@@ -242,7 +242,7 @@ impl<'w> Worker<'w> {
 
 type Copies = [(Cell, ItemHash)];
 
-/// The sightings and the voids of the tenant at a place.
+/// The sightings and the voids of the tenant with this index.
 fn copies_of(copies: &Copies, at: usize) -> (&Copies, &Copies) {
     let before = |end| copies.partition_point(|(cell, _)| usize::from(cell.tenant) < end);
     let own = &copies[before(at)..before(at + 1)];

@@ -49,7 +49,7 @@ fn a_segment_in_the_space_of_one_whose_sync_failed_survives_a_crash() {
         // It writes zeros, then the record, then syncs.
         files.inject(Some((Fault::Error, 3)));
         let keys = vec![Key([7; 16]); 100];
-        let failed = journal.append(1, &WriteBatch::default(), (&keys, &[]));
+        let failed = journal.append(1, &WriteBatch::default(), &keys, &[]);
         assert!(failed.is_err());
         let files = files.of_new_process();
         let mut reader = SegmentReader::open(&files, 1).expect("intact");
@@ -74,7 +74,7 @@ fn an_error_names_a_segment_by_the_name_that_it_has_now() {
     let reused = Journal::create(&files, 3, 1, 1024, Some(first.disk_bytes()));
     for (segment, mut journal) in [(1, new), (3, reused.expect("made"))] {
         files.inject(Some((Fault::Error, 1)));
-        let failed = journal.append(1, &WriteBatch::default(), (&[Key([7; 16])], &[]));
+        let failed = journal.append(1, &WriteBatch::default(), &[Key([7; 16])], &[]);
         let told = failed.expect_err("a fault").to_string();
         assert!(told.contains(&name(segment)), "{told}");
         assert!(!told.contains(".tmp"), "{told}");

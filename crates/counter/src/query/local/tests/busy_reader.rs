@@ -13,7 +13,7 @@ use headcount_model::{ItemHash, KeptGeneration, PartitionCounts, TenantName, Ten
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::{
-    Reading, Snapshot, Store, StoreError, StoreReader, StoreStats, TenantCounts,
+    PendingRead, Snapshot, Store, StoreError, StoreReader, StoreStats, TenantCounts,
 };
 
 /// A reader of a store that commits the next batch before each read, as under load.
@@ -43,10 +43,10 @@ impl StoreReader for Busy {
         committed: &CommittedGuard<'_>,
         tenant: &TenantName,
         hash: &ItemHash,
-    ) -> Reading<bool> {
+    ) -> PendingRead<bool> {
         let begun = self.reader.look_up(committed, tenant, hash);
         let busy = self.clone();
-        Reading::OnDisk(Box::new(move || {
+        PendingRead::OnDisk(Box::new(move || {
             busy.commit();
             begun.finish()
         }))
@@ -56,7 +56,7 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         tenants: &[TenantName],
-    ) -> Reading<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<PartitionCounts>> {
         self.reader.counts(committed, tenants)
     }
 
@@ -64,11 +64,11 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         range: &TenantRange,
-    ) -> Reading<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCounts>> {
         self.reader.list(committed, range)
     }
 
-    fn usage(&self, committed: &CommittedGuard<'_>, asked: &UsageOf) -> Reading<Scan> {
+    fn usage(&self, committed: &CommittedGuard<'_>, asked: &UsageOf) -> PendingRead<Scan> {
         self.reader.usage(committed, asked)
     }
 

@@ -18,7 +18,7 @@ use headcount_store::{Snapshot, StoreError, StoreStats, TenantCounts};
 struct Endless(MemoryReader, UnboundedSender<bool>);
 
 impl StoreReader for Endless {
-    fn usage(&self, _: &CommittedGuard<'_>, asked: &UsageOf) -> Reading<Scan> {
+    fn usage(&self, _: &CommittedGuard<'_>, asked: &UsageOf) -> PendingRead<Scan> {
         let tell = self.1.clone();
         let run = Box::new(move |is_cancelled: &AtomicBool| {
             let _ = tell.send(true);
@@ -33,22 +33,31 @@ impl StoreReader for Endless {
         } else {
             1
         };
-        Reading::Known(Scan::Long { sightings, run })
+        PendingRead::Known(Scan::Long { sightings, run })
     }
 
     fn committed(&self) -> CommittedGuard<'_> {
         self.0.committed()
     }
 
-    fn look_up(&self, at: &CommittedGuard<'_>, of: &TenantName, hash: &ItemHash) -> Reading<bool> {
+    fn look_up(
+        &self,
+        at: &CommittedGuard<'_>,
+        of: &TenantName,
+        hash: &ItemHash,
+    ) -> PendingRead<bool> {
         self.0.look_up(at, of, hash)
     }
 
-    fn counts(&self, at: &CommittedGuard<'_>, of: &[TenantName]) -> Reading<Vec<PartitionCounts>> {
+    fn counts(
+        &self,
+        at: &CommittedGuard<'_>,
+        of: &[TenantName],
+    ) -> PendingRead<Vec<PartitionCounts>> {
         self.0.counts(at, of)
     }
 
-    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> Reading<Vec<TenantCounts>> {
+    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> PendingRead<Vec<TenantCounts>> {
         self.0.list(at, range)
     }
 
