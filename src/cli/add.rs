@@ -140,8 +140,16 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
         None => json!({"id": id, "tenant": tenant}),
     };
     let items = Vec::from_iter(args.ids.iter().map(item));
-    let to = (&client, Target::adding(args.time.is_some()));
-    let posted = post(to, &items, REQUEST_ITEMS_MAX, args.retry, args.json).await;
+    let to = Target::adding(args.time.is_some());
+    let posted = post(
+        &client,
+        to,
+        &items,
+        REQUEST_ITEMS_MAX,
+        args.retry,
+        args.json,
+    )
+    .await;
     let new = posted.map_err(|stop| AddError::Stopped {
         accepted: stop.accepted as u64,
         ids: items.len(),
@@ -168,7 +176,8 @@ pub(super) struct Stop {
 /// Posts items in requests of at most `size` until all are acknowledged. Returns the number of new
 /// ids if that is known.
 pub(super) async fn post(
-    (client, target): (&PublicClient, Target),
+    client: &PublicClient,
+    target: Target,
     items: &[Value],
     mut size: usize,
     args: RetryArgs,

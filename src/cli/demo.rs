@@ -150,7 +150,7 @@ fn events(day: i64, now: i64) -> String {
     let mut lines = String::new();
     for (tenant, first, last) in TENANTS {
         let ages = (-EARLIER_DAYS..=day)
-            .flat_map(|then| repeat_n(day - then, sign_ups((first, last), then, now)));
+            .flat_map(|then| repeat_n(day - then, sign_ups(first, last, then, now)));
         for (user, age) in (0..).zip(ages) {
             let draw = |nth, below| noise([last, user, date, nth]) % below;
             // Some users come rarely, so that a month has many more than a day.
@@ -173,7 +173,7 @@ fn events(day: i64, now: i64) -> String {
 }
 
 /// How many users a tenant of [`TENANTS`] gains on `day`.
-fn sign_ups((first, last): (i64, i64), day: i64, now: i64) -> usize {
+fn sign_ups(first: i64, last: i64, day: i64, now: i64) -> usize {
     let (date, is_weekend) = date_of(day, now);
     let draw = |nth, below| noise([first, last, date, nth]) % below;
     let pace = between(first, last, day.max(0)) / if is_weekend { 2 } else { 1 };

@@ -58,7 +58,7 @@ pub async fn coordinator(
     let (division, changes) = divided?;
     let (parts, epoch) = (partitions(&division.whole(), &amqp.prefix), new_epoch()?);
     let url = config.common.tls.url_at(&address);
-    let mut nodes = start_all((&config, &parts), url, (&amqp, epoch), &supervisor)?;
+    let mut nodes = start_all(&config, &parts, url, &amqp, epoch, &supervisor)?;
     let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
     let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|it| it.conflicts.take()));
 
@@ -120,9 +120,11 @@ async fn division(
 
 /// Starts the coordinators of all partitions.
 fn start_all(
-    (config, parts): (&CoordinatorArgs, &Parts),
+    config: &CoordinatorArgs,
+    parts: &Parts,
     url: String,
-    (amqp, epoch): (&AmqpOptions, Epoch),
+    amqp: &AmqpOptions,
+    epoch: Epoch,
     supervisor: &Supervisor,
 ) -> Result<Vec<CoordinatorNode>, NodeError> {
     let life = new_life()?;
@@ -131,7 +133,7 @@ fn start_all(
     let connect = connect(&config.cluster, supervisor)?;
     let start = |part| {
         let connect = Arc::clone(&connect);
-        start(config, part, (amqp, &own, epoch, connect), supervisor)
+        start(config, part, amqp, &own, epoch, connect, supervisor)
     };
     parts.iter().map(start).collect()
 }
@@ -148,7 +150,10 @@ pub(super) fn partitioned(parts: Vec<Coordinator>) -> Result<PartitionedCoordina
 fn start(
     config: &CoordinatorArgs,
     part: &ClusterPart,
-    (amqp, own, epoch, connect): (&AmqpOptions, &Announcement, Epoch, Connect),
+    amqp: &AmqpOptions,
+    own: &Announcement,
+    epoch: Epoch,
+    connect: Connect,
     supervisor: &Supervisor,
 ) -> Result<CoordinatorNode, NodeError> {
     let amqp = part.amqp(amqp, Vec::new());

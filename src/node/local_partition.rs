@@ -69,8 +69,9 @@ pub(super) fn start_all(
     let origins = settle_local(&dirs, &mut stores)?;
     let epoch = new_epoch()?;
     let parts = partitioning.all().zip(stores);
-    let parts =
-        parts.map(|part| LocalPartition::start(config, partitioning, part, epoch, supervisor));
+    let parts = parts.map(|(partition, store)| {
+        LocalPartition::start(config, partitioning, partition, store, epoch, supervisor)
+    });
     parts
         .zip(origins)
         .map(|(part, origin)| Ok((part?, origin)))
@@ -97,7 +98,8 @@ impl LocalPartition {
     fn start(
         config: &ServeArgs,
         partitioning: Partitioning,
-        (partition, store): (Partition, DiskStore),
+        partition: Partition,
+        store: DiskStore,
         epoch: Epoch,
         supervisor: &Supervisor,
     ) -> Result<Self, NodeError> {

@@ -141,7 +141,7 @@ impl Amounts {
     }
 
     /// Adds a reading with an id of its own.
-    pub(super) fn add(&mut self, reading: &Reading<'_>, (file, line): (&str, u64)) {
+    pub(super) fn add(&mut self, reading: &Reading<'_>, file: &str, line: u64) {
         let Some(version) = version(reading) else {
             return;
         };

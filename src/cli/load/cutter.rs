@@ -269,7 +269,7 @@ impl<'a> Cutter<'a> {
         let of_row = of_row.transpose()?;
         match &of_row {
             Some((_, is_shared)) => load.amounts.lock().add_row(&reading, *is_shared),
-            None => load.amounts.lock().add(&reading, (&self.file, line)),
+            None => load.amounts.lock().add(&reading, &self.file, line),
         }
         let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
         if !load.target.is_void() {

@@ -293,7 +293,7 @@ async fn post_all(load: &Load, client: Option<PublicClient>, mut batches: Batche
 
 /// Reads the files on a separate thread. Unlike a thread of the runtime, it does not delay the end
 /// of the process.
-fn start_reading(load: Arc<Load>) -> Result<(Batches, Reading), LoadError> {
+fn start_reading(load: Arc<Load>) -> Result<(Batches, ReaderOutcome), LoadError> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     let (ended, reading) = oneshot::channel();
     std::thread::Builder::new()
@@ -307,4 +307,4 @@ fn start_reading(load: Arc<Load>) -> Result<(Batches, Reading), LoadError> {
 }
 
 type Batches = mpsc::Receiver<SourceBatch>;
-type Reading = oneshot::Receiver<Result<(), SourceError>>;
+type ReaderOutcome = oneshot::Receiver<Result<(), SourceError>>;

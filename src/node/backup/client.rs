@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::cut::{Cut, REPEATS_MAX, to_repeat};
 use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
-use crate::node::data_dir::consistency::{Place, is_identified};
+use crate::node::data_dir::consistency::{PartitionOf, is_identified};
 use crate::node::data_dir::origins::{new_history, union};
 use crate::node::data_dir::stored_scheme;
 use crate::node::data_dir::stores::refuse_file;
@@ -259,7 +259,7 @@ impl<'a> Run<'a> {
             }
         }
         let cuts = settle(set, outcomes)?;
-        let cuts = self.mend(cuts, (set, of), progress).await?;
+        let cuts = self.mend(cuts, set, of, progress).await?;
         Ok(cuts.into_iter().map(|cut| cut.summary).collect())
     }
 
@@ -268,7 +268,8 @@ impl<'a> Run<'a> {
     async fn mend(
         &self,
         mut cuts: Vec<Cut>,
-        (set, of): (&Path, Partitioning),
+        set: &Path,
+        of: Partitioning,
         progress: Progress<'_>,
     ) -> Result<Vec<Cut>, CopyError> {
         let mut repeats = 0;
@@ -326,7 +327,7 @@ impl<'a> Run<'a> {
     async fn partition(
         &self,
         set: &Path,
-        part: Place,
+        part: PartitionOf,
         progress: Progress<'_>,
     ) -> Result<Received, Failure> {
         let failed = |why: &dyn Display| Failure {
@@ -365,7 +366,7 @@ impl<'a> Run<'a> {
         &self,
         replica: &PlannedStore,
         set: &Path,
-        part: Place,
+        part: PartitionOf,
         progress: Progress<'_>,
     ) -> Result<Received, CopyError> {
         let failed = |error| unusable(set.display(), error);

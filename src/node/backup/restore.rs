@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use super::last::LastBackupFile;
 use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::config::{DivisionArgs, StoreArgs};
-use crate::node::data_dir::consistency::{self, Piece, Place, WHOLE, is_identified, place_of};
+use crate::node::data_dir::consistency::{
+    self, PartitionOf, Piece, WHOLE, is_identified, place_of,
+};
 use crate::node::data_dir::origins::{as_history, last_written_ms, origin_at, union};
 use crate::node::data_dir::owner::Owner;
 use crate::node::data_dir::partition_dirs::{is_used, local_dirs, partitioning_of, whole_of};
@@ -129,7 +131,7 @@ fn restore_all(
     }
     let of = Partitioning::new(inputs.len() as u16).unwrap_or(Partitioning::SINGLE);
     let (mut copied, mut stores) = (Copied::default(), Vec::new());
-    let targets = targets((from, of), data_dir, counter, &mut copied)?;
+    let targets = targets(from, of, data_dir, counter, &mut copied)?;
     let mut pieces = beside(data_dir)?;
     for (input, target) in inputs.into_iter().zip(targets) {
         let Some((path, owner)) = target else {
@@ -237,7 +239,8 @@ fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
 
 /// For each partition, its directory and the name of its counter, if the node holds it.
 fn targets(
-    (from, of): (&Path, Partitioning),
+    from: &Path,
+    of: Partitioning,
     data_dir: &Path,
     counter: ForCounter<'_>,
     copied: &mut Copied,
@@ -434,7 +437,7 @@ fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
     sources.into_iter().map(input).collect()
 }
 
-fn of_set(set: &Path, part: Place) -> Result<Input<'static>, CopyError> {
+fn of_set(set: &Path, part: PartitionOf) -> Result<Input<'static>, CopyError> {
     of_dir(&set::dir_to_read(set, part))?.ok_or_else(|| {
         let name = place(part.0, part.1);
         let why = format!("not restored: it has no backup of {name}; put one there");

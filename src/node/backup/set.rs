@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{CopyError, unusable};
-use crate::node::data_dir::consistency::Place;
+use crate::node::data_dir::consistency::PartitionOf;
 use crate::node::data_dir::partition_dirs::{is_used, named_dirs, part_of};
 use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
@@ -28,7 +28,7 @@ pub(crate) fn next_dir(dir: &Path) -> PathBuf {
 }
 
 /// The directory with the backup of a partition.
-pub(crate) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
+pub(crate) fn dir_to_read(set: &Path, (partition, of): PartitionOf) -> PathBuf {
     let dir = set.join(place(partition, of));
     match !dir.exists() && next_dir(&dir).exists() {
         true => next_dir(&dir),
@@ -37,7 +37,7 @@ pub(crate) fn dir_to_read(set: &Path, (partition, of): Place) -> PathBuf {
 }
 
 /// The same, after what an interrupted [`replace`] left is put in order.
-pub(crate) fn dir_to_write(set: &Path, part: Place) -> io::Result<PathBuf> {
+pub(crate) fn dir_to_write(set: &Path, part: PartitionOf) -> io::Result<PathBuf> {
     let (dir, found) = (set.join(place(part.0, part.1)), dir_to_read(set, part));
     if found != dir {
         fs::rename(found, &dir)?;

@@ -14,10 +14,10 @@ use headcount_store::data_dir::LOCAL_COUNTER;
 use headcount_store::{StoreError, origin};
 
 /// A partition, and how many there are.
-pub(crate) type Place = (Partition, Partitioning);
+pub(crate) type PartitionOf = (Partition, Partitioning);
 
 /// The place of a store with all items.
-pub(crate) const WHOLE: Place = (Partition(0), Partitioning::SINGLE);
+pub(crate) const WHOLE: PartitionOf = (Partition(0), Partitioning::SINGLE);
 
 /// The last second that a date can show, in milliseconds since the Unix epoch.
 const DATE_MAX_MS: u64 = 253_402_300_799_000;
@@ -30,7 +30,7 @@ pub(crate) struct Piece {
 }
 
 /// What a directory passes for by its name.
-pub(crate) fn place_of(dir: &Path) -> Place {
+pub(crate) fn place_of(dir: &Path) -> PartitionOf {
     part_of(dir).unwrap_or(WHOLE)
 }
 
@@ -110,7 +110,7 @@ fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
 }
 
 /// Checks that `dir` is the place for the items of this partition.
-pub(crate) fn check_place(dir: &Path, is: Place) -> Result<(), StoreError> {
+pub(crate) fn check_place(dir: &Path, is: PartitionOf) -> Result<(), StoreError> {
     let (passes_for, name, count) = (place_of(dir), place(is.0, is.1), is.1.count());
     let detail = if is == passes_for {
         return Ok(());

@@ -32,7 +32,7 @@ impl Owner {
         let Some((user, group, place)) = &self.0 else {
             return Ok(());
         };
-        hand_over(path, (*user, *group))?;
+        hand_over(path, *user, *group)?;
         let path = std::path::absolute(path)?;
         let made = path.ancestors().skip(1);
         for above in made.take_while(|above| *above != place && above.starts_with(place)) {
@@ -42,11 +42,11 @@ impl Owner {
     }
 }
 
-fn hand_over(path: &Path, (user, group): (u32, u32)) -> io::Result<()> {
+fn hand_over(path: &Path, user: u32, group: u32) -> io::Result<()> {
     for entry in path.read_dir()? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
-            true => hand_over(&entry.path(), (user, group))?,
+            true => hand_over(&entry.path(), user, group)?,
             false => lchown(entry.path(), Some(user), Some(group))?,
         }
     }

@@ -82,7 +82,8 @@ impl Reader {
     pub(super) async fn hedged_query<'a, T, F>(
         &self,
         members: &'a MemberSet,
-        (hedge_delay, deadline): (Duration, Instant),
+        hedge_delay: Duration,
+        deadline: Instant,
         ask: impl Fn(&'a Member) -> F,
     ) -> Result<Selection<T>, ReadError>
     where

@@ -210,10 +210,9 @@ impl Reader {
         let left = || deadline.saturating_duration_since(Instant::now());
         let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
         let gathered = match Q::WORK_TIME_MAX.is_zero() {
-            true => self.hedged_query(&members, (delay, deadline), ask).await,
+            true => self.hedged_query(&members, delay, deadline, ask).await,
             false => {
-                let covered = (&requirement, floor.as_deref());
-                Box::pin(self.scan(&members, query, covered, deadline)).await
+                Box::pin(self.scan(&members, query, &requirement, floor.as_deref(), deadline)).await
             }
         };
         timed.inspect(|last| last.note(now.elapsed()));

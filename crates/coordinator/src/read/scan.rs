@@ -27,13 +27,14 @@ impl Reader {
         &self,
         members: &MemberSet,
         query: &Q,
-        (requirement, floor): (&ReadRequirement, Option<&Floor>),
+        requirement: &ReadRequirement,
+        floor: Option<&Floor>,
         deadline: Instant,
     ) -> Result<Selection<Q::Value>, ReadError> {
         let nobody = CountsQuery(Arc::new([]));
         let probe = |member| self.ask::<CountsQuery>(member, &nobody, requirement, floor, deadline);
         // It makes a counter that covers the requirement the preferred one.
-        self.hedged_query(members, (HEDGE_DELAY, deadline), probe)
+        self.hedged_query(members, HEDGE_DELAY, deadline, probe)
             .await?;
         let left = deadline.saturating_duration_since(Instant::now());
         let requirement = &ReadRequirement {
@@ -47,8 +48,8 @@ impl Reader {
                 error = until_silent(member) => Err(error),
             }
         };
-        let times = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
-        let gathered = self.hedged_query(members, times, ask).await;
+        let (delay, deadline) = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
+        let gathered = self.hedged_query(members, delay, deadline, ask).await;
         gathered.map_err(|error| match error {
             ReadError::TooManyWaiting => ReadError::TooManyScans,
             other => other,

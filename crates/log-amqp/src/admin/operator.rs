@@ -130,7 +130,7 @@ pub async fn remove_counter_unless(
     let presence = Presence::listen_only(Arc::clone(&options));
     let (link, mut broker) = connect(&options, "remove-counter").await?;
     let why_not = |nodes: &Nodes| why_needed(nodes, name).or_else(|| why_not(nodes));
-    let removed = remove(&options, &mut broker, (&presence, &why_not), name).await;
+    let removed = remove(&options, &mut broker, &presence, &why_not, name).await;
     link.close().await;
     removed
 }
@@ -138,7 +138,8 @@ pub async fn remove_counter_unless(
 async fn remove(
     options: &AmqpOptions,
     broker: &mut Broker,
-    (presence, why_not): (&Presence, &WhyNot<'_>),
+    presence: &Presence,
+    why_not: &WhyNot<'_>,
     name: &CounterName,
 ) -> Result<Option<u64>, OperatorError> {
     presence.listening().await;

@@ -229,7 +229,8 @@ mod tests {
     /// the two processes have met.
     fn signed(
         verifier: &mut Verifier,
-        (by, scope): (&ClusterSecret, &str),
+        by: &ClusterSecret,
+        scope: &str,
         message: &AnnouncementMessage,
     ) -> Result<bool, Rejected> {
         let bytes = written(message);
@@ -258,8 +259,8 @@ mod tests {
             assert_eq!(denied, Some(Rejected::Unsigned));
         }
         let other = ClusterSecret::new("some-other-secret").expect("valid");
-        for by in [(&other, SCOPE), (&secret, "v2/headcount")] {
-            let denied = signed(&mut verifier, by, &message);
+        for (by, scope) in [(&other, SCOPE), (&secret, "v2/headcount")] {
+            let denied = signed(&mut verifier, by, scope, &message);
             assert_eq!(denied, Err(Rejected::Unsigned));
         }
         assert!(verifier.lives.is_empty(), "strangers take no memory");
@@ -284,8 +285,10 @@ mod tests {
     fn a_process_that_signs_does_not_stop_to_do_so() {
         let secret = secret();
         let mut verifier = verifier(&secret, Some(OWN));
-        let by = (&secret, SCOPE);
-        assert_eq!(signed(&mut verifier, by, &of_counter(2, 1, &[])), Ok(false));
+        assert_eq!(
+            signed(&mut verifier, &secret, SCOPE, &of_counter(2, 1, &[])),
+            Ok(false)
+        );
         let unsigned = written(&of_counter(2, 2, &[]));
         let denied = verifier.verify(&unsigned, None, 0, Instant::now()).err();
         assert_eq!(denied, Some(Rejected::Unsigned));
@@ -297,7 +300,7 @@ mod tests {
         let mut verifier = verifier(&secret, Some(OWN));
         let mut say = |life, number, heard| {
             let message = of_counter(life, number, heard);
-            signed(&mut verifier, (&secret, SCOPE), &message)
+            signed(&mut verifier, &secret, SCOPE, &message)
         };
         assert_eq!(say(2, 1, &[]), Ok(false));
         assert_eq!(say(2, 2, &[(7, 100)]), Ok(false));
@@ -312,7 +315,7 @@ mod tests {
         assert_eq!(listed, [(OWN, 1), (2, 4), (3, 900)]);
         assert!(verifier.heard(Instant::now() + LIVES_FOR).is_empty());
         let mut operator = self::verifier(&secret, None);
-        let heard = signed(&mut operator, (&secret, SCOPE), &of_counter(2, 1, &[]));
+        let heard = signed(&mut operator, &secret, SCOPE, &of_counter(2, 1, &[]));
         assert_eq!(heard, Ok(true), "nobody hears an operator's command");
     }
 
@@ -326,7 +329,7 @@ mod tests {
         let unsigned = verifier.verify(&written(&message), None, 0, Instant::now());
         assert!(unsigned.is_ok() && !secret.is_sealed());
         let by = self::secret();
-        signed(&mut verifier, (&by, SCOPE), &message).expect("believed");
+        signed(&mut verifier, &by, SCOPE, &message).expect("believed");
         assert!(secret.is_sealed());
     }
 
@@ -335,7 +338,7 @@ mod tests {
         let secret = secret();
         let mut verifier = verifier(&secret, Some(OWN));
         for life in 2..LIVES_MAX as u64 + 50 {
-            let heard = signed(&mut verifier, (&secret, SCOPE), &of_counter(life, 1, &[]));
+            let heard = signed(&mut verifier, &secret, SCOPE, &of_counter(life, 1, &[]));
             assert_eq!(heard, Ok(false));
         }
         assert_eq!(verifier.lives.len(), LIVES_MAX);

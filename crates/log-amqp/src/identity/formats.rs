@@ -129,7 +129,8 @@ mod tests {
     /// publishes to `c1`.
     fn hear(
         (keeper, nodes): &mut (FormatKeeper, Nodes),
-        (name, wire_version): (&str, u8),
+        name: &str,
+        wire_version: u8,
         seen_at: Instant,
     ) -> Result<(), String> {
         let (role, reaches) = match name.starts_with('k') {
@@ -161,30 +162,27 @@ mod tests {
         let (mut it, start) = (Default::default(), Instant::now());
         let (gone, late) = (start + LIVES_FOR, start + LIVES_FOR * 100);
         assert_eq!(
-            hear(&mut it, ("k0", NEW - 1), start),
+            hear(&mut it, "k0", NEW - 1, start),
             Err("c1 c2 k0 at url".into())
         );
         assert_eq!(
-            hear(&mut it, ("c1", NEW - 1), start),
+            hear(&mut it, "c1", NEW - 1, start),
             Err("c1 c2 k0 at url".into())
         );
-        assert_eq!(
-            hear(&mut it, ("c1", NEW), start),
-            Err("c2 k0 at url".into())
-        );
-        assert_eq!(hear(&mut it, ("k1", NEW), gone), Err("c2".into()));
-        assert_eq!(hear(&mut it, ("k1", NEW), late), Err("c2".into()));
-        assert_eq!(hear(&mut it, ("c2", NEW), late), Err(String::new()));
-        assert_eq!(hear(&mut it, ("k1", NEW), late + HEARD_ALL_AFTER), Ok(()));
+        assert_eq!(hear(&mut it, "c1", NEW, start), Err("c2 k0 at url".into()));
+        assert_eq!(hear(&mut it, "k1", NEW, gone), Err("c2".into()));
+        assert_eq!(hear(&mut it, "k1", NEW, late), Err("c2".into()));
+        assert_eq!(hear(&mut it, "c2", NEW, late), Err(String::new()));
+        assert_eq!(hear(&mut it, "k1", NEW, late + HEARD_ALL_AFTER), Ok(()));
     }
 
     #[test]
     fn an_older_coordinator_that_is_heard_last_prevents_the_agreement() {
         let (mut it, start) = (Default::default(), Instant::now());
-        assert_eq!(hear(&mut it, ("c1", NEW), start), Err(String::new()));
+        assert_eq!(hear(&mut it, "c1", NEW, start), Err(String::new()));
         let soon = start + HEARD_ALL_AFTER;
         assert_eq!(
-            hear(&mut it, ("k0", NEW - 1), soon),
+            hear(&mut it, "k0", NEW - 1, soon),
             Err("c2 k0 at url".into())
         );
     }

@@ -212,7 +212,8 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
             &outcome,
             &step,
             batch.id(),
-            (&lacking, prefix),
+            &lacking,
+            prefix,
         );
         note(&outcome, &mut history);
         match step {
@@ -256,7 +257,8 @@ fn log_unconfirmed(
     failure: &Outcome,
     step: &NextStep,
     id: BatchId,
-    (counters, prefix): (&[&CounterName], &str),
+    counters: &[&CounterName],
+    prefix: &str,
 ) {
     match failure_log.note(Instant::now()) {
         Report::Nothing => {}

@@ -146,7 +146,7 @@ impl Placement {
         loads.sort_unstable();
         for &(many, from) in loads.iter().rev() {
             for &(_, to) in loads.iter().take_while(|(few, _)| few + 1 < many) {
-                if let Some(partition) = self.movable(before, (from, to), replaced_max) {
+                if let Some(partition) = self.movable(before, from, to, replaced_max) {
                     self.replicas[partition].remove(from);
                     self.replicas[partition].insert(to.clone());
                     return true;
@@ -162,7 +162,8 @@ impl Placement {
     fn movable(
         &self,
         before: &Self,
-        (from, to): (&CounterName, &CounterName),
+        from: &CounterName,
+        to: &CounterName,
         replaced_max: usize,
     ) -> Option<usize> {
         let both = self.replicas.iter().zip(&before.replicas).enumerate();
