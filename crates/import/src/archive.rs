@@ -9,9 +9,9 @@ use std::io::Read;
 
 use zip::ZipArchive;
 
-use crate::event::shown;
 use crate::folder::check_number;
 use crate::path_columns::{LOGS, is_hidden};
+use crate::quote::shown;
 use crate::seekable::ReadAt;
 use crate::{Event, ReadError, Sink};
 

@@ -3,25 +3,24 @@
 //! Invariant: a column with the whole name wins over the path, and both win over the columns that
 //! the name lists with commas.
 
-use crate::hint::missing;
-use crate::names::{Found, find};
+use crate::names::{Found, find, parts};
 use crate::options::Role;
 use crate::rows::Rows;
 
 /// Where a value, or a part of it, is.
 #[derive(Debug, Clone)]
-pub(crate) enum Place {
-    /// The index in [`Places::cells`].
+pub(crate) enum CellSource {
+    /// The index in [`ColumnMap::cells`].
     Cell(usize),
     /// The name of a column of the path.
     Path(String),
 }
 
-/// The places of the wanted values.
+/// Where a table has the wanted values.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Places {
-    /// Those of each value.
-    pub values: Vec<Vec<Place>>,
+pub(crate) struct ColumnMap {
+    /// The sources of each value.
+    pub values: Vec<Vec<CellSource>>,
     /// The columns that are read.
     pub cells: Vec<usize>,
     /// What the flags call them.
@@ -30,11 +29,6 @@ pub(crate) struct Places {
     pub roles: Vec<Role>,
     /// Whether a value is anything but the one cell with its index.
     pub is_assembled: bool,
-}
-
-/// The names in a list such as `Date,Time`.
-pub(crate) fn parts(wanted: &str) -> impl Iterator<Item = &str> + Clone {
-    wanted.split(',').map(str::trim)
 }
 
 /// The names of the columns that make the wanted value with this index, if `has` tells which ones
@@ -64,49 +58,40 @@ pub(crate) fn is_among<'n>(
     needed.all(|name| has(name) || rows.path.has(name))
 }
 
-impl Places {
-    /// The places among `names`, or the message about a column that has none.
-    pub(crate) fn among(names: &[String], rows: &Rows<'_>) -> Result<Self, String> {
-        let found = Self::by(|name| find(names.iter().map(String::as_bytes), name), rows);
-        found.map_err(|(name, found)| match found {
-            Found::Twice => format!("the header has the column {name} twice; rename one"),
-            _ => missing("the header has no column", name, names, rows),
-        })
-    }
-
-    /// The places that `find` tells, or the name that has none.
+impl ColumnMap {
+    /// Locates the wanted columns with `find`, or returns the name that it does not find.
     pub(crate) fn by<'a>(
         find: impl Fn(&str) -> Found,
         rows: &Rows<'a>,
     ) -> Result<Self, (&'a str, Found)> {
-        let mut places = Self::default();
+        let mut map = Self::default();
         for index in 0..rows.wanted.len() {
             let mut value = Vec::new();
             for name in names_of(index, |name| find(name) != Found::Nowhere, rows) {
                 value.push(match find(name) {
                     Found::At(column) => {
-                        places.cells.push(column);
-                        places.names.push(name.to_owned());
-                        places.roles.push(rows.options.role(index));
-                        Place::Cell(places.cells.len() - 1)
+                        map.cells.push(column);
+                        map.names.push(name.to_owned());
+                        map.roles.push(rows.options.role(index));
+                        CellSource::Cell(map.cells.len() - 1)
                     }
-                    Found::Nowhere if rows.path.has(name) => Place::Path(name.to_owned()),
+                    Found::Nowhere if rows.path.has(name) => CellSource::Path(name.to_owned()),
                     found => return Err((name, found)),
                 });
             }
-            places.is_assembled |= !matches!(value[..], [Place::Cell(_)]);
-            places.values.push(value);
+            map.is_assembled |= !matches!(value[..], [CellSource::Cell(_)]);
+            map.values.push(value);
         }
-        Ok(places)
+        Ok(map)
     }
 
     /// For each value, what the file calls its columns.
     pub(crate) fn labels(&self, name_of: impl Fn(usize) -> String) -> Vec<String> {
-        let label = |place: &Place| match place {
-            Place::Cell(index) => name_of(self.cells[*index]),
-            Place::Path(name) => format!("{name}=…/"),
+        let label = |place: &CellSource| match place {
+            CellSource::Cell(index) => name_of(self.cells[*index]),
+            CellSource::Path(name) => format!("{name}=…/"),
         };
-        let labels = |value: &Vec<Place>| Vec::from_iter(value.iter().map(label)).join(",");
+        let labels = |value: &Vec<CellSource>| Vec::from_iter(value.iter().map(label)).join(",");
         self.values.iter().map(labels).collect()
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: text from a file is quoted and shortened in every message.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 
@@ -9,11 +10,8 @@ use headcount_model::{Decimal, NameError};
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::hint::listed;
-use crate::{ROW_BYTES_MAX, Reading, Survey, TimeFault, Warning};
-
-/// Maximum number of characters of a value that a message shows.
-const SHOWN_CHARS_MAX: usize = 60;
+use crate::quote::{listed, shown};
+use crate::{ROW_BYTES_MAX, ReadingOptions, Survey, TimeFault, Warning};
 
 /// One thing that was read. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
@@ -76,6 +74,26 @@ pub enum Event<'a> {
         /// Rows from which spaces around a field were removed.
         trimmed: u64,
     },
+}
+
+/// A valid reading.
+#[derive(Debug, Clone, Copy)]
+pub struct Reading<'a> {
+    /// Its id; with [`ReadingOptions::id_from_row`], the hash of its row.
+    pub id: &'a str,
+    /// Its tenant.
+    pub tenant: &'a str,
+    /// Its time in Unix milliseconds, if [`crate::Options::time`] is set.
+    pub time_ms: Option<i64>,
+    /// Its revision.
+    pub revision: u64,
+    /// What names its values and dimensions: the options, or with [`ReadingOptions::as_posted`]
+    /// those of its row.
+    pub columns: &'a ReadingOptions,
+    /// An amount for each of [`ReadingOptions::values`], unless it is left out.
+    pub values: &'a [Option<Decimal>],
+    /// A text for each of [`ReadingOptions::dimensions`]; an empty one is absent.
+    pub dimensions: &'a [Cow<'a, str>],
 }
 
 /// How a file is read.
@@ -240,19 +258,4 @@ impl From<io::Error> for ReadError {
     fn from(error: io::Error) -> Self {
         error.downcast().unwrap_or_else(Self::Io)
     }
-}
-
-/// Text of a file for a message.
-pub(crate) fn shown(text: impl AsRef<[u8]>) -> String {
-    let text = String::from_utf8_lossy(text.as_ref());
-    let mut quoted = String::from('"');
-    for (count, letter) in text.chars().take(SHOWN_CHARS_MAX + 1).enumerate() {
-        match letter {
-            _ if count == SHOWN_CHARS_MAX => quoted.push('…'),
-            // `\N` must be shown as it is to be typed.
-            '\\' | '\'' => quoted.push(letter),
-            _ => quoted.extend(letter.escape_debug()),
-        }
-    }
-    quoted + "\""
 }

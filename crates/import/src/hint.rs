@@ -4,14 +4,12 @@
 
 use std::fmt::Write;
 
-use crate::columns::{is_among, parts};
-use crate::event::shown;
-use crate::names::is_named;
+use crate::columns::{ColumnMap, is_among};
+use crate::names::{Found, find, is_named, parts};
+use crate::quote::{listed, shown};
 use crate::rows::Rows;
 use crate::{Quotes, ReadingOptions, path_columns};
 
-/// Maximum number of names that a message lists.
-const LISTED_MAX: usize = 100;
 /// The flags of the wanted columns, and parts of likely names, the likeliest first.
 const GUESSES: [(&str, &str); 3] = [
     (
@@ -25,17 +23,13 @@ const GUESSES: [(&str, &str); 3] = [
     ("--time-column", "timestamp time date created occurred day"),
 ];
 
-pub(crate) fn listed(names: &[String]) -> String {
-    let mut text = names
-        .iter()
-        .take(LISTED_MAX)
-        .map(shown)
-        .collect::<Vec<_>>()
-        .join(" ");
-    if names.len() > LISTED_MAX {
-        let _ = write!(text, " and {} more", names.len() - LISTED_MAX);
-    }
-    text
+/// Finds the wanted columns in a header, or says what to do about one that it lacks.
+pub(crate) fn find_columns(names: &[String], rows: &Rows<'_>) -> Result<ColumnMap, String> {
+    let found = ColumnMap::by(|name| find(names.iter().map(String::as_bytes), name), rows);
+    found.map_err(|(name, found)| match found {
+        Found::Twice => format!("the header has the column {name} twice; rename one"),
+        _ => missing("the header has no column", name, names, rows),
+    })
 }
 
 /// The message about a column that is not among `names`.

@@ -5,21 +5,19 @@
 
 use std::borrow::Borrow;
 
-use jiff::civil::Time;
-
 use crate::ReadError;
-use crate::columns::{Place, Places};
+use crate::columns::{CellSource, ColumnMap};
 use crate::rows::Rows;
-use crate::time::{self, Epoch, Moment};
-use crate::value::Value;
+use crate::time;
+use crate::value::{Value, stored_text};
 
 impl Rows<'_> {
-    /// Takes a row of a table, which has a `cell` for each index of [`Places::cells`].
+    /// Takes a row of a table, which has a `cell` for each index of [`ColumnMap::cells`].
     #[inline]
     pub(crate) fn table_row<'v, V: Borrow<Value<'v>>>(
         &mut self,
         line: u64,
-        places: &Places,
+        places: &ColumnMap,
         cell: impl Fn(usize) -> V,
     ) -> Result<(), ReadError> {
         if !places.is_assembled {
@@ -28,8 +26,8 @@ impl Rows<'_> {
         let (path, mut values) = (self.path, Vec::new());
         for (index, parts) in places.values.iter().enumerate() {
             let parts = parts.iter().map(|place| match place {
-                Place::Cell(index) => cell(*index).borrow().clone(),
-                Place::Path(name) => path.value(name),
+                CellSource::Cell(index) => cell(*index).borrow().clone(),
+                CellSource::Path(name) => path.value(name),
             });
             values.push(self.joined(line, index, parts.collect())?);
         }
@@ -112,16 +110,5 @@ fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
     match is_stored.then(|| time::without_format(&text)) {
         Some(Ok(moment)) => Value::Time(moment),
         _ => Value::Text(text.into_bytes().into()),
-    }
-}
-
-/// The text of a stored time. The hash of a row has it, so it is frozen too.
-pub(crate) fn stored_text(moment: Moment) -> String {
-    // A spreadsheet keeps a time of day as a time on its day 0.
-    let days_0 = [Epoch::OF_1900.day_0, Epoch::OF_1904.day_0];
-    match moment {
-        Moment::Local(civil) if days_0.contains(&civil.date()) => civil.time().to_string(),
-        Moment::Local(civil) if civil.time() == Time::midnight() => civil.date().to_string(),
-        other => other.to_string(),
     }
 }

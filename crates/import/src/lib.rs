@@ -4,6 +4,9 @@
 //! Invariant: every row becomes exactly one [`Event`] (an item or a reading, a null or a problem),
 //! in order. Input that ends with an error never yields its unfinished last row. The memory for
 //! text does not grow with the file.
+//!
+//! The layers, from the bottom: values, options and errors (`value`, `options`, `event`); `rows`;
+//! `columns`; `hint`; the formats (`table`, `json`, `binary`); `reader`.
 
 mod amount;
 mod archive;
@@ -20,8 +23,8 @@ mod json;
 mod names;
 mod options;
 mod path_columns;
+mod quote;
 mod reader;
-mod reading;
 mod row_id;
 mod rows;
 mod seekable;
@@ -38,11 +41,12 @@ mod warning;
 use std::fs::File;
 use std::io::Read;
 
-pub use event::{Detected, Event, Problem, ReadError};
+pub use event::{Detected, Event, Problem, ReadError, Reading};
 pub use folder::{Part, parts};
-pub use options::{Encoding, Format, Options, Quotes, parse_delimiter, parse_encoding};
+pub use options::{
+    Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, parse_delimiter, parse_encoding,
+};
 pub use reader::{read, read_part, survey};
-pub use reading::{NamedColumn, Reading, ReadingOptions};
 pub use row_id::{NUMBERED_ROWS_MAX, RowIds};
 pub use survey::Survey;
 pub use time::{TimeFault, TimeFormat, TimeOptions};

@@ -40,3 +40,8 @@ pub(crate) fn find<'a>(names: impl Iterator<Item = &'a [u8]> + Clone, wanted: &s
         found => found,
     }
 }
+
+/// The names in a list such as `Date,Time`.
+pub(crate) fn parts(wanted: &str) -> impl Iterator<Item = &str> + Clone {
+    wanted.split(',').map(str::trim)
+}

@@ -2,8 +2,10 @@
 //!
 //! Invariant: what is not set is detected from the content.
 
+use headcount_model::{DIMENSIONS_MAX, ReadingError, VALUES_MAX, check_meter_name};
+
+use crate::TimeOptions;
 use crate::names::is_named;
-use crate::{ReadingOptions, TimeOptions};
 
 /// A character encoding.
 pub type Encoding = &'static encoding_rs::Encoding;
@@ -111,6 +113,76 @@ pub struct Options {
     pub readings: Option<ReadingOptions>,
 }
 
+/// The value of `--value-column` or `--dimension-column`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedColumn {
+    /// The name of the meter or the dimension.
+    pub name: String,
+    /// The column.
+    pub column: String,
+}
+
+impl NamedColumn {
+    /// Parses `[NAME=]COLUMN`. The default name is the column's, or the last part of a path.
+    ///
+    /// # Errors
+    /// The column is empty, or the name is not valid.
+    pub fn new(text: &str) -> Result<Self, String> {
+        let is_path = |last: &&str| !last.is_empty() && !text.contains(' ');
+        let last = text.rsplit('.').next().filter(is_path).unwrap_or(text);
+        let (name, column) = text.split_once('=').unwrap_or((last, text));
+        let (name, column) = (name.trim().to_owned(), column.to_owned());
+        match check_meter_name(&name) {
+            _ if column.trim().is_empty() => Err("name a column, as in units=Quantity".to_owned()),
+            Ok(()) => Ok(Self { name, column }),
+            Err(why) => Err(format!("it {why}; give it one, as in units=Quantity")),
+        }
+    }
+}
+
+/// How to read rows as readings. Without values, they only name readings, as a void does.
+#[derive(Debug, Clone, Default)]
+pub struct ReadingOptions {
+    /// The meters.
+    pub values: Vec<NamedColumn>,
+    /// The dimensions.
+    pub dimensions: Vec<NamedColumn>,
+    /// The character before the decimals of amounts that are text.
+    pub decimal: Option<char>,
+    /// Whether the id is the hash of the row, which [`crate::RowIds`] completes.
+    pub id_from_row: bool,
+    /// The revision of all readings, in place of a CloudEvent's own.
+    pub revision: Option<u64>,
+    /// Or the column of each one's revision: a whole number, or a time as Unix microseconds.
+    pub revision_column: Option<String>,
+    /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
+    pub as_posted: bool,
+}
+
+impl ReadingOptions {
+    /// Checks the number and the names of the columns.
+    ///
+    /// # Errors
+    /// No reading could have them.
+    pub fn check(&self) -> Result<(), String> {
+        for (flag, columns, most) in [
+            ("--value-column", &self.values, VALUES_MAX),
+            ("--dimension-column", &self.dimensions, DIMENSIONS_MAX),
+        ] {
+            if columns.len() > most {
+                return Err(format!("{flag} can be given at most {most} times"));
+            }
+            for (at, NamedColumn { name, .. }) in columns.iter().enumerate() {
+                if columns[..at].iter().any(|it| it.name == *name) {
+                    let why = ReadingError::Repeated;
+                    return Err(format!("{flag} {why}: {name:?}; write NAME=COLUMN"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
 /// What a wanted column is read for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -132,9 +204,8 @@ impl Role {
 
 impl Options {
     /// The columns to read: that of the id, that of the tenant unless it is given, then that of
-    /// the time if there is one, then those of values, dimensions and the revision.
-    /// An id from the row has the
-    /// empty name.
+    /// the time if there is one, then those of values, dimensions and the revision. An id from the
+    /// row has the empty name.
     pub(crate) fn wanted(&self) -> Vec<&str> {
         let id = if self.has_id_from_row() { "" } else { "id" };
         let mut wanted = vec![self.id_column.as_deref().unwrap_or(id)];

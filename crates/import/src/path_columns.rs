@@ -5,7 +5,7 @@
 
 use percent_encoding::percent_decode;
 
-use crate::event::shown;
+use crate::quote::shown;
 use crate::value::Value;
 use crate::{ReadError, names};
 

@@ -9,7 +9,7 @@ use headcount_calendar::event_quarter;
 use jiff::Timestamp;
 
 use crate::Options;
-use crate::event::shown;
+use crate::quote::shown;
 use crate::time::{Candidate, as_flags, fitting, simplest};
 
 /// A time, and where it is.

@@ -10,8 +10,6 @@ use crate::time::{fitting, is_serial, without_format};
 use crate::value::Value;
 use crate::{ReadError, Warning};
 
-/// Rows of a file in which times are looked for; the first ones may have none.
-pub(crate) const SEARCHED_ROWS_MAX: u8 = 10;
 /// Maximum size in bytes of a text that could be a time.
 const TIME_BYTES_MAX: usize = 100;
 /// The last words of names of times.

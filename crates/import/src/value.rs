@@ -4,8 +4,9 @@
 
 use std::borrow::Cow;
 
-use crate::joined::stored_text;
-use crate::time::Moment;
+use jiff::civil::Time;
+
+use crate::time::{Epoch, Moment};
 
 /// Why a cell is no id and no tenant.
 pub(crate) const NOT_TEXT: &str = "is a date, a time or a boolean; format the column as text";
@@ -59,5 +60,16 @@ impl Value<'_> {
             Self::Joined(text) => Some(text),
             _ => None,
         }
+    }
+}
+
+/// The text of a stored time. The hash of a row has it, so it is frozen too.
+pub(crate) fn stored_text(moment: Moment) -> String {
+    // A spreadsheet keeps a time of day as a time on its day 0.
+    let days_0 = [Epoch::OF_1900.day_0, Epoch::OF_1904.day_0];
+    match moment {
+        Moment::Local(civil) if days_0.contains(&civil.date()) => civil.time().to_string(),
+        Moment::Local(civil) if civil.time() == Time::midnight() => civil.date().to_string(),
+        other => other.to_string(),
     }
 }

@@ -4,11 +4,20 @@
 
 use serde::de::MapAccess;
 
-use crate::faults::{Faults, Place};
-use crate::json::{Raw, RawItem};
+use crate::faults::{Faults, ItemLocation};
+use crate::options::{Layout, Rules};
+use crate::outcome::{Items, ParseError};
 use crate::plain::Scanner;
-use crate::{Items, Layout, ParseError, Rules};
 use headcount_model::GroupedItems;
+
+/// One element of the body, before it is validated.
+pub(crate) enum RawItem<Fields> {
+    Object(Fields),
+    Other(&'static str),
+}
+
+/// An element that was read as the shape `S`.
+pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
 
 /// What the elements of a body are: which fields they have, and where the valid ones are kept.
 pub(crate) trait Shape {
@@ -18,7 +27,7 @@ pub(crate) trait Shape {
     /// What an element must be, for the error of one that is no object.
     const EXPECTED: &'static str;
 
-    /// Reads the fields of an object. For `UNPAIRED`, see [`crate::json::ItemSeed`].
+    /// Reads the fields of an object. For `UNPAIRED`, see [`crate::seeds::ItemSeed`].
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
         &self,
         object: A,
@@ -30,7 +39,7 @@ pub(crate) trait Shape {
     }
 
     /// Keeps the element, or adds at least one error; never both.
-    fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>);
+    fn take(&mut self, fields: &Self::Fields<'_>, place: ItemLocation, faults: &mut Faults<'_>);
 
     /// The tenant that an element names, valid or not.
     fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str>;
@@ -104,7 +113,7 @@ impl<'r, S: Shape> Collector<'r, S> {
         if !self.has_room() {
             return;
         }
-        let place = Place { index, position };
+        let place = ItemLocation { index, position };
         match item {
             RawItem::Other(found) => {
                 let detail = format!("must be {}, not {found}", S::EXPECTED);
@@ -120,7 +129,7 @@ impl<'r, S: Shape> Collector<'r, S> {
     /// Adds the error of an element with this index that is not valid JSON.
     pub(crate) fn take_broken(&mut self, index: usize, detail: String) {
         if self.has_room() {
-            self.faults.of_item(Place::alone(index), detail);
+            self.faults.of_item(ItemLocation::alone(index), detail);
         }
     }
 

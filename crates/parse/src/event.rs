@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::Reason;
 use crate::collector::Shape;
-use crate::faults::{Faults, Place, REPEATED, When};
+use crate::faults::{Faults, ItemLocation, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
@@ -108,7 +108,7 @@ impl Clock<'_> {
     pub(crate) fn quarter(
         self,
         time: Written<'_>,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<Quarter> {
         let quarter = match time {
@@ -128,7 +128,7 @@ impl Clock<'_> {
     pub(crate) fn milliseconds(
         self,
         time: Written<'_>,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<u64> {
         let (Some(_), Written::Once(json)) = (self.quarter(time, place, faults), time) else {
@@ -206,7 +206,7 @@ impl Shape for EventShape {
         Some(fields)
     }
 
-    fn take(&mut self, fields: &EventFields<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, fields: &EventFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         if fields.has_specversion {
             return faults.of_field(place, "specversion", &OTHER_TYPE);
         }

@@ -32,13 +32,13 @@ const INEXACT: &str = "must not be a number with a fraction or an exponent: writ
 
 /// Where an item is.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct ItemLocation {
     pub(crate) index: usize,
     /// Its place in the array, if the body is one.
     pub(crate) position: Option<usize>,
 }
 
-impl Place {
+impl ItemLocation {
     /// The place of an item that is in no array.
     pub(crate) fn alone(index: usize) -> Self {
         let position = None;
@@ -117,7 +117,7 @@ impl<'r> Faults<'r> {
     /// Returns the checked text of a field, or adds its error.
     pub(crate) fn field<'i, T>(
         &mut self,
-        place: Place,
+        place: ItemLocation,
         name: &str,
         field: &'i Field<'_>,
         check: impl FnOnce(&'i str) -> Result<T, NameError>,
@@ -139,7 +139,7 @@ impl<'r> Faults<'r> {
     /// Returns the value of a field, or adds its error.
     pub(crate) fn checked<T>(
         &mut self,
-        place: Place,
+        place: ItemLocation,
         name: &str,
         value: Result<T, impl Display>,
     ) -> Option<T> {
@@ -150,7 +150,7 @@ impl<'r> Faults<'r> {
     #[inline]
     pub(crate) fn unless_erased<'i>(
         &mut self,
-        place: Place,
+        place: ItemLocation,
         name: &str,
         tenant: CheckedTenant<'i>,
     ) -> Option<CheckedTenant<'i>> {
@@ -164,7 +164,7 @@ impl<'r> Faults<'r> {
 
     /// Adds the error of a field. `why` continues its name.
     #[cold]
-    pub(crate) fn of_field(&mut self, place: Place, name: &str, why: &dyn Display) {
+    pub(crate) fn of_field(&mut self, place: ItemLocation, name: &str, why: &dyn Display) {
         self.because(Reason::of_field(name));
         let path = self
             .layout
@@ -175,7 +175,7 @@ impl<'r> Faults<'r> {
     }
 
     /// Adds an error at the end of these names of fields.
-    pub(crate) fn of_path(&mut self, place: Place, path: &[&str], why: &dyn Display) {
+    pub(crate) fn of_path(&mut self, place: ItemLocation, path: &[&str], why: &dyn Display) {
         let escaped = |name: &&str| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
         let pointer = String::from_iter(path.iter().map(escaped));
         self.add(place, &pointer, format!("{} {why}", path.join(".")));
@@ -183,7 +183,7 @@ impl<'r> Faults<'r> {
 
     /// Adds the error of an element that is no object.
     #[cold]
-    pub(crate) fn of_item(&mut self, place: Place, detail: String) {
+    pub(crate) fn of_item(&mut self, place: ItemLocation, detail: String) {
         self.because(Reason::NO_OBJECT);
         self.add(place, "", detail);
         self.end_item(place, || None);
@@ -196,7 +196,11 @@ impl<'r> Faults<'r> {
 
     /// Counts the present item if it is invalid.
     #[inline]
-    pub(crate) fn end_item<'f>(&mut self, place: Place, tenant: impl FnOnce() -> Option<&'f str>) {
+    pub(crate) fn end_item<'f>(
+        &mut self,
+        place: ItemLocation,
+        tenant: impl FnOnce() -> Option<&'f str>,
+    ) {
         if let (Some(reason), Some(findings)) = (self.reason.take(), &mut self.findings) {
             let tenant = tenant().filter(|name| CheckedTenant::new(name).is_ok());
             findings.invalid.add(reason, place.index, tenant, None);
@@ -207,7 +211,7 @@ impl<'r> Faults<'r> {
     #[inline]
     pub(crate) fn doubt(
         &mut self,
-        place: Place,
+        place: ItemLocation,
         tenant: CheckedTenant<'_>,
         when: When<'_>,
         ignored: &Ignored<'_>,
@@ -243,7 +247,7 @@ impl<'r> Faults<'r> {
     pub(crate) fn warn(
         &mut self,
         reason: Reason,
-        at: Place,
+        at: ItemLocation,
         tenant: CheckedTenant<'_>,
         field: Option<&Suspect<'_>>,
     ) {
@@ -254,8 +258,8 @@ impl<'r> Faults<'r> {
     }
 
     /// Adds an error at `pointer` within an item.
-    fn add(&mut self, place: Place, pointer: &str, detail: String) {
-        let Place { index, position } = place;
+    fn add(&mut self, place: ItemLocation, pointer: &str, detail: String) {
+        let ItemLocation { index, position } = place;
         let pointer = match position {
             Some(position) => format!("/{position}{pointer}"),
             None => pointer.to_owned(),

@@ -6,7 +6,7 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::collector::Shape;
-use crate::faults::{Faults, Place, When};
+use crate::faults::{Faults, ItemLocation, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
 use crate::plain::Scanner;
@@ -47,7 +47,7 @@ impl ItemFields<'_> {
     #[inline]
     pub(crate) fn check(
         &self,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<(CheckedTenant<'_>, &str)> {
         let id = checked_id(&self.id, place, faults);
@@ -60,7 +60,7 @@ impl ItemFields<'_> {
 #[inline]
 pub(crate) fn checked_id<'f>(
     id: &'f Field<'_>,
-    place: Place,
+    place: ItemLocation,
     faults: &mut Faults<'_>,
 ) -> Option<&'f str> {
     faults.field(place, "id", id, |id| check_item_id(id).map(|()| id))
@@ -107,7 +107,7 @@ impl Shape for ItemShape {
     }
 
     #[inline]
-    fn take(&mut self, fields: &ItemFields<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, fields: &ItemFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         if let (Some((tenant, id)), false) = (fields.check(place, faults), faults.refuse_all()) {
             let when = self.quarter.map_or(When::Never, |_| When::Now);
             faults.doubt(place, tenant, when, &fields.ignored);

@@ -1,27 +1,14 @@
-//! Reads JSON in a single pass, and keeps only those fields of each item that its shape has.
+//! The names and values of JSON fields, before they are validated.
 //!
-//! Invariant: valid JSON is read to its end, and errors of items are recorded, not returned. Only
-//! invalid JSON is an error.
+//! Invariant: a number keeps its digits, and a string is copied only if it has escapes.
 
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::Deserialize;
-use serde::de::{
-    DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
-};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::collector::{Collector, Shape};
-
-/// One element of the body, before it is validated.
-pub(crate) enum RawItem<Fields> {
-    Object(Fields),
-    Other(&'static str),
-}
-
-/// An element that was read as the shape `S`.
-pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
+use crate::plain::Plain;
 
 /// An id or a tenant, before it is validated.
 #[derive(Default)]
@@ -56,6 +43,12 @@ impl<'a> Field<'a> {
     }
 }
 
+impl<'a> From<Plain<'a>> for Field<'a> {
+    fn from(plain: Plain<'a>) -> Self {
+        Self::Text(Cow::Borrowed(plain.text))
+    }
+}
+
 /// A field as JSON text, for one whose type matters.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Written<'a> {
@@ -63,123 +56,6 @@ pub(crate) enum Written<'a> {
     Missing,
     Repeated,
     Once(&'a str),
-}
-
-/// Reads the whole body: an item, or an array of items.
-pub(crate) struct BodySeed<'c, 'r, S> {
-    pub(crate) collector: &'c mut Collector<'r, S>,
-    /// The number of elements at the start of an array that the collector has already.
-    pub(crate) taken: usize,
-}
-
-impl<'de, S: Shape> DeserializeSeed<'de> for BodySeed<'_, '_, S> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_any(self)
-    }
-}
-
-/// Implements the visits of all JSON values that the visitor itself does not handle.
-macro_rules! other_values {
-    ($make:expr) => {
-        fn visit_bool<E>(self, _: bool) -> Result<Self::Value, E> {
-            $make(self, "a boolean")
-        }
-        fn visit_u64<E>(self, _: u64) -> Result<Self::Value, E> {
-            $make(self, "a number")
-        }
-        fn visit_i64<E>(self, _: i64) -> Result<Self::Value, E> {
-            $make(self, "a number")
-        }
-        fn visit_f64<E>(self, _: f64) -> Result<Self::Value, E> {
-            $make(self, "a number")
-        }
-        fn visit_unit<E>(self) -> Result<Self::Value, E> {
-            $make(self, "null")
-        }
-    };
-}
-
-impl<S: Shape> BodySeed<'_, '_, S> {
-    fn single<E>(self, item: &Raw<'_, S>) -> Result<(), E> {
-        self.collector.take(0, None, item);
-        Ok(())
-    }
-}
-
-impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an item or an array of items")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        for _ in 0..self.taken {
-            array.next_element::<IgnoredAny>()?;
-        }
-        let mut index = self.taken;
-        while let Some(item) =
-            array.next_element_seed(ItemSeed::<S, false>(self.collector.shape()))?
-        {
-            self.collector.take(index, Some(index), &item);
-            if self.collector.is_stopped() {
-                return Err(A::Error::custom(STOPPED));
-            }
-            index += 1;
-        }
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
-        let item = ItemSeed::<S, false>(self.collector.shape()).visit_map(object)?;
-        self.single(&item)
-    }
-
-    fn visit_str<E>(self, _: &str) -> Result<(), E> {
-        self.single(&RawItem::Other("a string"))
-    }
-
-    other_values!(|body: Self, found| body.single(&RawItem::Other(found)));
-}
-
-/// The message of the error that stops reading early; it is never shown.
-const STOPPED: &str = "no more is read";
-
-/// Reads one item. If `UNPAIRED`, names of fields may have half of a surrogate pair; such names are
-/// unknown fields.
-pub(crate) struct ItemSeed<'s, S, const UNPAIRED: bool>(pub &'s S);
-
-impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<'_, S, UNPAIRED> {
-    type Value = Raw<'de, S>;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
-        json.deserialize_any(self)
-    }
-}
-
-impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, S, UNPAIRED> {
-    type Value = Raw<'de, S>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an item")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Self::Value, A::Error> {
-        self.0.read::<A, UNPAIRED>(object).map(RawItem::Object)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        while array.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(RawItem::Other("an array"))
-    }
-
-    fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
-        Ok(RawItem::Other("a string"))
-    }
-
-    other_values!(|_, found| Ok(RawItem::Other(found)));
 }
 
 /// The name of a field, among those of a shape.
@@ -296,57 +172,5 @@ fn number(text: &str) -> Field<'_> {
     match text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
         true => Field::Inexact,
         false => Field::Text(Cow::Borrowed(text)),
-    }
-}
-
-/// Reads a body again that has half of a surrogate pair where [`BodySeed`] requires Unicode text:
-/// in the name of a field, or in place of an item. Each element is read twice, the first time only
-/// to check its syntax.
-pub(crate) fn read_unpaired<S: Shape>(
-    text: &str,
-    collector: &mut Collector<'_, S>,
-) -> Result<(), serde_json::Error> {
-    let mut json = serde_json::Deserializer::from_str(text);
-    if text.trim_start().starts_with('[') {
-        json.deserialize_seq(ElementsSeed(collector))?;
-    } else {
-        let item = unpaired_item(collector.shape(), <&RawValue>::deserialize(&mut json)?)?;
-        collector.take(0, None, &item);
-    }
-    json.end()
-}
-
-/// Reads an item from `json`, which has valid JSON syntax.
-pub(crate) fn unpaired_item<'a, S: Shape>(
-    shape: &S,
-    json: &'a RawValue,
-) -> Result<Raw<'a, S>, serde_json::Error> {
-    match json.get().starts_with('"') {
-        true => Ok(RawItem::Other("a string")),
-        false => ItemSeed::<S, true>(shape).deserialize(json),
-    }
-}
-
-/// Reads the elements of an array one by one.
-struct ElementsSeed<'c, 'r, S>(&'c mut Collector<'r, S>);
-
-impl<'de, S: Shape> Visitor<'de> for ElementsSeed<'_, '_, S> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array of items")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        let mut index = 0;
-        while let Some(element) = array.next_element::<&RawValue>()? {
-            let item = unpaired_item(self.0.shape(), element).map_err(A::Error::custom)?;
-            self.0.take(index, Some(index), &item);
-            if self.0.is_stopped() {
-                return Err(A::Error::custom(STOPPED));
-            }
-            index += 1;
-        }
-        Ok(())
     }
 }

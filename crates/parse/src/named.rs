@@ -3,60 +3,17 @@
 //! Invariant: a field that is named must be there; the clock and `tenant=` never stand in for it.
 //! Values mean what they mean under the usual names.
 
-use jiff::tz::TimeZone;
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
-use crate::faults::{Faults, MISSING, Place, When};
+use crate::faults::{Faults, ItemLocation, MISSING, When};
 use crate::ignored::Ignored;
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
-use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, TenantName};
-
-/// Maximum number of characters of a path. It also limits how deep an item is searched.
-pub const PATH_CHARS_MAX: usize = 128;
-
-/// Where items have their fields. A path is the name of a field, or names with dots between them
-/// that lead into objects. The match that needs the fewest objects wins.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Layout {
-    /// The path of the id; by default `id`.
-    pub id_field: Option<String>,
-    /// The path of the tenant; by default `tenant`.
-    pub tenant_field: Option<String>,
-    /// The path of the time; by default `time`, which may then be absent.
-    pub time_field: Option<String>,
-    /// The tenant of all items. One that names another is invalid.
-    pub tenant: Option<TenantName>,
-    /// The zone of times without an offset.
-    pub zone: Option<TimeZone>,
-}
-
-impl Layout {
-    /// The path of the field that is usually called `name`.
-    pub(crate) fn path<'l>(&'l self, name: &'l str) -> &'l str {
-        let named = match name {
-            "id" => &self.id_field,
-            "tenant" => &self.tenant_field,
-            "time" => &self.time_field,
-            _ => &None,
-        };
-        named.as_deref().unwrap_or(name)
-    }
-}
-
-/// Which time items get. The number is the present Unix time, in seconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timing {
-    /// None.
-    Undated,
-    /// The present.
-    Now(i64),
-    /// Their own, as events.
-    Own(i64),
-}
+use crate::options::{Layout, Timing};
+use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter};
 
 /// Reads items by a [`Layout`], and keeps them.
 pub(crate) struct NamedShape<'l> {
@@ -159,7 +116,7 @@ pub(crate) fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<
 pub(crate) fn checked_tenant<'f>(
     layout: &'f Layout,
     field: &'f Field<'_>,
-    place: Place,
+    place: ItemLocation,
     faults: &mut Faults<'_>,
 ) -> Option<CheckedTenant<'f>> {
     let tenant = match tenant_of(layout, field) {
@@ -203,7 +160,7 @@ impl Shape for NamedShape<'_> {
         })
     }
 
-    fn take(&mut self, fields: &NamedFields<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, fields: &NamedFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         let (layout, clock) = (self.layout, self.clock());
         // Its `id` alone would count beside its `source` and `id`.
         if fields.has_specversion && clock.is_some() && layout.id_field.is_none() {

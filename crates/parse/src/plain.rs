@@ -1,13 +1,8 @@
 //! Reads the JSON that clients usually write: flat objects of integers and strings without escapes.
 //! A reading may also have decimals, and such objects as fields.
 //!
-//! Invariant: it accepts only valid JSON, and finds the same fields in it as [`crate::json`]. It
+//! Invariant: it accepts only valid JSON, and finds the same fields in it as [`crate::seeds`]. It
 //! reports no errors: whatever it does not accept is left to that module.
-
-use std::borrow::Cow;
-
-use crate::collector::{Collector, Shape};
-use crate::json::{Field, RawItem};
 
 /// A position in a text.
 pub(crate) struct Scanner<'a> {
@@ -20,66 +15,14 @@ pub(crate) struct Scanner<'a> {
 pub(crate) struct Plain<'a> {
     /// As it is written, with the quotes of a string.
     pub(crate) json: &'a str,
-    text: &'a str,
-}
-
-impl<'a> From<Plain<'a>> for Field<'a> {
-    fn from(plain: Plain<'a>) -> Self {
-        Self::Text(Cow::Borrowed(plain.text))
-    }
-}
-
-/// How much of a body was plain.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
-    /// The body needs no more reading.
-    All,
-    /// That many elements at the start of an array.
-    Elements(usize),
-}
-
-/// Passes the plain items at the start of a JSON body to `collector`.
-pub(crate) fn read_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) -> Taken {
-    let mut scanner = Scanner { text, at: 0 };
-    if !scanner.skip(b'[') {
-        let Some(fields) = read_alone(collector.shape(), text) else {
-            return Taken::Elements(0);
-        };
-        collector.take(0, None, &RawItem::Object(fields));
-        return Taken::All;
-    }
-    let mut index = 0;
-    while let Some(fields) = collector.shape().read_plain(&mut scanner) {
-        collector.take(index, Some(index), &RawItem::Object(fields));
-        index += 1;
-        if collector.is_stopped() {
-            return Taken::All;
-        }
-        if !scanner.skip(b',') {
-            let is_whole = scanner.skip(b']') && scanner.is_at_end();
-            return if is_whole {
-                Taken::All
-            } else {
-                Taken::Elements(index)
-            };
-        }
-    }
-    Taken::Elements(index)
-}
-
-/// The fields of the item in `text`, if it is plain and nothing follows it.
-pub(crate) fn read_alone<'a, S: Shape>(shape: &S, text: &'a str) -> Option<S::Fields<'a>> {
-    let mut scanner = Scanner { text, at: 0 };
-    shape
-        .read_plain(&mut scanner)
-        .filter(|_| scanner.is_at_end())
+    pub(crate) text: &'a str,
 }
 
 /// Passes the name and the JSON of each field of a flat object to `take`, for as long as they are
 /// plain. Returns whether all are.
 #[inline]
 pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(&'a str, &'a str)) -> bool {
-    let mut scanner = Scanner { text: json, at: 0 };
+    let mut scanner = Scanner::new(json);
     let read = scanner.members(Scanner::scalar, |name, json| {
         take(name, json);
         Some(())
@@ -88,6 +31,11 @@ pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(&'a str, &'a s
 }
 
 impl<'a> Scanner<'a> {
+    #[inline]
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self { text, at: 0 }
+    }
+
     /// Reads an object whose fields may be flat objects. Passes each name with its raw value
     /// to `take`, and gives up if that returns `None`.
     #[inline]
@@ -188,7 +136,7 @@ impl<'a> Scanner<'a> {
 
     /// Skips whitespace, and then `wanted` if it is next.
     #[inline]
-    fn skip(&mut self, wanted: u8) -> bool {
+    pub(crate) fn skip(&mut self, wanted: u8) -> bool {
         loop {
             match self.text.as_bytes().get(self.at) {
                 Some(byte) if *byte == wanted => {
@@ -201,7 +149,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn is_at_end(&self) -> bool {
+    pub(crate) fn is_at_end(&self) -> bool {
         self.text.bytes().skip(self.at).all(is_whitespace)
     }
 }
@@ -230,6 +178,3 @@ fn plain_bytes(bytes: &[u8]) -> usize {
     let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | ..b' ');
     8 * words.len() + rest.iter().take_while(is_plain).count()
 }
-
-#[cfg(test)]
-mod tests;

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
-use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED};
+use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED};
 use crate::ignored::{Ignored, Sign, Suspect};
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
@@ -111,7 +111,7 @@ impl<'r> ReadingShape<'r> {
     fn identify<'f>(
         &mut self,
         fields: &'f ReadingFields<'_>,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<(CheckedTenant<'f>, Cow<'f, str>, Option<u64>)>
     where
@@ -176,7 +176,7 @@ impl ReadingRules<'_> {
     fn revision(
         &self,
         revision: Written<'_>,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<u64> {
         let named = self.mapping.revision_field.as_deref();
@@ -206,8 +206,9 @@ impl ReadingRules<'_> {
     /// The version of an element with this time, if it is valid.
     fn version(
         &self,
-        (fields, time_ms): (&ReadingFields<'_>, Option<u64>),
-        place: Place,
+        fields: &ReadingFields<'_>,
+        time_ms: Option<u64>,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<Version> {
         let Mapping {
@@ -296,7 +297,7 @@ fn dimension(json: &str) -> Result<Option<Cow<'_, str>>, String> {
 
 /// Reads values or dimensions, and adds their errors.
 struct Members<'m, 'f> {
-    place: Place,
+    place: ItemLocation,
     faults: &'m mut Faults<'f>,
     is_valid: bool,
 }
@@ -444,14 +445,14 @@ impl Shape for ReadingShape<'_> {
         Some(fields)
     }
 
-    fn take(&mut self, fields: &ReadingFields<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, fields: &ReadingFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         let Some((tenant, id, time_ms)) = self.identify(fields, place, faults) else {
             return;
         };
         if let Some(name) = fields.unknown.as_ref().filter(|_| self.rules.is_strict()) {
             return faults.of_reading(place, &[shortened(name)], &UNKNOWN);
         }
-        let version = self.rules.version((fields, time_ms), place, faults);
+        let version = self.rules.version(fields, time_ms, place, faults);
         if let Some(version) = version.filter(|_| !faults.refuse_all()) {
             let reading = TenantItems {
                 tenant: GroupName::of_reading(tenant, &version, Some(&id)),
@@ -491,7 +492,7 @@ impl Shape for ReadingShape<'_> {
             sign: Sign::Name,
         };
         for reading in &self.kept {
-            let (place, tenant) = (Place::alone(self.first), reading.tenant.tenant());
+            let (place, tenant) = (ItemLocation::alone(self.first), reading.tenant.tenant());
             faults.warn(Reason::MISSING_PATH, place, tenant, Some(&paths));
         }
     }
@@ -514,7 +515,7 @@ impl Shape for ReadingShape<'_> {
 impl Faults<'_> {
     /// Adds the error of a field that only readings have.
     #[cold]
-    fn of_reading(&mut self, place: Place, path: &[&str], why: &dyn std::fmt::Display) {
+    fn of_reading(&mut self, place: ItemLocation, path: &[&str], why: &dyn std::fmt::Display) {
         self.because(Reason::READING);
         self.of_path(place, path, why);
     }

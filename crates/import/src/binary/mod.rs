@@ -2,6 +2,8 @@
 //!
 //! Invariant: a build without the library of a format still recognises it, and names the feature.
 
+#[cfg(any(feature = "parquet", feature = "xlsx"))]
+mod float;
 #[cfg(feature = "parquet")]
 mod parquet;
 #[cfg(feature = "parquet")]
@@ -90,30 +92,4 @@ fn lacks_feature(format: Format) -> ReadError {
         "the file is {what}, which needs the cargo feature {feature}: build with cargo build \
          --release --features {feature}; or export it as CSV"
     ))
-}
-
-/// A floating-point number for a value or a dimension: the shortest decimal that is read back as
-/// the same number of its type.
-#[cfg(any(feature = "parquet", feature = "xlsx"))]
-fn shortest(value: impl Into<f64> + ToString + Copy) -> crate::value::Value<'static> {
-    match value.into().is_nan() {
-        true => crate::value::Value::Null,
-        false => crate::value::Value::Number(value.to_string().into()),
-    }
-}
-
-/// A floating-point number of a type that has all integers below `exact_below`, as text.
-#[cfg(any(feature = "parquet", feature = "xlsx"))]
-fn number(
-    value: impl Into<f64> + ToString + Copy,
-    exact_below: f64,
-) -> crate::value::Value<'static> {
-    use crate::value::Value;
-    match value.into().abs() {
-        size if size.is_nan() => Value::Null,
-        size if size < exact_below => Value::Text(value.to_string().into_bytes().into()),
-        _ => {
-            Value::Unusable("is a number so long that its last digits are lost; export it as text")
-        }
-    }
 }

@@ -13,10 +13,11 @@ use serde_json::value::RawValue;
 use super::parquet_types::{
     CHUNK_ROWS, Detail, Meaning, any_meaning, chunk, clock, meaning, stored_times, without_zeros,
 };
-use crate::columns::{Place, Places};
-use crate::event::shown;
+use crate::columns::{CellSource, ColumnMap};
+use crate::hint::find_columns;
 use crate::json::object;
 use crate::options::Role;
+use crate::quote::shown;
 use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
@@ -37,7 +38,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let reader = SerializedFileReader::new(file).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
-    let places = Places::among(&names, rows).map_err(ReadError::File)?;
+    let places = find_columns(&names, rows).map_err(ReadError::File)?;
     rows.name_columns(places.labels(|at| names[at].clone()));
     rows.begin(Format::Parquet)?;
     rows.check_names(1, &names)?;
@@ -97,7 +98,7 @@ fn damaged(error: impl std::fmt::Display) -> ReadError {
 fn wanted(
     schema: &[ColumnDescPtr],
     names: &[String],
-    places: &Places,
+    places: &ColumnMap,
     rows: &mut Rows<'_>,
 ) -> Result<Vec<Wanted>, ReadError> {
     let mut wanted = Vec::new();
@@ -109,7 +110,9 @@ fn wanted(
             None => Detail::Item,
         };
         for (number, part) in parts.iter().enumerate() {
-            let Place::Cell(cell) = part else { continue };
+            let CellSource::Cell(cell) = part else {
+                continue;
+            };
             let column = places.cells[*cell];
             let (kind, name) = (&schema[column], &names[column]);
             let meaning = match (role, clock(kind)) {

@@ -11,7 +11,7 @@ use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescriptor;
 
-use super::{number, shortest};
+use super::float::{number, shortest};
 use crate::time::Moment;
 use crate::value::Value;
 

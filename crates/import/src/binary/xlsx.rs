@@ -10,12 +10,12 @@ use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
 use jiff::Unit;
 use jiff::civil::Time;
 
-use super::{number, shortest};
+use super::float::{number, shortest};
 use crate::amount::currency_of_format;
-use crate::columns::Places;
-use crate::hint::listed;
+use crate::columns::ColumnMap;
 use crate::names::is_named;
 use crate::options::Role;
+use crate::quote::listed;
 use crate::rows::Rows;
 use crate::table::Record;
 use crate::table::header::{self, Header, SEARCHED_MAX};
@@ -83,7 +83,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         times.set_epoch(epoch(&book, options));
     }
     let mut formulas = vec![Formulas::default(); header.places.cells.len()];
-    let Places { names, roles, .. } = header.places.clone();
+    let ColumnMap { names, roles, .. } = header.places.clone();
     let warn = |formulas: &[Formulas], is_at_end, rows: &mut Rows<'_>| {
         for ((formulas, name), role) in formulas.iter().zip(&names).zip(&roles) {
             if let Some((line, kind)) = formulas.uncalculated(*role, is_at_end) {
@@ -95,7 +95,8 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     each_row(
         &mut book,
         &sheet,
-        (skipped, options),
+        skipped,
+        options,
         &mut |record, extras| {
             rows.lines = record.line;
             // A sheet does not store the empty cells at the end of a row.
@@ -123,7 +124,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
 fn check_currencies(
     book: &mut Workbook,
     sheet: &str,
-    places: &Places,
+    places: &ColumnMap,
     skipped: u64,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
@@ -234,14 +235,20 @@ fn top(
     rows: &Rows<'_>,
 ) -> Result<(Option<Record>, Vec<Record>), ReadError> {
     let (mut first, mut above) = (None, Vec::new());
-    let reading = (rows.options.skip_lines, rows.options);
-    each_row(book, sheet, reading, &mut |record, _| {
-        match rows.options.no_header || header::has_columns(record, rows) {
-            true => first = Some(record.clone()),
-            false => above.push(record.clone()),
-        }
-        Ok(first.is_none() && above.len() < SEARCHED_MAX)
-    })?;
+    let options = rows.options;
+    each_row(
+        book,
+        sheet,
+        options.skip_lines,
+        options,
+        &mut |record, _| {
+            match rows.options.no_header || header::has_columns(record, rows) {
+                true => first = Some(record.clone()),
+                false => above.push(record.clone()),
+            }
+            Ok(first.is_none() && above.len() < SEARCHED_MAX)
+        },
+    )?;
     Ok((first, above))
 }
 
@@ -249,7 +256,8 @@ fn top(
 fn each_row(
     book: &mut Workbook,
     sheet: &str,
-    (skipped, options): (u64, &Options),
+    skipped: u64,
+    options: &Options,
     take: &mut impl FnMut(&mut Record, &Extras) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
     let epoch = epoch(book, options);

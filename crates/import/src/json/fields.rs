@@ -8,13 +8,13 @@ use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
 use super::posted;
 use super::reading::{self, More};
+use super::wanted::{is_row, missing};
 use crate::columns::names_of;
-use crate::event::shown;
 use crate::options::Role;
 use crate::rows::Rows;
 use crate::source::Earlier;
 use crate::value::Value;
-use crate::{Problem, ReadError, Warning, hint};
+use crate::{Problem, ReadError, Warning};
 
 /// Maximum number of fields that every row needs: id, tenant and time.
 const WANTED_MAX: usize = 3;
@@ -243,18 +243,6 @@ fn key<'v, 'r: 'v>(
     rows.joined(line, at, parts.collect())
 }
 
-/// Whether an object, with the path of its file, has the wanted value with this index.
-fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
-    let role = rows.options.role(index);
-    let is_filled = |name: &str| find(object, name, role).filled().is_some();
-    let mut names = names_of(index, is_filled, rows).into_iter();
-    names.all(|name| is_filled(name) || rows.path.has(name))
-}
-
-fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
-    (0..rows.options.keys()).all(|index| has(object, index, rows))
-}
-
 /// Whether an object is a row, if only one without a value. One that is around the rows may have an
 /// id too, but then lacks another field altogether.
 fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
@@ -291,32 +279,4 @@ fn name_array(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<()
     rows.detected.array = Some(String::from_utf8_lossy(name).into_owned());
     rows.is_detected_untold = true;
     Ok(())
-}
-
-pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
-    let names = |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|it| it.0));
-    let has_rows = |json: &str| {
-        json.strip_prefix('[')
-            .is_some_and(|it| it.trim().starts_with('{'))
-    };
-    let Some((name, _)) = object.iter().find(|(_, json)| has_rows(json)) else {
-        return hint::missing("the row has no field", path, &names(object), rows);
-    };
-    let is_wanted = |name: &String| rows.is_wanted(name);
-    let mut all = names(object);
-    let opening = match only_array(object).and_then(|array| objects(array).next()) {
-        Some(first) if !all.iter().any(is_wanted) && !is_row(&first, rows) => {
-            all.extend(names(&first));
-            let lacking = (0..rows.options.keys()).find(|&index| !has(&first, index, rows));
-            let path = lacking.map_or(path, |index| rows.wanted[index]);
-            let opening = format!("the row, with its array {}, has no field", shown(name));
-            return hint::missing(&opening, path, &all, rows);
-        }
-        _ => format!(
-            "if the rows are in the array {}, take that out first, as with jq; the object around \
-             it has no field",
-            shown(name)
-        ),
-    };
-    hint::missing(&opening, path, &all, rows)
 }

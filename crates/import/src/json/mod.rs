@@ -10,6 +10,7 @@ pub(crate) mod object;
 pub(crate) mod posted;
 mod reading;
 mod scan;
+mod wanted;
 
 use std::io::{self, BufRead, Read};
 

@@ -11,9 +11,9 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::Problem;
-use crate::event::shown;
 use crate::names::{self, Found};
 use crate::options::Role;
+use crate::quote::shown;
 use crate::value::Value;
 
 /// Maximum depth of the paths that are listed.

@@ -12,10 +12,10 @@ use headcount_model::{
 use super::cloud_event;
 use super::object::{Members, members, of_role};
 use crate::amount::TOO_LARGE;
-use crate::event::shown;
 use crate::options::Role;
-use crate::reading::{NO_DIMENSION, Posted};
+use crate::quote::shown;
 use crate::rows::Rows;
+use crate::rows::{NO_DIMENSION, Posted};
 use crate::value::Value;
 use crate::{NamedColumn, Problem, ReadError};
 

@@ -4,8 +4,8 @@
 
 use serde_json::value::RawValue;
 
-use super::fields::missing;
 use super::object::{self, Members, find, members, objects, only_array};
+use super::wanted::missing;
 use crate::options::Role;
 use crate::row_id::Cells;
 use crate::rows::Rows;
@@ -51,7 +51,7 @@ impl More {
         object: &Members<'_>,
         rows: &Rows<'_>,
     ) -> Option<Problem> {
-        let seen = &self.seen[..rows.spellings.len()];
+        let seen = &self.seen[..rows.options.meters()];
         let name = rows.wanted[rows.options.keys() + seen.iter().position(|it| !it)?];
         let has_any = seen.contains(&true);
         if rows.options.nulls.is_empty() && !(rows.is_cloud_event && has_any) {
@@ -64,7 +64,7 @@ impl More {
     }
 
     pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-        let has_value = self.seen.iter().take(rows.spellings.len()).any(|it| *it);
+        let has_value = self.seen.iter().take(rows.options.meters()).any(|it| *it);
         match (self.no_value, self.seen.iter().position(|it| !it)) {
             (Some(error), _) if !has_value => Err(error),
             (_, Some(at)) if rows.has_items => {

@@ -13,8 +13,8 @@ use super::csv::{self, Dialect};
 use super::directives;
 use super::header::{self, Header, SEARCHED_MAX};
 use crate::buffer::Buffer;
-use crate::columns::parts;
 use crate::names::is_named;
+use crate::names::parts;
 use crate::rows::Rows;
 use crate::{Format, Options, ROW_BYTES_MAX, ReadError, json, parse_delimiter};
 
@@ -97,12 +97,12 @@ pub(crate) fn layout(
                 return without_header(text, &delimiters, rows).map(Some);
             }
             if let Some((names, separator)) = directives::fields(content, line) {
-                if let Some(layout) = try_fields(text, end, (&names, separator), rows)? {
+                if let Some(layout) = try_fields(text, end, &names, separator, rows)? {
                     return Ok(Some(layout));
                 }
                 fields = Some(names);
             }
-            if let Some(layout) = try_header(text, (offset, line), &mut candidates, rows)? {
+            if let Some(layout) = try_header(text, offset, line, &mut candidates, rows)? {
                 return Ok(Some(layout));
             }
         }
@@ -141,7 +141,8 @@ fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError
 fn try_fields(
     text: &mut Buffer<'_>,
     end: usize,
-    (names, separator): (&Record, u8),
+    names: &Record,
+    separator: u8,
     rows: &mut Rows<'_>,
 ) -> Result<Option<Layout>, ReadError> {
     if !header::has_columns(names, rows) {
@@ -196,7 +197,8 @@ pub(super) fn line_end(text: &mut Buffer<'_>, offset: usize) -> io::Result<usize
 /// adds it to that delimiter's records.
 fn try_header(
     text: &mut Buffer<'_>,
-    (offset, line): (usize, u64),
+    offset: usize,
+    line: u64,
     candidates: &mut [(u8, Vec<Record>)],
     rows: &mut Rows<'_>,
 ) -> Result<Option<Layout>, ReadError> {

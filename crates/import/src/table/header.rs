@@ -8,11 +8,12 @@ use std::collections::HashSet;
 use headcount_model::BYTE_ORDER_MARK;
 
 use super::Record;
-use crate::columns::{Places, is_among, parts};
-use crate::event::shown;
-use crate::hint::listed;
+use crate::columns::{ColumnMap, is_among};
+use crate::hint::find_columns;
+use crate::names::parts;
 use crate::names::{Found, is_named};
 use crate::options::Role;
+use crate::quote::{listed, shown};
 use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
@@ -25,7 +26,7 @@ const ROW_LIKE_TITLES_MAX: usize = 3;
 
 /// The columns of a table, as its latest header has them.
 pub(crate) struct Header {
-    pub places: Places,
+    pub places: ColumnMap,
     pub width: usize,
     /// Empty if the table has no header.
     wanted: Vec<String>,
@@ -74,8 +75,7 @@ impl Header {
         if let Some(first) = names.first_mut() {
             *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
         }
-        let places =
-            Places::among(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
+        let places = find_columns(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
         names.retain(|name| !name.is_empty());
         Ok(Self {
             wanted: if rows.names_nothing() {
@@ -144,7 +144,7 @@ impl Header {
             _ if width == 1 && wanted == "id" => Found::At(0),
             _ => Found::Nowhere,
         };
-        let Ok(places) = Places::by(place, rows) else {
+        let Ok(places) = ColumnMap::by(place, rows) else {
             let flags = match rows.options.time {
                 _ if rows.options.meters() > 0 => {
                     "--id-column, --tenant-column, --time-column and the other columns"

@@ -134,7 +134,7 @@ fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
         None => told == expected,
     };
     let is_right = told.len() == expected.len() && told.iter().zip(expected).all(fits);
-    let shown = event::shown(content);
+    let shown = quote::shown(content);
     assert!(is_right, "{shown} gave {told:#?}, not {expected:#?}");
     if content.len() < 10_000 {
         assert_eq!(

@@ -10,7 +10,6 @@ use jiff::tz::TimeZone;
 
 use super::counted::{Epoch, ticks};
 use super::spelled::plain;
-use super::suggest::begins_with;
 use super::zone::Zone;
 use super::{Moment, TimeFault};
 
@@ -22,6 +21,8 @@ const MONTHS: [char; 6] = ['m', 'b', 'B', 'h', 'F', 'D'];
 const YEARS: [char; 4] = ['Y', 'y', 'F', 'D'];
 /// The words of a time among which its date is looked for.
 const WORDS_MAX: usize = 8;
+/// The years of which a suggestion is made: `%Y` also reads `25`.
+const LIKELY_YEARS: Range<i16> = 1980..2200;
 
 /// A format of `strptime` that gives a whole date, or the name of a count of days or ticks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -268,4 +269,11 @@ fn cause(error: &jiff::Error) -> String {
     letters
         .map(|it| if matches!(it, ' '..='~') { it } else { '?' })
         .collect()
+}
+
+/// Whether a text begins with a date of this form, whatever follows.
+pub(super) fn begins_with(date: &str, text: &str) -> bool {
+    let parts = BrokenDownTime::parse_prefix(date, text).ok();
+    let date = parts.and_then(|(parts, _)| parts.to_date().ok());
+    date.is_some_and(|it| LIKELY_YEARS.contains(&it.year()))
 }

@@ -2,14 +2,11 @@
 //!
 //! Invariant: a format that fits a text is only ever suggested.
 
-use jiff::fmt::strtime::{self, BrokenDownTime};
+use jiff::fmt::strtime;
 
 use super::Moment;
-use super::format::{TimeFormat, swapped};
+use super::format::{TimeFormat, begins_with, swapped};
 use super::spelled::plain;
-
-/// The years of which a suggestion is made: `%Y` also reads `25`.
-const LIKELY_YEARS: std::ops::Range<i16> = 1980..2200;
 
 /// Usual dates. A slash also stands for a dot and a hyphen.
 const DATES: [&str; 21] = [
@@ -93,13 +90,6 @@ impl Candidate {
     }
 }
 
-/// Whether a text begins with a date of this form, whatever follows.
-pub(super) fn begins_with(date: &str, text: &str) -> bool {
-    let parts = BrokenDownTime::parse_prefix(date, text).ok();
-    let date = parts.and_then(|(parts, _)| parts.to_date().ok());
-    date.is_some_and(|it| LIKELY_YEARS.contains(&it.year()))
-}
-
 /// A date with the separator of a text in place of its slashes.
 fn separated_like(text: &str, date: &str) -> String {
     let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
@@ -169,10 +159,4 @@ pub(crate) fn simplest<'c>(candidates: impl IntoIterator<Item = &'c Candidate>) 
         }
     }
     Vec::from_iter(firsts.iter().map(|it| it.format.as_str().to_owned()))
-}
-
-/// Formats as alternatives on a command line.
-pub(crate) fn as_flags(formats: &[String]) -> String {
-    let flags = formats.iter().map(|it| format!("--time-format '{it}'"));
-    flags.collect::<Vec<_>>().join(" or ")
 }

@@ -10,8 +10,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::{Attribute, Attributes, CloudEventShape, Fault, Name};
-use crate::collector::Collector;
-use crate::json::{FieldName, RawItem};
+use crate::collector::{Collector, RawItem};
+use crate::json::FieldName;
 use crate::{Invalid, ItemError, Items, ParseError, Rules};
 use headcount_model::is_percent_encoded;
 

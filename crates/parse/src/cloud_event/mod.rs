@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::collector::Shape;
 use crate::event::NOT_SUMMED;
-use crate::faults::{Faults, MISSING, Place, REPEATED, UNPAIRED, When};
+use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
 use crate::{ItemError, ParseError};
@@ -209,7 +209,7 @@ impl CloudEventShape {
     pub(crate) fn check<'e>(
         &mut self,
         event: &'e Attributes<'_>,
-        place: Place,
+        place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<(CheckedTenant<'e>, Quarter)> {
         let version = faults.checked(place, "specversion", event.version());
@@ -258,7 +258,7 @@ impl Shape for CloudEventShape {
         Ok(attributes)
     }
 
-    fn take(&mut self, event: &Attributes<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, event: &Attributes<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         let checked = self.check(event, place, faults);
         if !matches!(event.text(Name::Value), Err(Fault::Missing)) {
             return faults.of_field(place, "value", &NOT_SUMMED);

@@ -5,10 +5,11 @@
 use serde::de::DeserializeSeed;
 
 use super::{CloudEventShape, Name};
-use crate::collector::Shape;
-use crate::faults::{Faults, Place};
-use crate::json::{ItemSeed, RawItem};
-use crate::{Invalid, ParseError, unpaired_line};
+use crate::body::unpaired_line;
+use crate::collector::{RawItem, Shape};
+use crate::faults::{Faults, ItemLocation};
+use crate::seeds::ItemSeed;
+use crate::{Invalid, ParseError};
 use headcount_calendar::{Numbers, parse_instant};
 
 /// What counts of a CloudEvent.
@@ -42,7 +43,7 @@ pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
         Err(error) => return Err(format!("is not JSON: {error}")),
     };
     let mut faults = Faults::new(Invalid::RefusesAll.into());
-    shape.take(&event, Place::alone(0), &mut faults);
+    shape.take(&event, ItemLocation::alone(0), &mut faults);
     if let Err(ParseError::Invalid(errors)) = faults.finish(1) {
         return Err(Vec::from_iter(errors.into_iter().map(|it| it.detail)).join("; "));
     }

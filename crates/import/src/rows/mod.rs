@@ -2,21 +2,44 @@
 //!
 //! Invariant: an item has the bytes of its values, joined at most, and the service would accept it.
 
-use std::borrow::Borrow;
+mod reading;
 
-use headcount_model::{CheckedTenant, NameError, check_item_id};
+use std::borrow::{Borrow, Cow};
 
-use crate::columns::parts;
-use crate::event::shown;
-use crate::names::is_named;
+use headcount_model::{CheckedTenant, Decimal, NameError, check_item_id};
+
+pub(crate) use self::reading::NO_DIMENSION;
+use crate::names::{is_named, parts};
 use crate::path_columns::PathColumns;
-use crate::reading::{Posted, Spelling};
+use crate::quote::shown;
 use crate::source::{Earlier, Source};
 use crate::time::Times;
 use crate::value::{NOT_TEXT, Value};
 use crate::{
-    Detected, Event, Format, Options, Problem, ReadError, Sink, Survey, TimeFault, Warning, unused,
+    Detected, Event, Format, Options, Problem, ReadError, ReadingOptions, Sink, Survey, TimeFault,
+    Warning,
 };
+
+/// Rows of a file in which times are looked for; the first ones may have none.
+const SEARCHED_ROWS_MAX: u8 = 10;
+
+/// What a row in the form of a post has besides its id, tenant, time and revision.
+#[derive(Default)]
+pub(crate) struct Posted {
+    pub columns: ReadingOptions,
+    pub values: Vec<Option<Decimal>>,
+    pub dimensions: Vec<Cow<'static, str>>,
+}
+
+/// What the amounts of one column have shown so far.
+#[derive(Clone, Default)]
+struct Spelling {
+    currency: String,
+    /// The first like `1.137`, with its line.
+    ambiguous: Option<(u64, String)>,
+    /// Whether one like `2.55` has shown that a point stands before decimals.
+    has_point: bool,
+}
 
 /// The rows of one file on their way to the sink.
 pub(crate) struct Rows<'a> {
@@ -44,7 +67,7 @@ pub(crate) struct Rows<'a> {
     /// Rows that are still searched for an unused column of times.
     pub searches_left: u8,
     /// One for each meter.
-    pub spellings: Vec<Spelling>,
+    spellings: Vec<Spelling>,
     /// With `--id-from-row`, that of the current row.
     pub row_hash: Value<'static>,
     /// Whether the current row is a CloudEvent that is read as a reading.
@@ -77,7 +100,7 @@ impl<'a> Rows<'a> {
             has_any: false,
             has_items: false,
             times: (options.time.as_ref()).map(|it| Times::new(it, options.readings.is_some())),
-            searches_left: u8::from(options.time.is_none()) * unused::SEARCHED_ROWS_MAX,
+            searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             spellings: vec![Spelling::default(); options.meters()],
             row_hash: Value::Missing,
             is_cloud_event: false,
@@ -128,6 +151,29 @@ impl<'a> Rows<'a> {
         match names.iter().any(|name| name == "specversion") {
             true => self.warn(line, Warning::CloudEvent, b"specversion"),
             false => Ok(()),
+        }
+    }
+
+    /// Whether the file has a plain row, see [`Earlier`]; `None` if that can't be known.
+    pub(crate) fn has_plain_rows(&mut self) -> Result<Option<bool>, ReadError> {
+        let again = match self.earlier {
+            _ if self.has_items => return Ok(Some(true)),
+            Earlier::Asked => return Ok(Some(true)),
+            Earlier::Unknown => return Ok(None),
+            Earlier::Ask(again) => again,
+        };
+        let mut has_one = false;
+        let read = again(&mut |event| {
+            has_one |= matches!(event, Event::Item { .. } | Event::Reading { .. });
+            match has_one {
+                true => Err(ReadError::Stopped),
+                false => self.tell(Event::Checking),
+            }
+        });
+        match read {
+            Err(ReadError::Stopped) if !has_one => Err(ReadError::Stopped),
+            // Any other error has ended the earlier load at the same row.
+            _ => Ok(Some(has_one)),
         }
     }
 
@@ -204,7 +250,7 @@ impl<'a> Rows<'a> {
             self.check_spelling(line, name)?;
         }
         match &self.options.readings {
-            Some(options) => self.reading(line, (id, name, time), options, more),
+            Some(options) => self.reading(line, id, name, time, options, more),
             None => self.valid(line, id, name, time.map(|ms| ms / 1_000)),
         }
     }

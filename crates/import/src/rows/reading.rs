@@ -6,16 +6,15 @@
 use std::borrow::{Borrow, Cow};
 
 use headcount_calendar::parse_time_us;
-use headcount_model::{
-    DIMENSIONS_MAX, Decimal, REVISION_MAX, ReadingError, VALUES_MAX, check_dimension,
-    check_meter_name,
-};
+use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
-use crate::event::shown;
-use crate::rows::Rows;
+use super::Rows;
+use crate::quote::shown;
 use crate::time::without_format;
 use crate::value::Value;
-use crate::{Event, Problem, ReadError, TimeOptions, Warning, amount};
+use crate::{
+    Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, TimeOptions, Warning, amount,
+};
 
 const NO_VALUE: &str = "is empty, null or missing; --null COLUMN= leaves such values out";
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
@@ -23,121 +22,15 @@ const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one wit
     needs --tz";
 pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
 
-/// The value of `--value-column` or `--dimension-column`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NamedColumn {
-    /// The name of the meter or the dimension.
-    pub name: String,
-    /// The column.
-    pub column: String,
-}
-
-impl NamedColumn {
-    /// Parses `[NAME=]COLUMN`. The default name is the column's, or the last part of a path.
-    ///
-    /// # Errors
-    /// The column is empty, or the name is not valid.
-    pub fn new(text: &str) -> Result<Self, String> {
-        let is_path = |last: &&str| !last.is_empty() && !text.contains(' ');
-        let last = text.rsplit('.').next().filter(is_path).unwrap_or(text);
-        let (name, column) = text.split_once('=').unwrap_or((last, text));
-        let (name, column) = (name.trim().to_owned(), column.to_owned());
-        match check_meter_name(&name) {
-            _ if column.trim().is_empty() => Err("name a column, as in units=Quantity".to_owned()),
-            Ok(()) => Ok(Self { name, column }),
-            Err(why) => Err(format!("it {why}; give it one, as in units=Quantity")),
-        }
-    }
-}
-
-/// How to read rows as readings. Without values, they only name readings, as a void does.
-#[derive(Debug, Clone, Default)]
-pub struct ReadingOptions {
-    /// The meters.
-    pub values: Vec<NamedColumn>,
-    /// The dimensions.
-    pub dimensions: Vec<NamedColumn>,
-    /// The character before the decimals of amounts that are text.
-    pub decimal: Option<char>,
-    /// Whether the id is the hash of the row, which [`crate::RowIds`] completes.
-    pub id_from_row: bool,
-    /// The revision of all readings, in place of a CloudEvent's own.
-    pub revision: Option<u64>,
-    /// Or the column of each one's revision: a whole number, or a time as Unix microseconds.
-    pub revision_column: Option<String>,
-    /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
-    pub as_posted: bool,
-}
-
-impl ReadingOptions {
-    /// Checks the number and the names of the columns.
-    ///
-    /// # Errors
-    /// No reading could have them.
-    pub fn check(&self) -> Result<(), String> {
-        for (flag, columns, most) in [
-            ("--value-column", &self.values, VALUES_MAX),
-            ("--dimension-column", &self.dimensions, DIMENSIONS_MAX),
-        ] {
-            if columns.len() > most {
-                return Err(format!("{flag} can be given at most {most} times"));
-            }
-            for (at, NamedColumn { name, .. }) in columns.iter().enumerate() {
-                if columns[..at].iter().any(|it| it.name == *name) {
-                    let why = ReadingError::Repeated;
-                    return Err(format!("{flag} {why}: {name:?}; write NAME=COLUMN"));
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A valid reading.
-#[derive(Debug, Clone, Copy)]
-pub struct Reading<'a> {
-    /// Its id; with [`ReadingOptions::id_from_row`], the hash of its row.
-    pub id: &'a str,
-    /// Its tenant.
-    pub tenant: &'a str,
-    /// Its time in Unix milliseconds, if [`crate::Options::time`] is set.
-    pub time_ms: Option<i64>,
-    /// Its revision.
-    pub revision: u64,
-    /// What names its values and dimensions: the options, or with [`ReadingOptions::as_posted`]
-    /// those of its row.
-    pub columns: &'a ReadingOptions,
-    /// An amount for each of [`ReadingOptions::values`], unless it is left out.
-    pub values: &'a [Option<Decimal>],
-    /// A text for each of [`ReadingOptions::dimensions`]; an empty one is absent.
-    pub dimensions: &'a [Cow<'a, str>],
-}
-
-/// What a row in the form of a post has besides its id, tenant, time and revision.
-#[derive(Default)]
-pub(crate) struct Posted {
-    pub columns: ReadingOptions,
-    pub values: Vec<Option<Decimal>>,
-    pub dimensions: Vec<Cow<'static, str>>,
-}
-
-/// What the amounts of one column have shown so far.
-#[derive(Clone, Default)]
-pub(crate) struct Spelling {
-    currency: String,
-    /// The first like `1.137`, with its line.
-    ambiguous: Option<(u64, String)>,
-    /// Whether one like `2.55` has shown that a point stands before decimals.
-    has_point: bool,
-}
-
 impl Rows<'_> {
     /// Takes a row whose id, tenant and time are checked. `more` has its values, then its
     /// dimensions, then its revision.
     pub(crate) fn reading<'v>(
         &mut self,
         line: u64,
-        (id, tenant, time_ms): (&str, &str, Option<i64>),
+        id: &str,
+        tenant: &str,
+        time_ms: Option<i64>,
         options: &ReadingOptions,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {

@@ -7,10 +7,10 @@ use serde::de::MapAccess;
 
 use super::*;
 use crate::event::EventShape;
-use crate::faults::{Faults, Place};
+use crate::faults::{Faults, ItemLocation};
 use crate::item::ItemShape;
 use crate::reading::ReadingShape;
-use crate::{Format, Invalid, Items, ParseError, ReadingRules, read};
+use crate::{Invalid, ReadingRules};
 use headcount_model::GroupedItems;
 
 const NOW: i64 = 1_800_000_000;
@@ -30,7 +30,7 @@ impl<S: Shape> Shape for General<S> {
         self.0.read::<A, UNPAIRED>(object)
     }
 
-    fn take(&mut self, fields: &Self::Fields<'_>, place: Place, faults: &mut Faults<'_>) {
+    fn take(&mut self, fields: &Self::Fields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
         self.0.take(fields, place, faults);
     }
 
@@ -97,7 +97,7 @@ const USUAL: &str = r#"[{"id":"a-rather-long-é","tenant":"t","time":"2025-05-01
 fn usual_bodies_need_no_general_reader() {
     let taken = |body| {
         let rules = Invalid::RefusesAll.into();
-        read_body(body, &mut Collector::new(EventShape::new(NOW), 9, rules))
+        read_plain_body(body, &mut Collector::new(EventShape::new(NOW), 9, rules))
     };
     assert_eq!(taken(USUAL), Taken::All);
     assert_eq!(taken(" {\"id\":\"5\",\"tenant\":\"asd\"}\r\n"), Taken::All);

@@ -1,0 +1,102 @@
+//! What the caller says about a body: its format, its fields, and what happens to invalid items.
+//!
+//! Invariant: nothing here is detected from the body.
+
+use jiff::tz::TimeZone;
+
+use crate::findings::Findings;
+use headcount_model::{ErasedTenants, TenantName};
+
+/// Maximum number of characters of a path. It also limits how deep an item is searched.
+pub const PATH_CHARS_MAX: usize = 128;
+
+/// The format of a body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// One item, or an array of items.
+    Json,
+    /// One item per line, without brackets and commas.
+    Ndjson,
+}
+
+/// What a body has whose items get a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dated {
+    /// Items. All get the present time; a field `time` is ignored.
+    Items(Format),
+    /// Events: items that may have a field `time`.
+    Events(Format),
+    /// One CloudEvent in its JSON format.
+    CloudEvent,
+    /// An array of CloudEvents.
+    CloudEventBatch,
+}
+
+/// How a body with invalid items is handled.
+pub enum Invalid<'r> {
+    /// The body is rejected.
+    RefusesAll,
+    /// The valid items are returned, with the errors of the others. The function is called before
+    /// each error is kept, and returns whether there is room for that many bytes.
+    IsLeftOut(&'r mut dyn FnMut(usize) -> bool),
+}
+
+/// What the caller decides about invalid items.
+pub struct Rules<'r> {
+    /// How they are handled.
+    pub invalid: Invalid<'r>,
+    /// Tenants whose items are invalid. That costs a search for each item.
+    pub erased: Option<&'r ErasedTenants>,
+    /// Where invalid and doubtful items are counted, also if the body is rejected for them.
+    pub findings: Option<&'r mut Findings>,
+}
+
+impl<'r> From<Invalid<'r>> for Rules<'r> {
+    fn from(invalid: Invalid<'r>) -> Self {
+        Self {
+            invalid,
+            erased: None,
+            findings: None,
+        }
+    }
+}
+
+/// Where items have their fields. A path is the name of a field, or names with dots between them
+/// that lead into objects. The match that needs the fewest objects wins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Layout {
+    /// The path of the id; by default `id`.
+    pub id_field: Option<String>,
+    /// The path of the tenant; by default `tenant`.
+    pub tenant_field: Option<String>,
+    /// The path of the time; by default `time`, which may then be absent.
+    pub time_field: Option<String>,
+    /// The tenant of all items. One that names another is invalid.
+    pub tenant: Option<TenantName>,
+    /// The zone of times without an offset.
+    pub zone: Option<TimeZone>,
+}
+
+impl Layout {
+    /// The path of the field that is usually called `name`.
+    pub(crate) fn path<'l>(&'l self, name: &'l str) -> &'l str {
+        let named = match name {
+            "id" => &self.id_field,
+            "tenant" => &self.tenant_field,
+            "time" => &self.time_field,
+            _ => &None,
+        };
+        named.as_deref().unwrap_or(name)
+    }
+}
+
+/// Which time items get. The number is the present Unix time, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timing {
+    /// None.
+    Undated,
+    /// The present.
+    Now(i64),
+    /// Their own, as events.
+    Own(i64),
+}

@@ -1,0 +1,59 @@
+//! What parsing returns: the items of a body, or its errors.
+//!
+//! Invariant: an error says where in the whole body it is.
+
+use serde::Serialize;
+use thiserror::Error;
+
+use headcount_model::GroupedItems;
+
+/// Maximum number of invalid items that the error of a rejected body names.
+pub const INVALID_ITEMS_MAX: usize = 100;
+
+/// What is wrong with an erased tenant. It continues the name of the field.
+pub const ERASED: &str = "is erased, and takes no items, events or voids";
+
+/// An error of one item.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Fault))]
+pub struct ItemError {
+    /// The index of the item in the array or, in NDJSON, of its line. It starts at 0.
+    pub index: usize,
+    /// A JSON Pointer (RFC 6901) to the error, within the body or, in NDJSON, within the line.
+    pub pointer: String,
+    /// What is wrong.
+    pub detail: String,
+}
+
+/// Why a body is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ParseError {
+    /// The body is not valid JSON or NDJSON.
+    #[error("{detail}")]
+    Malformed {
+        /// In NDJSON, the index of the line.
+        line: Option<usize>,
+        /// What is wrong, and where.
+        detail: String,
+    },
+    /// Some items are invalid: the errors of the first [`INVALID_ITEMS_MAX`] invalid items.
+    #[error("the items have {} errors", .0.len())]
+    Invalid(Vec<ItemError>),
+    /// There are more items than allowed.
+    #[error("the body has more than {0} items")]
+    TooMany(usize),
+    /// There is no room for the errors of the invalid items.
+    #[error("no room for the errors of the invalid items")]
+    NoRoom,
+}
+
+/// A body's items.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Items {
+    /// The valid items by tenant, and events also by quarter-hour.
+    pub tenants: GroupedItems,
+    /// The number of these items, including duplicates.
+    pub count: usize,
+    /// The errors of the items that were left out, in their order; see [`Invalid::IsLeftOut`].
+    pub left_out: Vec<ItemError>,
+}
