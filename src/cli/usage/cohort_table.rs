@@ -1,7 +1,7 @@
 //! Cohorts as a triangle: a line for each cohort, and a column for each later bucket.
 //!
-//! Invariant: only nobody is 0%, and only everybody 100%. A count of a bucket that is not whole is
-//! marked, and is in no average.
+//! Invariant: nothing is rounded to 0% or 100%. A count of a bucket that is not whole is marked,
+//! and is in no average.
 
 use std::fmt::Write;
 

@@ -10,9 +10,11 @@ use headcount_client::{PublicClient, TenantCohorts, UsageRequest};
 use headcount_model::TenantName;
 use jiff::Timestamp;
 
+use super::UsageError;
 use super::args::{PeriodArgs, steps};
 use super::cohort_table::Triangle;
-use super::{ERASED, UsageError, verdict};
+use super::ids::ERASED;
+use super::pager::verdict;
 use crate::cli::listing::{csv_field, visible};
 use crate::cli::print::print;
 use crate::cli::retry::{retried, warn};

@@ -3,17 +3,17 @@
 //! Invariant: as for ids. A hint never changes the output or the exit status.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
 
-use headcount_client::{ClientError, MeterNames, MeterPage, MeterRequest, MeterTenants};
+use headcount_client::{
+    ClientError, MeterNames, MeterPage, MeterRequest, MeterTenants, PublicClient,
+};
 use headcount_model::{Decimal, Measure};
-use indicatif::ProgressBar;
 use jiff::Timestamp;
 
 use super::meter_layout::MeterLayout;
-use super::{Pager, UsageArgs, UsageError, verdict};
-use crate::cli::print::print;
-use crate::cli::retry::warn;
+use super::output::Output;
+use super::pager::{PageText, Report};
+use super::{UsageArgs, UsageError};
 
 /// The most names in a hint.
 const HINT_NAMES_MAX: usize = 20;
@@ -25,8 +25,7 @@ pub(in crate::cli) const ERASED_READINGS: &str = "the tenant is erased, with all
 /// What the pages so far have said.
 #[derive(Default)]
 struct Seen {
-    is_inexact: bool,
-    missing: BTreeSet<u16>,
+    has_page: bool,
     is_erased: bool,
     has_amounts: bool,
     /// Whether the service has warned of a name, or of anything else.
@@ -38,9 +37,8 @@ struct Seen {
 
 impl Seen {
     fn add(&mut self, page: &MeterPage) {
-        self.is_inexact |= !page.exact;
+        self.has_page = true;
         self.is_warned |= !page.warnings.is_empty();
-        self.missing.extend(&page.missing_partitions);
         for usage in &page.tenants {
             self.is_erased |= usage.erased;
             self.has_amounts |= usage.total.as_deref().is_some_and(|it| it != "0");
@@ -52,59 +50,86 @@ impl Seen {
     }
 }
 
-pub(super) async fn print_pages(
-    args: &UsageArgs,
-    meter: &str,
-    progress: &ProgressBar,
-) -> Result<bool, UsageError> {
-    if Measure::named(&args.measure).is_some() {
-        return Err(UsageError::MeasureOfIds(args.measure.clone()));
-    }
-    let (tenants, mut request) = args.meter_request(meter, Timestamp::now());
-    let (mut pager, mut seen) = (Pager::new(args)?, Seen::default());
-    let mut cursor: Option<String> = None;
-    let mut layout = MeterLayout::new(args, meter, std::io::stdout().is_terminal());
-    let tell = |text: &str| progress.suspend(|| warn(text, args.json));
-    loop {
-        let read = pager.next(tell, async |client, limit| {
-            let limit = Some(limit);
-            let request = MeterRequest {
-                limit,
-                ..request.clone()
-            };
-            let page = client
-                .meter_page(&tenants, &request, cursor.as_deref())
-                .await?;
-            page.check_after(seen.last_tenant.as_deref())?;
-            Ok::<_, ClientError>(page)
-        });
-        let mut page = read.await.map_err(|it| match layout.listed() {
-            0 => UsageError::Client(it),
-            listed => UsageError::Incomplete(listed, it),
-        })?;
-        if cursor.is_none() {
-            page.warnings.iter().for_each(|it| tell(it));
+pub(super) struct MeterReport<'a> {
+    args: &'a UsageArgs,
+    tenants: MeterTenants,
+    request: MeterRequest,
+    layout: MeterLayout<'a>,
+    seen: Seen,
+}
+
+impl<'a> MeterReport<'a> {
+    pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, UsageError> {
+        if Measure::named(&args.measure).is_some() {
+            return Err(UsageError::MeasureOfIds(args.measure.clone()));
         }
-        seen.add(&page);
-        request.keep_period_of(&page);
-        if matches!(tenants, MeterTenants::One(_)) && is_below(&page, args.at_least) {
+        let (tenants, request) = args.meter_request(meter, Timestamp::now());
+        Ok(Self {
+            args,
+            tenants,
+            request,
+            layout: MeterLayout::new(args, meter),
+            seen: Seen::default(),
+        })
+    }
+}
+
+impl Report for MeterReport<'_> {
+    type Page = MeterPage;
+
+    /// In groups. Each page scans the whole period, so pages should be few.
+    const LIMIT_MAX: usize = 10_000;
+
+    async fn read(
+        &self,
+        client: &PublicClient,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<MeterPage, ClientError> {
+        let request = MeterRequest {
+            limit: Some(limit),
+            ..self.request.clone()
+        };
+        let page = client.meter_page(&self.tenants, &request, cursor).await?;
+        page.check_after(self.seen.last_tenant.as_deref())?;
+        Ok(page)
+    }
+
+    fn take(&mut self, mut page: MeterPage, output: &mut Output) -> PageText {
+        let is_first = !self.seen.has_page;
+        self.seen.add(&page);
+        self.request.keep_period_of(&page);
+        if matches!(self.tenants, MeterTenants::One(_)) && is_below(&page, self.args.at_least) {
             (page.tenants, page.next_cursor) = (Vec::new(), None);
         }
-        if !print(&layout.page(&page)) {
-            return Ok(false);
+        PageText {
+            text: self.layout.page(&page, output),
+            warnings: if is_first { page.warnings } else { Vec::new() },
+            exact: page.exact,
+            missing_partitions: page.missing_partitions,
+            next_cursor: page.next_cursor,
         }
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            break;
+    }
+
+    fn close(&mut self, output: &Output) -> String {
+        self.layout.close(output)
+    }
+
+    /// A mistyped name reads 0, like a meter without readings.
+    async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String> {
+        let (args, request, seen) = (self.args, &self.request, &self.seen);
+        let has_groups = request.by.iter().all(|it| seen.dimensions.contains(it));
+        if seen.is_erased {
+            return Some(ERASED_READINGS.to_owned());
+        } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
+            return None;
         }
-        progress.set_position(layout.listed());
+        let Some(tenant) = &args.tenant else {
+            let is_empty = seen.last_tenant.is_none() && args.at_least.is_none();
+            return is_empty.then(|| NO_TENANTS.to_owned());
+        };
+        unknown_name(request, &client.meters(tenant.as_str()).await.ok()?)
     }
-    let is_written = print(&layout.tail(!seen.is_inexact));
-    if let Some(hint) = hint(args, &request, &pager, &seen).await {
-        tell(&hint);
-    }
-    let consistency = args.list.consistency.as_deref();
-    verdict(consistency, !seen.is_inexact, seen.missing).map(|()| is_written)
 }
 
 /// The API takes `at_least` only for all tenants.
@@ -112,27 +137,6 @@ fn is_below(page: &MeterPage, at_least: Option<Decimal>) -> bool {
     let totals = page.tenants.iter().map(|it| it.total.as_deref());
     let mut totals = totals.map(|it| it.and_then(|total| Decimal::sum(total).ok()));
     totals.any(|total| total < at_least)
-}
-
-/// Why the answer may be empty: a mistyped name reads 0, like a meter without readings.
-async fn hint(
-    args: &UsageArgs,
-    request: &MeterRequest,
-    pager: &Pager<'_>,
-    seen: &Seen,
-) -> Option<String> {
-    let has_groups = request.by.iter().all(|it| seen.dimensions.contains(it));
-    if seen.is_erased {
-        return Some(ERASED_READINGS.to_owned());
-    } else if seen.is_inexact || seen.is_warned || seen.has_amounts && has_groups {
-        return None;
-    }
-    let Some(tenant) = &args.tenant else {
-        let is_empty = seen.last_tenant.is_none() && args.at_least.is_none();
-        return is_empty.then(|| NO_TENANTS.to_owned());
-    };
-    let meters = pager.client.meters(tenant.as_str()).await.ok()?;
-    unknown_name(request, &meters)
 }
 
 pub(in crate::cli) fn unknown_name(

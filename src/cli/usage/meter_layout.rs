@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::args::{UsageArgs, UsageFormat};
 use super::meter_table::MeterTable;
-use crate::cli::listing::{csv_field, visible};
+use super::output::Output;
 
 /// The columns of CSV before those of the dimensions, and after them.
 const COLUMNS: [[&str; 3]; 2] = [["tenant", "meter", "measure"], ["from", "to", "value"]];
@@ -45,48 +45,23 @@ struct Head<'a> {
 pub(super) struct MeterLayout<'a> {
     args: &'a UsageArgs,
     meter: &'a str,
-    format: UsageFormat,
-    terminal: bool,
-    /// The tenants so far.
-    listed: u64,
-    has_begun: bool,
     open: Option<Open>,
-    text: String,
 }
 
 impl<'a> MeterLayout<'a> {
-    pub(super) fn new(args: &'a UsageArgs, meter: &'a str, terminal: bool) -> Self {
-        Self {
-            args,
-            meter,
-            format: args.layout(),
-            terminal,
-            listed: 0,
-            has_begun: false,
-            open: None,
-            text: String::new(),
-        }
+    pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Self {
+        let open = None;
+        Self { args, meter, open }
     }
 
-    pub(super) fn listed(&self) -> u64 {
-        self.listed
-    }
-
-    /// The next page. The first has the head, so that a failure leaves no empty list.
-    pub(super) fn page(&mut self, page: &MeterPage) -> String {
-        match (mem::replace(&mut self.has_begun, true), self.format) {
-            (false, UsageFormat::Csv) => self.csv_header(),
-            (false, UsageFormat::Json) => self.text += "{\"tenants\":[",
-            _ => {}
-        }
-        let UsageArgs {
-            tenant, step, by, ..
-        } = self.args;
-        if self.format == UsageFormat::Table && tenant.is_none() && step.is_none() && by.is_empty()
-        {
-            let table = self.table(page).of_totals(self.listed == 0);
-            self.listed += page.tenants.len() as u64;
-            return table;
+    pub(super) fn page(&mut self, page: &MeterPage, output: &mut Output) -> String {
+        let mut text = output.head(|output| self.csv_header(output));
+        let args = self.args;
+        let is_list = args.tenant.is_none() && args.step.is_none() && args.by.is_empty();
+        if output.format == UsageFormat::Table && is_list {
+            text += &self.table(page, output).of_totals(output.listed == 0);
+            output.listed += page.tenants.len() as u64;
+            return text;
         }
         // A page that is not exact may lack groups of this tenant, also if it has none of them.
         if let Some(open) = &mut self.open {
@@ -94,109 +69,95 @@ impl<'a> MeterLayout<'a> {
             open.missing.extend(&page.missing_partitions);
         }
         if let Some((_, groups)) = &page.continued {
-            self.groups(page, groups, false);
+            text += &self.groups(page, groups, false, output);
         }
         for (at, usage) in page.tenants.iter().enumerate() {
-            self.close();
-            self.begin(page, usage);
+            text += &self.close(output);
+            text += output.next_tenant();
+            text += &self.begin(page, usage, output);
             let is_whole = page.next_cursor.is_none() || at + 1 < page.tenants.len();
-            self.groups(page, &usage.groups, is_whole);
+            text += &self.groups(page, &usage.groups, is_whole, output);
         }
-        if by.is_empty() {
-            self.close();
+        if args.by.is_empty() {
+            text += &self.close(output);
         }
-        mem::take(&mut self.text)
+        text
     }
 
-    /// What comes after the last page of a complete answer.
-    pub(super) fn tail(&mut self, exact: bool) -> String {
-        self.close();
-        if self.format == UsageFormat::Json {
-            let _ = writeln!(self.text, "],\"exact\":{exact}}}");
-        }
-        mem::take(&mut self.text)
-    }
-
-    fn begin(&mut self, page: &MeterPage, usage: &MeterUsage) {
-        let joint = |joint| if self.listed == 0 { "" } else { joint };
-        let text = match self.format {
-            UsageFormat::Table => joint("\n").to_owned() + &self.table(page).of_tenant(usage),
-            // With groups it has no rows of totals, which a spreadsheet would add to theirs.
-            UsageFormat::Csv if !self.args.by.is_empty() => String::new(),
-            UsageFormat::Csv => self.csv(&usage.tenant, None, &usage.buckets, page.exact),
-            UsageFormat::Json => joint(",").to_owned() + &self.json_head(page, usage),
-            UsageFormat::Ndjson => self.json_head(page, usage),
-        };
-        self.text += &text;
-        self.listed += 1;
+    fn begin(&mut self, page: &MeterPage, usage: &MeterUsage, output: &Output) -> String {
         self.open = Some(Open {
             tenant: usage.tenant.clone(),
             has_groups: false,
             exact: page.exact,
             missing: page.missing_partitions.iter().copied().collect(),
         });
+        match output.format {
+            UsageFormat::Table => self.table(page, output).of_tenant(usage),
+            // With groups it has no rows of totals, which a spreadsheet would add to theirs.
+            UsageFormat::Csv if !self.args.by.is_empty() => String::new(),
+            UsageFormat::Csv => self.csv(&usage.tenant, None, &usage.buckets, page.exact, output),
+            UsageFormat::Json | UsageFormat::Ndjson => self.json_head(page, usage, output),
+        }
     }
 
     /// Adds groups to the open tenant; `is_whole` if it has no others.
-    fn groups(&mut self, page: &MeterPage, groups: &[MeterGroup], is_whole: bool) {
+    fn groups(
+        &mut self,
+        page: &MeterPage,
+        groups: &[MeterGroup],
+        is_whole: bool,
+        output: &Output,
+    ) -> String {
         let Some(mut open) = self.open.take() else {
-            return;
+            return String::new();
         };
-        let text: String = match self.format {
-            UsageFormat::Table => self.table(page).of_groups(groups, is_whole),
+        let text = match output.format {
+            UsageFormat::Table => self.table(page, output).of_groups(groups, is_whole),
             UsageFormat::Csv => {
-                let rows =
-                    |it: &MeterGroup| self.csv(&open.tenant, Some(it), &it.buckets, page.exact);
+                let rows = |it: &MeterGroup| {
+                    self.csv(&open.tenant, Some(it), &it.buckets, page.exact, output)
+                };
                 groups.iter().map(rows).collect()
             }
             UsageFormat::Json | UsageFormat::Ndjson => {
-                let mut joint = || {
-                    if mem::replace(&mut open.has_groups, true) {
-                        ","
-                    } else {
-                        ""
-                    }
+                let json = |it| match mem::replace(&mut open.has_groups, true) {
+                    true => format!(",{}", output.json(it)),
+                    false => output.json(it),
                 };
-                groups
-                    .iter()
-                    .map(|it| joint().to_owned() + &self.json(it))
-                    .collect()
+                groups.iter().map(json).collect()
             }
         };
-        self.text += &text;
         self.open = Some(open);
+        text
     }
 
-    fn close(&mut self) {
-        let (Some(open), UsageFormat::Json | UsageFormat::Ndjson) = (self.open.take(), self.format)
-        else {
-            return;
+    /// The end of the open tenant.
+    pub(super) fn close(&mut self, output: &Output) -> String {
+        let (open, line) = match (self.open.take(), output.format) {
+            (Some(open), UsageFormat::Json) => (open, ""),
+            (Some(open), UsageFormat::Ndjson) => (open, "\n"),
+            _ => return String::new(),
         };
         let end = if self.args.by.is_empty() { "" } else { "]" };
         let missing = match open.missing.is_empty() {
             true => String::new(),
-            false => format!(",\"missing_partitions\":{}", self.json(&open.missing)),
+            false => format!(",\"missing_partitions\":{}", output.json(&open.missing)),
         };
-        let line = if self.format == UsageFormat::Ndjson {
-            "\n"
-        } else {
-            ""
-        };
-        let _ = write!(self.text, "{end},\"exact\":{}{missing}}}{line}", open.exact);
+        format!("{end},\"exact\":{}{missing}}}{line}", open.exact)
     }
 
-    fn table<'p>(&'p self, page: &'p MeterPage) -> MeterTable<'p> {
+    fn table<'p>(&'p self, page: &'p MeterPage, output: &Output) -> MeterTable<'p> {
         MeterTable {
             args: self.args,
             meter: self.meter,
             page,
-            terminal: self.terminal,
+            terminal: output.terminal,
         }
     }
 
     /// An object that is not closed yet.
-    fn json_head(&self, page: &MeterPage, usage: &MeterUsage) -> String {
-        let mut head = self.json(&Head {
+    fn json_head(&self, page: &MeterPage, usage: &MeterUsage, output: &Output) -> String {
+        let mut head = output.json(&Head {
             tenant: &usage.tenant,
             meter: self.meter,
             measure: &self.args.measure,
@@ -214,22 +175,16 @@ impl<'a> MeterLayout<'a> {
         }
     }
 
-    fn json(&self, value: &impl Serialize) -> String {
-        // Serializing fails only for maps with keys that are not strings.
-        let json = serde_json::to_string(value).unwrap_or_default();
-        visible(&json, self.terminal).into_owned()
-    }
-
-    fn csv_header(&mut self) {
+    fn csv_header(&self, output: &Output) -> String {
         // No dimension has a colon in its name, so no two columns have one name.
         let column =
             |name: &String| match name == "exact" || COLUMNS.as_flattened().contains(&&**name) {
                 true => format!("dimension:{name},"),
-                false => self.field(name) + ",",
+                false => output.csv_field(name) + ",",
             };
         let dimensions: String = self.args.by.iter().map(column).collect();
         let [before, after] = COLUMNS.map(|it| it.join(","));
-        let _ = writeln!(self.text, "{before},{dimensions}{after},exact");
+        format!("{before},{dimensions}{after},exact\n")
     }
 
     fn csv(
@@ -238,6 +193,7 @@ impl<'a> MeterLayout<'a> {
         group: Option<&MeterGroup>,
         buckets: &[MeterBucket],
         exact: bool,
+        output: &Output,
     ) -> String {
         let dimension = |name: &String| group?.dimensions.get(name)?.as_deref();
         let dimensions = self
@@ -248,18 +204,15 @@ impl<'a> MeterLayout<'a> {
         let names = [tenant, self.meter, &self.args.measure]
             .into_iter()
             .chain(dimensions);
-        let names = Vec::from_iter(names.map(|it| self.field(it))).join(",");
+        let names = Vec::from_iter(names.map(|it| output.csv_field(it))).join(",");
         let mut text = String::new();
         for bucket in buckets {
-            let (from, to) = (self.field(&bucket.from), self.field(&bucket.to));
+            let (from, to) = (output.csv_field(&bucket.from), output.csv_field(&bucket.to));
             let value = bucket.value.as_deref().unwrap_or_default();
-            let value = Decimal::sum(value).map_or_else(|_| self.field(value), |it| it.to_string());
+            let value =
+                Decimal::sum(value).map_or_else(|_| output.csv_field(value), |it| it.to_string());
             let _ = writeln!(text, "{names},{from},{to},{value},{exact}");
         }
         text
-    }
-
-    fn field(&self, text: &str) -> String {
-        csv_field(&visible(text, self.terminal)).into_owned()
     }
 }

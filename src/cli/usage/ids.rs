@@ -1,0 +1,104 @@
+//! `headcount usage` without `--meter`: the ids of a period, for one tenant or for all.
+//!
+//! Invariant: all pages have one period.
+
+use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageRequest};
+use jiff::Timestamp;
+
+use super::args::{UsageArgs, UsageFormat};
+use super::layout;
+use super::output::Output;
+use super::pager::{PageText, Report};
+
+/// What a user sees who has posted only items.
+const NO_EVENTS: &str = "there are no such events in this period. Items without a time are in \
+    none: post to /events, or use load --time-column or add --time";
+pub(super) const ERASED: &str = "the tenant is erased, with all its events";
+
+pub(super) struct IdReport<'a> {
+    args: &'a UsageArgs,
+    request: UsageRequest,
+    has_events: bool,
+    is_erased: bool,
+}
+
+impl<'a> IdReport<'a> {
+    pub(super) fn new(args: &'a UsageArgs) -> Self {
+        Self {
+            args,
+            request: args.request(Timestamp::now()),
+            has_events: false,
+            is_erased: false,
+        }
+    }
+}
+
+impl Report for IdReport<'_> {
+    type Page = UsagePage;
+
+    /// The limit of the API, in tenants. It makes pages of many buckets smaller itself.
+    const LIMIT_MAX: usize = 1_000;
+
+    /// The usage of one tenant is a single page.
+    async fn read(
+        &self,
+        client: &PublicClient,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<UsagePage, ClientError> {
+        let Self { args, request, .. } = self;
+        let Some(tenant) = &args.tenant else {
+            let page = UsagePageRequest {
+                prefix: args.list.prefix.clone(),
+                cursor: cursor.map(str::to_owned),
+                limit: Some(limit),
+            };
+            return match args.window {
+                Some(steps) => Ok(client
+                    .rolling_usage_page(request, &page, steps)
+                    .await?
+                    .usage),
+                None => client.usage_page(request, &page).await,
+            };
+        };
+        let tenant = tenant.as_str();
+        let usage = match args.window {
+            Some(steps) => client.rolling_usage(tenant, request, steps).await?.usage,
+            None => client.usage(tenant, request).await?,
+        };
+        Ok(UsagePage {
+            next_cursor: None,
+            exact: usage.exact,
+            missing_partitions: usage.missing_partitions.clone(),
+            tenants: vec![usage],
+        })
+    }
+
+    fn take(&mut self, page: UsagePage, output: &mut Output) -> PageText {
+        let first = page.tenants.first();
+        let warnings = first.filter(|_| output.listed == 0).map(|it| &it.warnings);
+        // A window may have ids although the period has none.
+        let mut buckets = page.tenants.iter().flat_map(|tenant| &tenant.buckets);
+        self.has_events |= buckets.any(|bucket| bucket.count > 0);
+        self.is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
+        // The default end moves with the clock of the service.
+        if let Some(last) = first.and_then(|it| it.buckets.last()) {
+            self.request.to.get_or_insert_with(|| last.to.clone());
+        }
+        PageText {
+            text: layout::page(self.args, &page, output),
+            warnings: warnings.cloned().unwrap_or_default(),
+            exact: page.exact,
+            missing_partitions: page.missing_partitions,
+            next_cursor: page.next_cursor,
+        }
+    }
+
+    async fn hint(&self, _: &PublicClient, exact: bool) -> Option<String> {
+        if self.is_erased {
+            return Some(ERASED.to_owned());
+        }
+        let is_table = self.args.format == UsageFormat::Table && !self.args.json;
+        (exact && !self.has_events && is_table).then(|| NO_EVENTS.to_owned())
+    }
+}

@@ -1,0 +1,68 @@
+//! What the layouts of ids and of meters share: the list around the tenants, and escaping.
+//!
+//! Invariant: the head comes with the first page, so a failure leaves no empty list. Names are
+//! data in every format.
+
+use std::io::IsTerminal;
+
+use serde::Serialize;
+
+use super::args::{UsageArgs, UsageFormat};
+use crate::cli::listing::{csv_field, visible};
+
+/// The state of the printed list.
+pub(super) struct Output {
+    pub format: UsageFormat,
+    pub terminal: bool,
+    /// The tenants so far.
+    pub listed: u64,
+    has_begun: bool,
+}
+
+impl Output {
+    pub(super) fn new(args: &UsageArgs) -> Self {
+        Self {
+            format: args.layout(),
+            terminal: std::io::stdout().is_terminal(),
+            listed: 0,
+            has_begun: false,
+        }
+    }
+
+    /// What comes before a page: nothing, unless it is the first.
+    pub(super) fn head(&mut self, csv_header: impl FnOnce(&Self) -> String) -> String {
+        match (std::mem::replace(&mut self.has_begun, true), self.format) {
+            (false, UsageFormat::Csv) => csv_header(self),
+            (false, UsageFormat::Json) => "{\"tenants\":[".to_owned(),
+            _ => String::new(),
+        }
+    }
+
+    /// Counts a tenant, and returns what separates it from the previous one.
+    pub(super) fn next_tenant(&mut self) -> &'static str {
+        self.listed += 1;
+        match (self.listed, self.format) {
+            (2.., UsageFormat::Table) => "\n",
+            (2.., UsageFormat::Json) => ",",
+            _ => "",
+        }
+    }
+
+    /// What comes after the last page of a complete answer.
+    pub(super) fn tail(&self, exact: bool) -> String {
+        match self.format {
+            UsageFormat::Json => format!("],\"exact\":{exact}}}\n"),
+            UsageFormat::Table | UsageFormat::Csv | UsageFormat::Ndjson => String::new(),
+        }
+    }
+
+    pub(super) fn json(&self, value: &impl Serialize) -> String {
+        // Serializing fails only for maps with keys that are not strings.
+        let json = serde_json::to_string(value).unwrap_or_default();
+        visible(&json, self.terminal).into_owned()
+    }
+
+    pub(super) fn csv_field(&self, text: &str) -> String {
+        csv_field(&visible(text, self.terminal)).into_owned()
+    }
+}
