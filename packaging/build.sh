@@ -19,7 +19,8 @@ sed "s/^version = .*/version = \"$version\"/" packaging/Cargo.toml >"$stage/Carg
 units='headcount.service headcount-backup.service headcount-backup.timer'
 for unit in $units; do sed 's|/usr/local/bin/|/usr/bin/|' "deploy/$unit" >"$stage/debian/$unit"; done
 clients/build.sh "$out"
-cargo package --locked --allow-dirty --no-verify --target-dir "$stage/target" --package headcount-client --package headcount-net
+cargo package --locked --allow-dirty --no-verify --target-dir "$stage/target" \
+    --package headcount-client --package headcount-model --package headcount-net
 cp "$stage"/target/package/*.crate "$out"
 
 # The layout of a prefix such as /usr/local.

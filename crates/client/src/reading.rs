@@ -6,14 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use headcount_model::{
+    DIMENSIONS_MAX, Decimal, DecimalError, REVISION_MAX, VALUES_MAX, check_dimension,
+    check_meter_name,
+};
 use serde::{Serialize, Serializer};
 
-const VALUES_MAX: usize = 16;
-const DIMENSIONS_MAX: usize = 8;
-const NAME_BYTES_MAX: usize = 64;
-const DIMENSION_BYTES_MAX: usize = 512;
-/// The most digits of a value before its point.
-const VALUE_DIGITS_MAX: i64 = 20;
 /// This bounds memory. Every float is shorter.
 const VALUE_CHARS_MAX: usize = 1_024;
 /// The service would take a smaller number of milliseconds for seconds.
@@ -88,7 +86,7 @@ impl Reading {
             return Err(format!("a reading needs 1 to {VALUES_MAX} values"));
         } else if self.dimensions.len() > DIMENSIONS_MAX {
             return Err(format!("a reading has at most {DIMENSIONS_MAX} dimensions"));
-        } else if i64::try_from(self.revision).is_err() {
+        } else if self.revision > REVISION_MAX {
             return Err("a revision must be below 2^63".to_owned());
         } else if self.revision > 0 && self.time.is_none() {
             let why = "a revision above 0 needs a time, or it would move the amount to today";
@@ -100,12 +98,7 @@ impl Reading {
         }
         for (name, text) in &self.dimensions {
             check_name(name)?;
-            if text.len() > DIMENSION_BYTES_MAX || text.contains('\0') {
-                return Err(format!(
-                    "the dimension {name:?} must have at most {DIMENSION_BYTES_MAX} bytes, and no \
-                     U+0000"
-                ));
-            }
+            check_dimension(text).map_err(|why| format!("the dimension {name:?} {why}"))?;
         }
         self.time.get_or_insert(now);
         Ok(())
@@ -114,41 +107,14 @@ impl Reading {
 
 /// Checks the name of a meter or a dimension.
 pub(super) fn check_name(name: &str) -> Result<(), String> {
-    let is_reserved = |it: char| it.is_control() || ",:/=".contains(it);
-    let fits = name.len() <= NAME_BYTES_MAX && !matches!(name, "" | "." | "..");
-    match fits && !name.contains(is_reserved) {
-        true => Ok(()),
-        false => Err(format!(
-            "{name:?} can't name a meter or a dimension: use 1 to {NAME_BYTES_MAX} bytes, without \
-             control characters and any of ,:/="
-        )),
-    }
+    check_meter_name(name)
+        .map_err(|why| format!("{name:?} can't name a meter or a dimension, which {why}"))
 }
 
-fn check_value(text: &str) -> Result<(), &'static str> {
-    let is_digits = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.strip_prefix('-').unwrap_or(text);
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
-    let power = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
-    let is_number = [whole, fraction, power].into_iter().all(is_digits);
-    let is_padded = whole.len() > 1 && whole.starts_with('0');
-    if text.len() > VALUE_CHARS_MAX || is_padded || !is_number {
-        return Err("must be a number like 820, -0.0125 or 1.5e3, without separators or a unit");
-    }
-    let power = i64::from(power.parse().unwrap_or(u32::MAX));
-    let power = if exponent.starts_with('-') {
-        -power
-    } else {
-        power
-    };
-    let first = whole
-        .bytes()
-        .chain(fraction.bytes())
-        .position(|it| it != b'0');
-    match first.is_some_and(|first| whole.len() as i64 - first as i64 + power > VALUE_DIGITS_MAX) {
-        true => Err("must be above -10^20 and below 10^20; use a larger unit"),
-        false => Ok(()),
+fn check_value(text: &str) -> Result<Decimal, DecimalError> {
+    match text.len() <= VALUE_CHARS_MAX {
+        true => Decimal::value(text),
+        false => Err(DecimalError::Form),
     }
 }
 
