@@ -26,12 +26,13 @@ mod targets {
     pub(crate) mod parse_events;
     pub(crate) mod parse_like_serde;
     pub(crate) mod parse_readings;
+    pub(crate) mod parse_request;
 }
 
 /// A function that panics if an input breaks a promise.
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 11] = [
+const TARGETS: [(&str, Target); 12] = [
     ("decode_batch", targets::decode_batch::run),
     ("decode_closing", targets::decode_closing::run),
     ("decode_exchange", targets::decode_exchange::run),
@@ -43,6 +44,7 @@ const TARGETS: [(&str, Target); 11] = [
     ("parse_events", targets::parse_events::run),
     ("parse_like_serde", targets::parse_like_serde::run),
     ("parse_readings", targets::parse_readings::run),
+    ("parse_request", targets::parse_request::run),
 ];
 
 fn files(dir: &str) -> Vec<PathBuf> {

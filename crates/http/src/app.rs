@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
 use serde::Serialize;
 
 use crate::backup::Backups;
@@ -159,7 +158,7 @@ impl App {
         value: &impl Serialize,
     ) -> Result<Whole, Problem> {
         let answer = self.bodies.hold(grant.client(), to_json(value))?;
-        Ok(whole(HeaderMap::new(), answer))
+        Ok(whole(answer))
     }
 
     /// Adds the endpoint from which operators get backups.

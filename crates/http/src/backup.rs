@@ -177,16 +177,20 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
     backups: Option<Arc<Backups>>,
 ) -> RouteTable<S> {
     let Some(backups) = backups else { return table };
-    let [get, post] = [Method::GET, Method::POST].map(|method| (method, BACKUP_PATH));
     let (own, guard) = (RouteTable::new(Default::default()), &backups.guard);
     let own = match &backups.source {
-        Source::Cluster(_) => own.signed(guard, get, refer).signed(guard, post, refer),
+        Source::Cluster(_) => own.signed(guard, Method::GET, BACKUP_PATH, refer).signed(
+            guard,
+            Method::POST,
+            BACKUP_PATH,
+            refer,
+        ),
         Source::Stores { .. } => own
-            .plain(Needed::Nothing, get, get_secret_file)
-            .signed(guard, post, back_up)
-            .signed(guard, (Method::POST, BACKUP_DONE_PATH), note_done),
+            .plain(Needed::Nothing, Method::GET, BACKUP_PATH, get_secret_file)
+            .signed(guard, Method::POST, BACKUP_PATH, back_up)
+            .signed(guard, Method::POST, BACKUP_DONE_PATH, note_done),
     };
-    let own = own.signed(guard, (Method::GET, BACKUP_PLAN_PATH), plan);
+    let own = own.signed(guard, Method::GET, BACKUP_PLAN_PATH, plan);
     table.merge(own, backups)
 }
 

@@ -1,13 +1,25 @@
-//! Entry points of the fuzz targets: compressed bodies and query strings.
+//! Entry points of the fuzz targets: compressed bodies, query strings and plain requests.
 //!
-//! Invariant: this module is built only for fuzzing, and needs no connection.
+//! Invariant: this module is built only for tests and fuzzing, and needs no connection.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
+
+use axum::http::{HeaderMap, Request, Response, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 
 use crate::body::decompress::unpack;
 use crate::body::media::Packing;
 use crate::body::memory_budget::{Client, MemoryBudget};
 use crate::request::params::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
+use crate::request::plain::{self, Input};
 use headcount_model::Partitioning;
 
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
@@ -40,4 +52,43 @@ pub fn query(raw: &str) -> Option<Vec<(String, String)>> {
         query.read_options(Partitioning::SINGLE),
     );
     Some(query.pairs())
+}
+
+/// Returns whether `input` begins with a plain request.
+///
+/// # Panics
+/// If hyper reads another request there, or finds another end.
+pub fn plain_request(input: &[u8]) -> bool {
+    /// More than hyper needs for two requests that are in memory.
+    const POLLS_MAX: usize = 100;
+    let mut headers = HeaderMap::new();
+    let Input::Plain(plain) = plain::parse(input, &mut headers) else {
+        return false;
+    };
+    let both = [&input[..plain.bytes], b"GET /next HTTP/1.1\r\n\r\n"].concat();
+    let read = Mutex::new(Vec::new());
+    let note = async |request: Request<Incoming>| {
+        let (mut parts, body) = request.into_parts();
+        let body = body.collect().await.ok().map(|it| it.to_bytes().to_vec());
+        parts.headers.remove(header::CONTENT_LENGTH);
+        let query = parts.uri.query().unwrap_or_default();
+        let line = format!("{} {} {query}", parts.method, parts.uri.path());
+        read.lock().push((line, parts.headers, body));
+        Ok::<_, Infallible>(Response::new(String::new()))
+    };
+    let stream = TokioIo::new(tokio::io::join(&both[..], tokio::io::sink()));
+    let mut builder = http1::Builder::new();
+    let served = builder
+        .half_close(true)
+        .serve_connection(stream, service_fn(&note));
+    let (mut served, mut context) = (pin!(served), Context::from_waker(Waker::noop()));
+    let has_ended = (0..POLLS_MAX).any(|_| served.as_mut().poll(&mut context).is_ready());
+    let line = format!("{} {} {}", plain.method, plain.path(), plain.query());
+    let expected = [
+        (line, headers, Some(plain.body.to_vec())),
+        ("GET /next ".to_owned(), HeaderMap::new(), Some(Vec::new())),
+    ];
+    assert!(has_ended, "hyper waits for more");
+    assert_eq!(*read.lock(), expected, "hyper reads it differently");
+    true
 }

@@ -19,21 +19,21 @@ const POINTS_MAX: usize = 720;
 
 /// The values of a node at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Reading {
+pub(crate) struct NodeSample {
     at: Instant,
     /// Items in acknowledged posts to this node.
     posted: f64,
     /// Items that are counted, over all tenants; none if no counter of a partition answered.
     pub(crate) items: Option<u64>,
     /// Each counter that answered.
-    counters: Vec<CounterReading>,
+    counters: Vec<CounterSample>,
     /// The histogram of appends: upper bounds in seconds, and the number of appends up to each.
     appends: Vec<(f64, f64)>,
 }
 
 /// The values of a counter at one moment.
 #[derive(Debug, Clone)]
-struct CounterReading {
+struct CounterSample {
     partition: Option<Partition>,
     name: String,
     items: u64,
@@ -72,7 +72,7 @@ impl History {
     }
 }
 
-impl Reading {
+impl NodeSample {
     /// Takes the values from the counters' status, if they answered, and from rendered metrics.
     pub(crate) fn new<'a>(
         at: Instant,
@@ -93,7 +93,7 @@ impl Reading {
         let items = counters.clone();
         let items = items.map(|(of, status)| (of, status.map(|status| status.items)));
         let counters = counters.filter_map(|(partition, status)| {
-            status.map(|status| CounterReading {
+            status.map(|status| CounterSample {
                 partition,
                 name: status.name.clone(),
                 items: status.items,
@@ -135,7 +135,7 @@ impl Reading {
     }
 
     /// How much a value has grown, by the counters of both readings at which it has not fallen.
-    fn growth(&self, before: &Self, value: fn(&CounterReading) -> u64) -> Option<u64> {
+    fn growth(&self, before: &Self, value: fn(&CounterSample) -> u64) -> Option<u64> {
         over_partitions(self.counters.iter().filter_map(|now| {
             let mut before = before.counters.iter();
             let before = before.find(|it| it.partition == now.partition && it.name == now.name)?;
@@ -216,7 +216,7 @@ mod tests {
             ..Status::default()
         };
         let counters = [status("c1", 100, 500), status("c2", 90, 3)];
-        let first = Reading::new(
+        let first = NodeSample::new(
             begun,
             counters.iter().map(|it| (None, Some(it))),
             &rendered(1_000, 7, 9),
@@ -228,7 +228,7 @@ mod tests {
             status("c2", 140, 63),
             status("c3", 150, 900),
         ];
-        let second = Reading::new(
+        let second = NodeSample::new(
             at,
             counters.iter().map(|it| (None, Some(it))),
             &rendered(1_400, 57, 59),
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(point.append_p50_ms, Some(1.0));
         let slowest = point.append_p99_ms.expect("there were appends");
         assert!((9.8..9.9).contains(&slowest), "{slowest}");
-        let unknown = Reading::new(begun, [].into_iter(), &rendered(1_000, 7, 9));
+        let unknown = NodeSample::new(begun, [].into_iter(), &rendered(1_000, 7, 9));
         assert_eq!(second.since(&unknown, 5).new, 0.0, "not all at once");
         let restarted = first.since(&second, 6);
         assert_eq!((restarted.posted, restarted.new), (0.0, 0.0));
@@ -259,7 +259,7 @@ mod tests {
             };
             let counters: Vec<_> = ["c1", "c2"].into_iter().zip(items).map(status).collect();
             let at = begun + Duration::from_secs(second);
-            Reading::new(at, counters.iter().map(|it| (None, Some(it))), "")
+            NodeSample::new(at, counters.iter().map(|it| (None, Some(it))), "")
         };
         let (full, erased) = (reading(0, &[900]), reading(1, &[10]));
         assert_eq!(erased.since(&full, 1).new, 0.0);

@@ -16,7 +16,7 @@
 //! | `api`, `dashboard` | the handlers of a coordinator |
 //! | `routing` | the fast path, the router and their middleware |
 //! | `internal` | the API of a counter |
-//! | `server` | the accept loop |
+//! | `server` | the accept loop, and HTTP/1.1 on a connection |
 
 #![cfg_attr(
     test,
@@ -34,7 +34,7 @@ mod connection;
 mod dashboard;
 mod error;
 mod flagged;
-#[cfg(feature = "test-util")]
+#[cfg(any(test, feature = "test-util"))]
 pub mod fuzzing;
 mod history;
 mod internal;
@@ -54,6 +54,6 @@ pub use internal::served::ServedCounters;
 pub use internal::{CounterApp, counter_routes};
 pub use request::origin::AccessLimits;
 pub use routing::converting::converting_routes;
-pub use routing::fast_path::Routes;
 pub use routing::routes;
+pub use routing::routes::Routes;
 pub use server::{Endpoint, PROBE_CONNECTIONS, ServerLimits, serve, serve_meanwhile};

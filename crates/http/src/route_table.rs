@@ -24,6 +24,7 @@ const INTERNAL: &str = "/internal/";
 pub(crate) enum Fast {
     Items,
     Events,
+    Readings,
     Count,
 }
 
@@ -85,26 +86,28 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
     pub(crate) fn plain<T: 'static>(
         self,
         needed: Needed,
-        (method, path): (Method, &str),
+        method: Method,
+        path: &str,
         handler: impl Handler<T, S>,
     ) -> Self {
         let handler = on(filter(&method), handler);
-        self.add(needed, (method, path), handler)
+        self.add(needed, method, path, handler)
     }
 
     /// Adds a route whose requests show the cluster's secret instead of an API key.
     pub(crate) fn signed<T: 'static>(
         self,
         guard: &Guard,
-        (method, path): (Method, &str),
+        method: Method,
+        path: &str,
         handler: impl Handler<T, S>,
     ) -> Self {
         let check = from_fn_with_state(guard.clone(), auth::check);
         let handler = on(filter(&method), handler).route_layer(check);
-        self.add(Needed::Nothing, (method, path), handler)
+        self.add(Needed::Nothing, method, path, handler)
     }
 
-    fn add(mut self, needed: Needed, (method, path): (Method, &str), to: MethodRouter<S>) -> Self {
+    fn add(mut self, needed: Needed, method: Method, path: &str, to: MethodRouter<S>) -> Self {
         let known = self.paths.entry(path.to_owned()).or_default();
         known.push((method, Route { needed, fast: None }));
         self.router = self.router.route(path, to);

@@ -133,11 +133,15 @@ async fn probes_have_an_address_of_their_own() {
 async fn a_half_sent_head_does_not_hold_up_the_end() {
     let mut node = Node::start(&["--drain-timeout-ms", "60000"]);
     let (_half, _) = node.send_raw(b"GET /healthz HT", "");
+    let (_half_after_a_post, _) = node.send_raw(
+        b"POST /items HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n[]POST /it",
+        "accepted",
+    );
     let (mut begun, _) = node.send_raw(
         b"POST /items HTTP/1.1\r\nHost: x\r\nContent-Length: 25\r\n\r\n{\"id\"",
         "",
     );
-    assert_eq!(node.get("/healthz").await.status, 200, "both have come");
+    assert_eq!(node.get("/healthz").await.status, 200, "all have come");
     let started = Instant::now();
     node.signal(Signal::TERM);
     std::thread::sleep(Duration::from_millis(1_500));

@@ -245,10 +245,11 @@ async fn a_field_is_shown_only_for_its_tenant_and_a_wrong_key_is_counted() {
     for key in [&key, "wrong"] {
         post(&node, key, "/events", &events).await;
     }
+    post(&node, "wrong", "/readings", &events).await;
     let warned =
         ["a 1", "b timestamp 1", "c meta.ts 1"].map(|it| format!("warned ignored-time {it}"));
     let found = flagged(&node, &key).await;
-    assert_eq!((&*found[0], &found[1..]), ("refused key 1", &warned[..]));
+    assert_eq!((&*found[0], &found[1..]), ("refused key 2", &warned[..]));
 }
 
 #[tokio::test]

@@ -73,11 +73,12 @@ struct MeterInQuery {
 )]
 pub(crate) async fn get_item_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     let names = (query.take("tenant")?, query.take("id")?);
-    items::get_item(app, by, PathParams(names), query).await
+    items::get_item(app, caller, grant, PathParams(names), query).await
 }
 
 /// Returns the usage of a tenant, for names that a proxy would change in a path.
@@ -96,10 +97,11 @@ pub(crate) async fn get_item_by_query(
 )]
 pub(crate) async fn get_usage_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    usage::get_usage(app, by, PathParams(query.take("tenant")?), query).await
+    usage::get_usage(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
 /// Returns the cohorts of a tenant, for names that a proxy would change in a path.
@@ -118,10 +120,11 @@ pub(crate) async fn get_usage_by_query(
 )]
 pub(crate) async fn get_cohorts_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    get_cohorts(app, by, PathParams(query.take("tenant")?), query).await
+    get_cohorts(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
 /// Returns what counts of a reading, for names that a proxy would change in a path.
@@ -140,11 +143,12 @@ pub(crate) async fn get_cohorts_by_query(
 )]
 pub(crate) async fn get_reading_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     let names = (query.take("tenant")?, query.take("id")?);
-    readings::get_reading(app, by, PathParams(names), query).await
+    readings::get_reading(app, caller, grant, PathParams(names), query).await
 }
 
 /// Lists the readings of a tenant, for names that a proxy would change in a path.
@@ -163,10 +167,11 @@ pub(crate) async fn get_reading_by_query(
 )]
 pub(crate) async fn get_readings_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    reading_list::get_readings(app, by, PathParams(query.take("tenant")?), query).await
+    reading_list::get_readings(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
 /// Lists the meters of a tenant, for names that a proxy would change in a path.
@@ -185,11 +190,12 @@ pub(crate) async fn get_readings_by_query(
 )]
 pub(crate) async fn get_meters_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     let names = query.take("tenant")?;
-    meters::get_meters(app, by, PathParams(names), query).await
+    meters::get_meters(app, caller, grant, PathParams(names), query).await
 }
 
 /// Returns a meter of a tenant, for names that a proxy would change in a path.
@@ -208,11 +214,12 @@ pub(crate) async fn get_meters_by_query(
 )]
 pub(crate) async fn get_meter_by_query(
     app: State<Arc<App>>,
-    by: (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     let names = (query.take("tenant")?, query.take("meter")?);
-    meters::get_meter(app, by, PathParams(names), query).await
+    meters::get_meter(app, caller, grant, PathParams(names), query).await
 }
 
 /// Erases a tenant, for names that a proxy would change in a path.
@@ -232,10 +239,18 @@ pub(crate) async fn get_meter_by_query(
 )]
 pub(crate) async fn erase_by_query(
     app: State<Arc<App>>,
-    by: (Grant, HeldTokens),
+    grant: Grant,
+    earlier: HeldTokens,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erasure::erase_tenant(app, by, PathParams(query.take("tenant")?), query).await
+    erasure::erase_tenant(
+        app,
+        grant,
+        earlier,
+        PathParams(query.take("tenant")?),
+        query,
+    )
+    .await
 }
 
 /// Gives the name of an erased tenant back, for names that a proxy would change in a path.

@@ -84,7 +84,8 @@ pub(crate) struct CohortsAnswer<'a> {
 )]
 pub(crate) async fn get_cohorts(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {

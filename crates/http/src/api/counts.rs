@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::HeaderMap;
+use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
 use crate::connection::caller::Caller;
-use crate::error::Problem;
+use crate::error::{Problem, to_json};
 use crate::request::grant::Grant;
 use crate::request::params::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParams};
-use crate::response::{Whole, json_in};
+use crate::response::{Whole, whole};
 use headcount_coordinator::{Divide, Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
 use headcount_rpc::{CountsQuery, ReplicaQuery};
@@ -128,21 +128,22 @@ pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
 )]
 pub(crate) async fn get_count(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams(name): PathParams<String>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    count(&app, (&caller, &grant), HeaderMap::new(), &name, &query).await
+    count(&app, &caller, &grant, &name, &query).await.map(whole)
 }
 
-/// Reads the count of a tenant, for the fast path and the router.
+/// Reads the count of a tenant as JSON, for the fast path and the router.
 pub(crate) async fn count(
     app: &App,
-    (caller, grant): (&Caller, &Grant),
-    headers: HeaderMap,
+    caller: &Caller,
+    grant: &Grant,
     name: &str,
     query: &QueryParams,
-) -> Result<Whole, Problem> {
+) -> Result<Bytes, Problem> {
     let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
     let (_, read) = read(app, caller, query, COUNT_PARAMS, tenant).await?;
     let count = read.value.first().copied().unwrap_or(0);
@@ -154,7 +155,7 @@ pub(crate) async fn count(
         exact: read.exact,
         missing_partitions: read.missing,
     };
-    Ok(json_in(headers, &answer))
+    Ok(to_json(&answer))
 }
 
 /// Returns the counts of several tenants, all read at one moment.
@@ -199,7 +200,8 @@ pub(crate) async fn count(
 )]
 pub(crate) async fn get_counts(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     let tenants = || {

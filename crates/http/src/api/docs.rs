@@ -75,12 +75,14 @@ pub(crate) fn routes(mut table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
     let description = Bytes::from(to_json(table.take_description()));
     let description = async move || ([(header::CONTENT_TYPE, JSON)], description);
     let named = async |PathParams(path): PathParams<String>| file(&path);
-    let (open, get) = (Needed::Nothing, |path| (Method::GET, path));
+    let open = Needed::Nothing;
     table
-        .plain(open, get("/openapi.json"), description)
-        .plain(open, get("/docs"), async || Redirect::permanent("docs/"))
-        .plain(open, get("/docs/"), async || file(""))
-        .plain(open, get("/docs/{*path}"), named)
+        .plain(open, Method::GET, "/openapi.json", description)
+        .plain(open, Method::GET, "/docs", async || {
+            Redirect::permanent("docs/")
+        })
+        .plain(open, Method::GET, "/docs/", async || file(""))
+        .plain(open, Method::GET, "/docs/{*path}", named)
 }
 
 /// The description, with JSON as the first media type of each body: generated clients send only the
@@ -185,7 +187,6 @@ mod tests {
         assert_eq!(description()["servers"], serde_json::json!([{"url": "."}]));
     }
 
-    /// The routes of the fast path are answered without the router.
     #[test]
     fn the_description_is_openapi_3_1_and_names_every_route() {
         let description: Value = description();

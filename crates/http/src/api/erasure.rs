@@ -105,7 +105,8 @@ pub(crate) struct ReopenAnswer {
 )]
 pub(crate) async fn erase_tenant(
     State(app): State<Arc<App>>,
-    (grant, earlier): (Grant, HeldTokens),
+    grant: Grant,
+    earlier: HeldTokens,
     PathParams(name): PathParams<String>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -149,10 +150,11 @@ pub(crate) async fn erase_tenant(
 )]
 pub(crate) async fn erase_growing(
     app: State<Arc<App>>,
-    by: (Grant, HeldTokens),
+    grant: Grant,
+    earlier: HeldTokens,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erase_tenant(app, by, PathParams("growing".to_owned()), query).await
+    erase_tenant(app, grant, earlier, PathParams("growing".to_owned()), query).await
 }
 
 /// Gives the name of an erased tenant back, without items and voids.

@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 
 use super::event_schema::{CloudEvent, Event, EventOrEvents};
 use super::items::PostProblems;
-use super::post::{Accepted, Posted, post};
+use super::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Grant;
@@ -77,6 +77,6 @@ pub(crate) async fn post_events(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = Posted::Events.with(query.as_deref().unwrap_or_default());
-    post(&app, &grant, asked, headers, body).await
+    let post = Post::new(&app, &grant, Posted::Events);
+    post.answer(&query.unwrap_or_default(), headers, body).await
 }

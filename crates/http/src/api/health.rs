@@ -319,7 +319,7 @@ pub(crate) fn metrics_text(rendered: String) -> Response {
 #[cfg(test)]
 mod tests {
     use crate::Routes;
-    use crate::routing::fast_path::tests::{app, by_router, call};
+    use crate::routing::routes::tests::{app, by_router, call};
     use headcount_coordinator::LogState;
 
     /// The statuses of `/readyz` without a parameter, for writes and for reads.

@@ -12,7 +12,7 @@ use utoipa::{IntoResponses, ToSchema};
 
 use super::counts;
 use super::item_schema::{Item, ItemOrItems};
-use super::post::{Accepted, Posted, post};
+use super::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
@@ -147,8 +147,8 @@ pub(crate) async fn post_items(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = Posted::Items.with(query.as_deref().unwrap_or_default());
-    post(&app, &grant, asked, headers, body).await
+    let post = Post::new(&app, &grant, Posted::Items);
+    post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
 /// Returns whether an item is counted.
@@ -165,7 +165,8 @@ pub(crate) async fn post_items(
 )]
 pub(crate) async fn get_item(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams((name, id)): PathParams<(String, String)>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {

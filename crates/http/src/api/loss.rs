@@ -29,8 +29,8 @@ const AFTERMATH_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) fn routes(table: RouteTable<Arc<App>>, guard: Option<&Guard>) -> RouteTable<Arc<App>> {
     let Some(guard) = guard else { return table };
     table
-        .signed(guard, (Method::GET, LOSS_PATH), get_plan)
-        .signed(guard, (Method::POST, LOSS_PATH), accept)
+        .signed(guard, Method::GET, LOSS_PATH, get_plan)
+        .signed(guard, Method::POST, LOSS_PATH, accept)
 }
 
 async fn get_plan(State(app): State<Arc<App>>) -> Result<Response, Problem> {
@@ -85,8 +85,8 @@ mod tests {
     use super::*;
     use crate::app::HttpLimits;
     use crate::internal::tests::{JSON, LIMITS, SECRET, problem, text};
-    use crate::routing::fast_path::tests::call;
     use crate::routing::routes;
+    use crate::routing::routes::tests::call;
     use headcount_auth::ClusterSecret;
     use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
     use headcount_counter::{CounterTask, apply};

@@ -253,7 +253,8 @@ impl<'a> Writer<'a> {
 )]
 pub(crate) async fn get_meter(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams((name, meter)): PathParams<(String, String)>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -264,7 +265,7 @@ pub(crate) async fn get_meter(
         schedule_at(Resolution::Millisecond, &params)?,
     );
     let spans = vec![TenantSpan::One(tenant.clone())];
-    let mut asked = page_of((spans, &meter), &schedule, &params)?;
+    let mut asked = page_of(spans, &meter, &schedule, &params)?;
     asked.limits.0 = 1;
     if (asked.after.as_ref()).is_some_and(|it| it.tenant != tenant || it.group.is_none()) {
         return Err(meter_query::wrong_cursor());
@@ -319,7 +320,8 @@ pub(crate) async fn get_meter(
 )]
 pub(crate) async fn get_meter_run(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams(meter): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -333,7 +335,7 @@ pub(crate) async fn get_meter_run(
         &grant,
         params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default(),
     );
-    let asked = page_of((spans, &meter), &schedule, &params)?;
+    let asked = page_of(spans, &meter, &schedule, &params)?;
     let reads = MeterReads {
         app: &app,
         caller: &caller,
@@ -410,7 +412,8 @@ async fn read_run(
 )]
 pub(crate) async fn get_meters(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {

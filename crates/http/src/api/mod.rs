@@ -25,7 +25,7 @@ pub(crate) mod purge;
 mod reading_body;
 mod reading_list;
 mod reading_schema;
-mod readings;
+pub(crate) mod readings;
 pub(crate) mod tenants;
 mod unknown_names;
 pub(crate) mod usage;
@@ -190,7 +190,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(usage::get_usage))
         .described(read, routes!(usage::get_all_usage))
         .described(read, routes!(cohorts::get_cohorts))
-        .described(write, routes!(readings::post_readings))
+        .fast(write, Fast::Readings, routes!(readings::post_readings))
         .described(read, routes!(readings::get_reading))
         .described(read, routes!(reading_list::get_readings))
         .described(read, routes!(meters::get_meters))

@@ -2,9 +2,7 @@
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
-use std::fmt::Display;
-
-use axum::body::HttpBody;
+use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use serde::Serialize;
@@ -114,14 +112,13 @@ pub(crate) enum Posted {
 }
 
 impl Posted {
-    /// Adds the query. Its problem is that of the post, and is flagged with it.
-    pub(crate) fn with(self, query: &str) -> (Self, Result<PostQuery, Box<Problem>>) {
-        let known = match self {
+    /// The parameters that its query may have.
+    fn params(self) -> &'static [&'static str] {
+        match self {
             Self::Items | Self::Voids | Self::ReadingVoids => POST_PARAMS,
             Self::Events => EVENTS_PARAMS,
             Self::Readings => READINGS_PARAMS,
-        };
-        (self, PostQuery::parse(query, known).map_err(Box::new))
+        }
     }
 
     /// Whether the clock dates its items, or checks their times.
@@ -149,167 +146,254 @@ enum Content {
 /// How a body is parsed.
 struct ParseOptions {
     content: Content,
-    packing: Option<Packing>,
     validity: Validity,
     items_max: usize,
 }
 
-/// Handles a post, from the fast path or the router.
-pub(crate) async fn post<B>(
-    app: &App,
-    grant: &Grant,
-    (posted, query): (Posted, Result<PostQuery, Box<Problem>>),
-    headers: HeaderMap,
-    body: B,
-) -> Result<Whole, Problem>
-where
-    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
-{
-    let mut findings = Findings::default();
-    let answer = match query {
-        Ok(query) => accept(app, (grant, posted, query), headers, body, &mut findings).await,
-        Err(problem) => Err(*problem),
-    };
-    match &answer {
-        Ok(_) => app.flagged.accepted(grant, &findings),
-        Err(problem) => app.flagged.refused(grant, problem, &findings),
-    }
-    answer
+/// What the query and the headers of a post say.
+struct Head {
+    /// The content and its compression; `None` if the headers have the event themselves.
+    declared: Option<(Content, Option<Packing>)>,
+    partial: bool,
+    earlier: HeldTokens,
 }
 
-async fn accept<B>(
-    app: &App,
-    asked: (&Grant, Posted, PostQuery),
-    mut headers: HeaderMap,
-    body: B,
-    findings: &mut Findings,
-) -> Result<Whole, Problem>
-where
-    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
-{
-    let (grant, posted, partial) = (asked.0, asked.1, asked.2.partial);
-    // A key that is over its limit must not cost the parsing of a body.
-    grant.take_items(0)?;
-    let earlier = HeldTokens::of(&headers);
-    let (items, permit) = receive_items(app, asked, &mut headers, body, findings).await?;
-    // The key may have been revoked while the body arrived.
-    if !grant.is_valid(&app.keys) {
-        return Err(unauthorized());
-    }
-    grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
-    grant.take_items(items.count)?;
-    // The coordinator has its own limit for what waits.
-    let held = (!items.left_out.is_empty()).then_some(permit);
-    let groups = match posted {
-        Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
-        Posted::Items | Posted::Events | Posted::Readings => items.tenants,
-        Posted::Voids => items.tenants.into_voids(),
-        Posted::ReadingVoids => items.tenants.into_reading_voids(),
-    };
-    let voids = posted.voids().then(|| {
-        // A void has neither a time nor an amount.
-        findings.doubtful = ByReason::default();
-        Voids::of(&groups)
-    });
-    let written = app.coordinator.write(groups).await;
-    let receipt = written.inspect_err(|error| {
-        if error.is_rejection() {
-            grant.give_back(items.count);
+/// A post that is parsed.
+struct Parsed {
+    items: Items,
+    /// Held until the items wait under the coordinator's own limit and, if there are errors to
+    /// report, until the response is sent.
+    permit: BodyPermit,
+    partial: bool,
+    earlier: HeldTokens,
+}
+
+/// One post.
+pub(crate) struct Post<'a> {
+    app: &'a App,
+    grant: &'a Grant,
+    posted: Posted,
+    findings: Findings,
+    /// What it voids, for the audit log.
+    voids: Option<Voids>,
+}
+
+impl<'a> Post<'a> {
+    pub(crate) fn new(app: &'a App, grant: &'a Grant, posted: Posted) -> Self {
+        Self {
+            app,
+            grant,
+            posted,
+            findings: Findings::default(),
+            voids: None,
         }
-    })?;
-    let token = (!partial || items.count > 0).then_some(receipt.token);
-    // It tells whether ids were counted before.
-    let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
-    let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
-    let answer = Accepted {
-        accepted: items.count,
-        new,
-        conflicting: misses.map(|it| it.conflicting),
-        voided: misses.map(|it| it.voided),
-        outranked: misses.map(|it| it.outranked),
-        after: token.as_ref().and_then(|it| earlier.merged_with(it)),
-        token,
-        errors: partial.then_some(items.left_out),
-        warnings: findings.warnings(),
-    };
-    let json = match held {
-        Some(permit) => permit.hold(to_json(&answer)),
-        None => to_json(&answer),
-    };
-    let mut response = whole(headers, json);
-    if let Some(voids) = voids {
-        response.extensions_mut().insert(voids);
     }
-    Ok(response)
-}
 
-/// Receives and parses a body. The returned [`BodyPermit`] is held until the items wait under the
-/// coordinator's own limit and, if there are errors to report, until the response is sent.
-///
-/// Headers and body refer to the buffer of the connection, which cannot be reused before they are
-/// dropped. So they are dropped before the items wait.
-async fn receive_items<B>(
-    app: &App,
-    (grant, posted, query): (&Grant, Posted, PostQuery),
-    headers: &mut HeaderMap,
-    body: B,
-    findings: &mut Findings,
-) -> Result<(Items, BodyPermit), Problem>
-where
-    B: HttpBody<Data = Bytes, Error: Display> + Unpin,
-{
-    let partial = query.partial;
-    let declared = declared((posted, query), app.dates_items, headers)?;
-    if posted.needs_clock(app.dates_items) {
-        clock::check()?;
-    }
-    let client = grant.client();
-    let (body, mut permit) = app.bodies.receive(client, body).await?;
-    let validity = Validity::now(app, grant, partial);
-    let Some((content, packing)) = declared else {
-        let event = validity.apply(&mut permit, findings, |rules| of_headers(headers, rules));
-        headers.clear();
-        return Ok((event?, permit));
-    };
-    let options = ParseOptions {
-        content,
-        packing,
-        validity,
-        items_max: app.limits.items_max,
-    };
-    headers.clear();
-    if options.packing.is_none() && body.len() <= PARSE_INLINE_BYTES_MAX {
-        return Ok((options.parse(&body, &mut permit, findings)?, permit));
-    }
-    let limits = app.limits.bodies;
-    let unpacker = match options.packing {
-        Some(_) if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
-        // Boxed because it is rare: unboxed, it would enlarge the future of every request.
-        Some(_) => Some(Box::pin(app.decompressors.permit(client, limits)).await?),
-        None => None,
-    };
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "one body; its request awaits it and handles a panic"
-    )]
-    let parsed = tokio::task::spawn_blocking(move || {
-        // The closure owns the permit: if the client disconnects, the permit is held as long as the
-        // body is.
-        let mut found = Findings::default();
-        let items = match options.packing {
-            None => options.parse(&body, &mut permit, &mut found),
-            Some(packing) => {
-                let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
-                drop((unpacker, body));
-                unpacked.and_then(|body| options.parse(&body, &mut permit, &mut found))
-            }
+    /// Answers a post that came through the router.
+    pub(crate) async fn answer(
+        mut self,
+        query: &str,
+        headers: HeaderMap,
+        body: Body,
+    ) -> Result<Whole, Problem> {
+        let answer = match self.receive(query, headers, body).await {
+            Ok(parsed) => self.commit(parsed).await,
+            Err(problem) => Err(problem),
         };
-        (items.map(|items| (items, permit)), found)
-    });
-    let going_down = "The node is shutting down. No items were accepted. Resend the request.";
-    let items;
-    (items, *findings) = parsed.await.map_err(|_| Problem::not_ready(going_down))?;
-    items
+        self.flag(&answer);
+        let mut response = whole(answer?);
+        if let Some(voids) = self.voids {
+            response.extensions_mut().insert(voids);
+        }
+        Ok(response)
+    }
+
+    /// Answers a post of the fast path with JSON. Its body is small and not compressed, and needs
+    /// no memory beyond the buffer of its connection.
+    pub(crate) async fn answer_buffered(
+        &mut self,
+        query: &str,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<Bytes, Problem> {
+        let parsed = self.head(query, headers).and_then(|head| {
+            let permit = self.app.bodies.permit(self.grant.client());
+            self.parse(head, headers, body, permit)
+        });
+        let answer = match parsed {
+            Ok(parsed) => self.commit(parsed).await,
+            Err(problem) => Err(problem),
+        };
+        self.flag(&answer);
+        answer
+    }
+
+    fn flag(&self, answer: &Result<Bytes, Problem>) {
+        let flagged = &self.app.flagged;
+        match answer {
+            Ok(_) => flagged.accepted(self.grant, &self.findings),
+            Err(problem) => flagged.refused(self.grant, problem, &self.findings),
+        }
+    }
+
+    fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
+        let query = PostQuery::parse(query, self.posted.params())?;
+        // A key that is over its limit must not cost the parsing of a body.
+        self.grant.take_items(0)?;
+        let head = Head {
+            partial: query.partial,
+            earlier: HeldTokens::of(headers),
+            declared: declared(self.posted, query, self.app.dates_items, headers)?,
+        };
+        if self.posted.needs_clock(self.app.dates_items) {
+            clock::check()?;
+        }
+        Ok(head)
+    }
+
+    /// Receives and parses a body. It drops the headers and the body before the items wait: they
+    /// refer to the buffer of the connection, which cannot be reused until then.
+    async fn receive(
+        &mut self,
+        query: &str,
+        headers: HeaderMap,
+        body: Body,
+    ) -> Result<Parsed, Problem> {
+        let (app, client) = (self.app, self.grant.client());
+        let head = self.head(query, &headers)?;
+        let (body, mut permit) = app.bodies.receive(client, body).await?;
+        let (content, packing) = match head.declared {
+            Some((content, packing))
+                if packing.is_some() || body.len() > PARSE_INLINE_BYTES_MAX =>
+            {
+                (content, packing)
+            }
+            _ => return self.parse(head, &headers, &body, permit),
+        };
+        drop(headers);
+        let options = self.options(content, head.partial);
+        let limits = app.limits.bodies;
+        let unpacker = match packing {
+            Some(_) if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
+            Some(_) => Some(app.decompressors.permit(client, limits).await?),
+            None => None,
+        };
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "one body; its request awaits it and handles a panic"
+        )]
+        let parsed = tokio::task::spawn_blocking(move || {
+            // The closure owns the permit: if the client disconnects, the permit is held as long as
+            // the body is.
+            let mut found = Findings::default();
+            let items = match packing {
+                None => options.parse(&body, &mut permit, &mut found),
+                Some(packing) => {
+                    let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
+                    drop((unpacker, body));
+                    unpacked.and_then(|body| options.parse(&body, &mut permit, &mut found))
+                }
+            };
+            (items, permit, found)
+        });
+        let going_down = "The node is shutting down. No items were accepted. Resend the request.";
+        let (items, permit, found) = parsed.await.map_err(|_| Problem::not_ready(going_down))?;
+        self.findings = found;
+        Ok(Parsed {
+            items: items?,
+            permit,
+            partial: head.partial,
+            earlier: head.earlier,
+        })
+    }
+
+    /// Parses a body that is not compressed, on this thread.
+    fn parse(
+        &mut self,
+        head: Head,
+        headers: &HeaderMap,
+        body: &[u8],
+        mut permit: BodyPermit,
+    ) -> Result<Parsed, Problem> {
+        let items = if let Some((content, _)) = head.declared {
+            let options = self.options(content, head.partial);
+            options.parse(body, &mut permit, &mut self.findings)?
+        } else {
+            let validity = Validity::now(self.app, self.grant, head.partial);
+            validity.apply(&mut permit, &mut self.findings, |it| {
+                of_headers(headers, it)
+            })?
+        };
+        Ok(Parsed {
+            items,
+            permit,
+            partial: head.partial,
+            earlier: head.earlier,
+        })
+    }
+
+    fn options(&self, content: Content, partial: bool) -> ParseOptions {
+        ParseOptions {
+            content,
+            validity: Validity::now(self.app, self.grant, partial),
+            items_max: self.app.limits.items_max,
+        }
+    }
+
+    /// Makes the items durable, and returns the JSON of the response.
+    async fn commit(&mut self, parsed: Parsed) -> Result<Bytes, Problem> {
+        let (app, grant, posted) = (self.app, self.grant, self.posted);
+        let Parsed {
+            items,
+            permit,
+            partial,
+            earlier,
+        } = parsed;
+        // The key may have been revoked while the body arrived.
+        if !grant.is_valid(&app.keys) {
+            return Err(unauthorized());
+        }
+        grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
+        grant.take_items(items.count)?;
+        // The coordinator has its own limit for what waits.
+        let held = (!items.left_out.is_empty()).then_some(permit);
+        let groups = match posted {
+            Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
+            Posted::Items | Posted::Events | Posted::Readings => items.tenants,
+            Posted::Voids => items.tenants.into_voids(),
+            Posted::ReadingVoids => items.tenants.into_reading_voids(),
+        };
+        if posted.voids() {
+            // A void has neither a time nor an amount.
+            self.findings.doubtful = ByReason::default();
+            self.voids = Some(Voids::of(&groups));
+        }
+        let written = app.coordinator.write(groups).await;
+        let receipt = written.inspect_err(|error| {
+            if error.is_rejection() {
+                grant.give_back(items.count);
+            }
+        })?;
+        let token = (!partial || items.count > 0).then_some(receipt.token);
+        // It tells whether ids were counted before.
+        let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
+        let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
+        let answer = Accepted {
+            accepted: items.count,
+            new,
+            conflicting: misses.map(|it| it.conflicting),
+            voided: misses.map(|it| it.voided),
+            outranked: misses.map(|it| it.outranked),
+            after: token.as_ref().and_then(|it| earlier.merged_with(it)),
+            token,
+            errors: partial.then_some(items.left_out),
+            warnings: self.findings.warnings(),
+        };
+        Ok(match held {
+            Some(permit) => permit.hold(to_json(&answer)),
+            None => to_json(&answer),
+        })
+    }
 }
 
 /// Makes the fields of a declared body those that the query names.
@@ -330,7 +414,8 @@ fn named(
 
 /// What headers and query say of the body; `None` if the headers have the event themselves.
 fn declared(
-    (posted, query): (Posted, PostQuery),
+    posted: Posted,
+    query: PostQuery,
     dates_items: bool,
     headers: &HeaderMap,
 ) -> Result<Option<(Content, Option<Packing>)>, Problem> {

@@ -15,7 +15,7 @@ use super::event_schema::CloudEvent;
 use super::item_schema::{Item, ItemOrItems};
 use super::items::PostProblems;
 use super::meter_reads::MeterReads;
-use super::post::{Accepted, Posted, post};
+use super::post::{Accepted, Post, Posted};
 use super::reading_list::UtcTime;
 use super::reading_schema::{Reading, ReadingOrReadings};
 use super::voids::void_one;
@@ -28,6 +28,9 @@ use crate::request::params::{ITEM_PARAMS, PathParams, QueryParams, item_hash};
 use crate::request::post_query::{FieldParams, MappingParams, TimeParams};
 use crate::response::Whole;
 use headcount_model::{Decimal, GroupName, MeterQuestion, Version};
+
+/// The route of posts of readings.
+pub(crate) const READINGS_ROUTE: &str = "/readings";
 
 /// What counts of an id in one meter.
 #[derive(Debug, Serialize, ToSchema)]
@@ -74,7 +77,7 @@ pub(crate) struct ReadingAnswer<'a> {
 /// CloudEvents need `values`; in binary mode the body is their `data`.
 #[utoipa::path(
     post,
-    path = "/readings",
+    path = READINGS_ROUTE,
     tag = "meters",
     params(
         super::HeldParam,
@@ -118,8 +121,8 @@ pub(crate) async fn post_readings(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = Posted::Readings.with(query.as_deref().unwrap_or_default());
-    post(&app, &grant, asked, headers, body).await
+    let post = Post::new(&app, &grant, Posted::Readings);
+    post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
 /// Voids the ids of readings: they leave all meters for ever, whatever their revision.
@@ -163,8 +166,8 @@ pub(crate) async fn post_reading_voids(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = Posted::ReadingVoids.with(query.as_deref().unwrap_or_default());
-    post(&app, &grant, asked, headers, body).await
+    let post = Post::new(&app, &grant, Posted::ReadingVoids);
+    post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
 /// Voids the id of one reading, as `POST /readings/voids` does.
@@ -187,13 +190,14 @@ pub(crate) async fn post_reading_voids(
 )]
 pub(crate) async fn void_reading(
     State(app): State<Arc<App>>,
-    (grant, earlier): (Grant, HeldTokens),
+    grant: Grant,
+    earlier: HeldTokens,
     PathParams((name, id)): PathParams<(String, String)>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.none()?;
     let group = GroupName::of_readings(grant.tenant(&name)?.tenant(), &Version::void());
-    void_one(&app, (&grant, earlier), group, &id).await
+    void_one(&app, &grant, earlier, group, &id).await
 }
 
 /// Returns what counts of a reading in each meter, for disputes.
@@ -210,7 +214,8 @@ pub(crate) async fn void_reading(
 )]
 pub(crate) async fn get_reading(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams((name, id)): PathParams<(String, String)>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {

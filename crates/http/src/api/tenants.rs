@@ -98,14 +98,15 @@ pub(crate) struct TenantsAnswer {
 )]
 pub(crate) async fn get_tenants(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.only(TENANTS_PARAMS)?;
     let mut range = range(&query)?;
     let _permit = admit(&mut range.limit, &LARGE_PAGES);
     let mut options = query.read_options(app.coordinator.partitioning())?;
-    let page = page(&app, (&caller, &grant), range, &mut options).await?;
+    let page = page(&app, &caller, &grant, range, &mut options).await?;
     let tenants = page.tenants.iter().map(|(name, count)| row(name, *count));
     let answer = TenantsAnswer {
         tenants: tenants.collect(),
@@ -128,7 +129,8 @@ pub(super) struct TenantsPage {
 /// vain, it changes `options` so that further reads do not.
 pub(super) async fn page(
     app: &App,
-    (caller, grant): (&Caller, &Grant),
+    caller: &Caller,
+    grant: &Grant,
     range: TenantRange,
     options: &mut ReadOptions,
 ) -> Result<TenantsPage, Problem> {

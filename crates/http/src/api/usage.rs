@@ -209,7 +209,8 @@ pub(crate) struct UsagePage<'a> {
 )]
 pub(crate) async fn get_usage(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
@@ -254,7 +255,8 @@ pub(crate) async fn get_usage(
 )]
 pub(crate) async fn get_all_usage(
     State(app): State<Arc<App>>,
-    (caller, grant): (Caller, Grant),
+    caller: Caller,
+    grant: Grant,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
     params.only(ALL_USAGE_PARAMS)?;
@@ -266,7 +268,7 @@ pub(crate) async fn get_all_usage(
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
     let admitted = app.usage_reads.admit((share, measure.into()), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
-    let mut page = tenants::page(&app, (&caller, &grant), range, &mut options).await?;
+    let mut page = tenants::page(&app, &caller, &grant, range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
     let query = question.query(names, &grant)?;
     let read = read(&app, &caller, &query, options).await?;

@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 
 use super::item_schema::{Item, ItemOrItems};
 use super::items::PostProblems;
-use super::post::{Accepted, Posted, post};
+use super::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -67,8 +67,8 @@ pub(crate) async fn post_voids(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let asked = Posted::Voids.with(query.as_deref().unwrap_or_default());
-    post(&app, &grant, asked, headers, body).await
+    let post = Post::new(&app, &grant, Posted::Voids);
+    post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
 /// Voids one id, as `POST /voids` does.
@@ -91,18 +91,20 @@ pub(crate) async fn post_voids(
 )]
 pub(crate) async fn void_item(
     State(app): State<Arc<App>>,
-    (grant, earlier): (Grant, HeldTokens),
+    grant: Grant,
+    earlier: HeldTokens,
     PathParams((name, id)): PathParams<(String, String)>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.none()?;
-    void_one(&app, (&grant, earlier), grant.tenant(&name)?.voids(), &id).await
+    void_one(&app, &grant, earlier, grant.tenant(&name)?.voids(), &id).await
 }
 
 /// Adds an id to a group of voids.
 pub(super) async fn void_one(
     app: &App,
-    (grant, earlier): (&Grant, HeldTokens),
+    grant: &Grant,
+    earlier: HeldTokens,
     group: GroupName,
     id: &str,
 ) -> Result<Whole, Problem> {

@@ -112,7 +112,12 @@ impl MemoryBudget {
 
 impl Shares {
     /// Makes the share of a body `bytes` large, if its client may hold that much.
-    fn add(self: &Arc<Self>, share: &mut Option<Share>, client: Client, bytes: usize) -> bool {
+    fn add(
+        self: &Arc<Self>,
+        share: &mut Option<ClientReservation>,
+        client: Client,
+        bytes: usize,
+    ) -> bool {
         if client == Client::Trusted {
             return true;
         }
@@ -132,7 +137,7 @@ impl Shares {
         match share {
             Some(share) => share.bytes = bytes,
             None => {
-                *share = Some(Share {
+                *share = Some(ClientReservation {
                     of: Arc::clone(self),
                     client,
                     bytes,
@@ -145,13 +150,13 @@ impl Shares {
 
 /// What one body holds of its client's share; released on drop.
 #[derive(Debug)]
-struct Share {
+struct ClientReservation {
     of: Arc<Shares>,
     client: Client,
     bytes: usize,
 }
 
-impl Drop for Share {
+impl Drop for ClientReservation {
     fn drop(&mut self) {
         if let Entry::Occupied(mut held) = self.of.held.lock().entry(self.client) {
             *held.get_mut() -= self.bytes;
@@ -167,7 +172,7 @@ impl Drop for Share {
 pub(crate) struct BodyPermit {
     of: Option<(Arc<MemoryBudget>, Client)>,
     held: Option<OwnedSemaphorePermit>,
-    share: Option<Share>,
+    share: Option<ClientReservation>,
 }
 
 impl BodyPermit {

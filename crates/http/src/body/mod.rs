@@ -1,8 +1,8 @@
 //! Receives request bodies, with limits on the size and time of each body and on the size of all
 //! bodies together.
 //!
-//! Invariant: no part of a body is kept without reserving memory for it. If none is free, the
-//! body is rejected.
+//! Invariant: no part of a body is kept here without reserving memory for it. If none is free,
+//! the body is rejected. A body of the fast path stays in its connection's buffer, and needs none.
 
 pub(crate) mod decompress;
 pub(crate) mod media;
@@ -64,6 +64,11 @@ impl Bodies {
         let budget = MemoryBudget::new(limits.bodies_bytes_max, limits.body_bytes_max);
         let budget = Arc::new(budget);
         Self { limits, budget }
+    }
+
+    /// An empty permit, for what is derived from a body that is in memory already.
+    pub(crate) fn permit(&self, client: Client) -> BodyPermit {
+        self.budget.permit(client)
     }
 
     /// Reserves memory for a large answer to `client` until it is sent or dropped.

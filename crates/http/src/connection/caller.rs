@@ -95,9 +95,7 @@ impl Caller {
         }
         let terms = &connection.terms;
         let scheme = if self.has_tls() { HTTPS } else { HTTP };
-        let foreign = terms
-            .access
-            .check(heads, version, (terms.is_local, scheme))?;
+        let foreign = terms.access.check(heads, version, terms.is_local, scheme)?;
         if let Some(host) = alone.filter(|host| host.len() <= HOST_BYTES_MAX) {
             connection.host.get_or_init(|| host.as_bytes().into());
         }
@@ -165,11 +163,19 @@ impl Caller {
         }
     }
 
+    /// Notes that bytes of a request have arrived.
+    pub(crate) fn note_input(&self) {
+        if let Some(connection) = &self.0 {
+            connection.has_begun.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Whether its connection should be closed after the next response: the node was told to stop,
     /// the connection is for one probe, its key was revoked, or buffers take too much memory.
     pub(crate) fn ends(&self) -> bool {
         self.0.as_ref().is_some_and(|connection| {
             connection.terms.supervisor.is_leaving()
+                || connection.terms.is_draining.load(Ordering::Relaxed)
                 || connection.options.only_probes
                 || connection.terms.only_probes
                 || connection.is_revoked.load(Ordering::Relaxed)

@@ -66,6 +66,8 @@ pub(super) struct Terms {
     pub rejections: Rejections,
     /// What the receive buffers of all connections have beyond [`KEPT_BYTES_MAX`], in bytes.
     pub buffered_bytes: AtomicUsize,
+    /// Whether the listener waits for its last responses.
+    pub is_draining: AtomicBool,
 }
 
 /// The options of one connection.

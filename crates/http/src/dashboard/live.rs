@@ -22,7 +22,7 @@ use crate::api::counters::CounterAnswer;
 use crate::api::health;
 use crate::app::App;
 use crate::error::{Problem, to_json};
-use crate::history::{Point, Reading};
+use crate::history::{NodeSample, Point};
 use crate::request::grant::Grant;
 use crate::response::Whole;
 use headcount_runtime::clock::now_ms;
@@ -51,8 +51,8 @@ struct LiveAnswer {
 
 /// Determines the state again and again, as long as the node serves requests.
 pub(crate) async fn record(app: Weak<App>) {
-    let mut last: Option<Reading> = None;
-    let mut last_point: Option<Reading> = None;
+    let mut last: Option<NodeSample> = None;
+    let mut last_point: Option<NodeSample> = None;
     for tick in 0_u32.. {
         let Some(app) = app.upgrade() else { return };
         let is_point = tick % POINT_INTERVALS == 0;
@@ -72,14 +72,14 @@ pub(crate) async fn record(app: Weak<App>) {
 }
 
 /// Determines the state of the cluster, and what happened since `before`.
-async fn look(app: &App, before: Option<&Reading>) -> (Reading, LiveAnswer) {
+async fn look(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
     let counters = app.coordinator.counters().await;
     let (refuses_posts, is_inexact) = health::reasons(app, &counters);
     let rendered = (app.render_metrics)();
     let answers = counters
         .iter()
         .map(|counter| (counter.partition, counter.status.as_ref().ok()));
-    let reading = Reading::new(Instant::now(), answers, &rendered);
+    let reading = NodeSample::new(Instant::now(), answers, &rendered);
     let answer = LiveAnswer {
         version: env!("CARGO_PKG_VERSION"),
         refuses_posts,

@@ -99,15 +99,19 @@ pub(crate) fn routes(table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
     const SESSION: &str = "/dashboard/session";
     let named = async |Path(name): Path<String>| file(&name);
     let (open, metrics) = (Needed::Nothing, Needed::One(Scope::Metrics));
-    let get = |path| (Method::GET, path);
     table
-        .plain(open, get("/"), async || file(""))
-        .plain(open, get("/dashboard/{name}"), named)
-        .plain(metrics, get("/dashboard/live"), live::get_live)
-        .plain(metrics, get("/dashboard/history"), live::get_history)
-        .plain(Needed::Any, get(SESSION), session::show)
-        .plain(Needed::Any, (Method::POST, SESSION), session::begin)
-        .plain(open, (Method::DELETE, SESSION), session::end)
+        .plain(open, Method::GET, "/", async || file(""))
+        .plain(open, Method::GET, "/dashboard/{name}", named)
+        .plain(metrics, Method::GET, "/dashboard/live", live::get_live)
+        .plain(
+            metrics,
+            Method::GET,
+            "/dashboard/history",
+            live::get_history,
+        )
+        .plain(Needed::Any, Method::GET, SESSION, session::show)
+        .plain(Needed::Any, Method::POST, SESSION, session::begin)
+        .plain(open, Method::DELETE, SESSION, session::end)
 }
 
 /// A file of the page.

@@ -55,14 +55,14 @@ pub(super) struct Subject {
 
 /// Items, or posts whose items are not known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct FlaggedCount {
     pub items: u64,
     pub posts: u64,
     /// The last ignored field.
     pub field: Option<String>,
 }
 
-impl Tally {
+impl FlaggedCount {
     pub(super) fn of_items(items: u64, field: Option<&str>) -> Self {
         let (posts, field) = (0, field.map(str::to_owned));
         Self {
@@ -135,9 +135,9 @@ impl Viewer<'_> {
 #[derive(Default)]
 pub(super) struct Ledger {
     /// With the time of the last post.
-    entries: BTreeMap<Subject, (Tally, Instant)>,
+    entries: BTreeMap<Subject, (FlaggedCount, Instant)>,
     /// What is not logged yet, with the time of the last line.
-    lines: BTreeMap<(Outcome, Reason), (Tally, Option<Instant>)>,
+    lines: BTreeMap<(Outcome, Reason), (FlaggedCount, Option<Instant>)>,
     /// When old entries were removed.
     swept: Option<Instant>,
 }
@@ -147,9 +147,9 @@ impl Ledger {
     pub(super) fn add(
         &mut self,
         mut subject: Subject,
-        tally: &Tally,
+        tally: &FlaggedCount,
         now: Instant,
-    ) -> Option<Tally> {
+    ) -> Option<FlaggedCount> {
         let is_due = |last: Option<Instant>| last.is_none_or(|it| now - it >= LINE_EVERY);
         if is_due(self.swept) {
             self.entries.retain(|_, (_, last)| now - *last < KEPT);
@@ -165,7 +165,7 @@ impl Ledger {
         let (sum, last) = self
             .entries
             .entry(subject)
-            .or_insert((Tally::default(), now));
+            .or_insert((FlaggedCount::default(), now));
         sum.add(tally);
         *last = now;
         unlogged.add(tally);
@@ -181,7 +181,7 @@ impl Ledger {
         for (subject, (tally, last)) in &self.entries {
             if let (Some(tenant), true) = (viewer.sees(subject), now - *last < KEPT) {
                 let of = (subject.outcome, subject.reason, tenant);
-                let (sum, latest) = merged.entry(of).or_insert((Tally::default(), *last));
+                let (sum, latest) = merged.entry(of).or_insert((FlaggedCount::default(), *last));
                 sum.add(tally);
                 *latest = (*latest).max(*last);
             }
@@ -215,7 +215,7 @@ mod tests {
             tenant: Some(tenant.to_owned()),
             key: None,
         };
-        let due = ledger.add(subject, &Tally::of_items(items, None), now);
+        let due = ledger.add(subject, &FlaggedCount::of_items(items, None), now);
         due.map(|it| it.items)
     }
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use self::ledger::{Ledger, Subject, Tally};
+use self::ledger::{FlaggedCount, Ledger, Subject};
 pub(crate) use self::ledger::{Outcome, Row, Viewer};
 use crate::error::Problem;
 use crate::request::grant::Grant;
@@ -81,16 +81,16 @@ impl Flagged {
     #[cold]
     pub(crate) fn refused(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
         let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
-        let valid = Tally::of_items(findings.valid as u64, None);
+        let valid = FlaggedCount::of_items(findings.valid as u64, None);
         match (problem.status(), problem.told().0.as_str()) {
             (403, _) => note(FORBIDDEN, valid),
             (422, _) if !findings.invalid.is_empty() => {
                 self.note_all(grant, Outcome::Refused, &findings.invalid);
                 note(BATCH, valid);
             }
-            (_, "invalid-parameter") => note(PARAMETER, Tally::of_post()),
-            (400 | 415 | 422, _) => note(BODY, Tally::of_post()),
-            (413, _) => note(TOO_LARGE, Tally::of_post()),
+            (_, "invalid-parameter") => note(PARAMETER, FlaggedCount::of_post()),
+            (400 | 415 | 422, _) => note(BODY, FlaggedCount::of_post()),
+            (413, _) => note(TOO_LARGE, FlaggedCount::of_post()),
             _ => {}
         }
     }
@@ -104,7 +104,7 @@ impl Flagged {
                 Outcome::Refused,
                 KEY,
                 None,
-                Tally::of_post(),
+                FlaggedCount::of_post(),
             );
         }
     }
@@ -120,7 +120,8 @@ impl Flagged {
             for (name, (items, field)) in &finding.tenants {
                 let tenant =
                     Some(name.as_str()).filter(|it| grant.key().is_none_or(|key| key.allows(it)));
-                let tally = Tally::of_items(*items, field.as_deref().filter(|it| is_harmless(it)));
+                let tally =
+                    FlaggedCount::of_items(*items, field.as_deref().filter(|it| is_harmless(it)));
                 self.note(grant, outcome, reason, tenant, tally);
             }
             self.note(
@@ -128,7 +129,7 @@ impl Flagged {
                 outcome,
                 reason,
                 None,
-                Tally::of_items(finding.others, None),
+                FlaggedCount::of_items(finding.others, None),
             );
         }
     }
@@ -139,7 +140,7 @@ impl Flagged {
         outcome: Outcome,
         reason: Reason,
         tenant: Option<&str>,
-        tally: Tally,
+        tally: FlaggedCount,
     ) {
         match (tally.items, tally.posts) {
             (0, 0) => return,
@@ -154,7 +155,7 @@ impl Flagged {
             key: key.map(str::to_owned),
         };
         let due = self.0.lock().add(subject, &tally, Instant::now());
-        if let Some(Tally {
+        if let Some(FlaggedCount {
             items,
             posts,
             field,

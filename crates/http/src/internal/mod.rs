@@ -33,7 +33,7 @@ use crate::request::grant::Needed;
 use crate::request::params::QueryParams;
 use crate::response::Whole;
 use crate::route_table::RouteTable;
-use crate::routing::fast_path::Routes;
+use crate::routing::routes::Routes;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
@@ -148,23 +148,32 @@ impl CounterApp {
 /// The routes of a node that runs a counter.
 #[must_use]
 pub fn counter_routes(app: CounterApp) -> Routes {
-    let (get, post) = (|path| (Method::GET, path), |path| (Method::POST, path));
     let guard = &app.guard;
     let table = RouteTable::new(Default::default())
-        .signed(guard, post(COUNTS_PATH), post_counts)
-        .signed(guard, post(NODE_COUNTS_PATH), post_node_counts)
-        .signed(guard, post(CONTAINS_PATH), post_query::<ContainsQuery>)
-        .signed(guard, post(LIST_PATH), post_query::<ListQuery>)
-        .signed(guard, post(USAGE_PATH), post_query::<UsageQuery>)
-        .signed(guard, post(SHAPED_USAGE_PATH), post_query::<UsageQuery>)
-        .signed(guard, post(METERS_PATH), post_query::<MeterQuery>)
-        .signed(guard, post(ERASURE_PATH), post_erasure)
-        .signed(guard, get(STATUS_PATH), get_status)
-        .signed(guard, get(GROWTH_PATH), get_growth)
-        .signed(guard, get(SNAPSHOT_PATH), get_snapshot)
-        .plain(Needed::Nothing, get("/healthz"), health::healthz)
-        .plain(Needed::Nothing, get("/readyz"), readyz)
-        .plain(Needed::Nothing, get("/metrics"), get_metrics);
+        .signed(guard, Method::POST, COUNTS_PATH, post_counts)
+        .signed(guard, Method::POST, NODE_COUNTS_PATH, post_node_counts)
+        .signed(
+            guard,
+            Method::POST,
+            CONTAINS_PATH,
+            post_query::<ContainsQuery>,
+        )
+        .signed(guard, Method::POST, LIST_PATH, post_query::<ListQuery>)
+        .signed(guard, Method::POST, USAGE_PATH, post_query::<UsageQuery>)
+        .signed(
+            guard,
+            Method::POST,
+            SHAPED_USAGE_PATH,
+            post_query::<UsageQuery>,
+        )
+        .signed(guard, Method::POST, METERS_PATH, post_query::<MeterQuery>)
+        .signed(guard, Method::POST, ERASURE_PATH, post_erasure)
+        .signed(guard, Method::GET, STATUS_PATH, get_status)
+        .signed(guard, Method::GET, GROWTH_PATH, get_growth)
+        .signed(guard, Method::GET, SNAPSHOT_PATH, get_snapshot)
+        .plain(Needed::Nothing, Method::GET, "/healthz", health::healthz)
+        .plain(Needed::Nothing, Method::GET, "/readyz", readyz)
+        .plain(Needed::Nothing, Method::GET, "/metrics", get_metrics);
     Routes::new(backup::routes(table, app.backups.clone()), Arc::new(app))
 }
 
@@ -415,7 +424,7 @@ pub(crate) mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::routing::fast_path::tests::call;
+    use crate::routing::routes::tests::call;
     use headcount_counter::{CounterTask, LocalCounter};
     use headcount_log::{Deliveries, Delivery, DeliveryError, DeliveryTag, LocalLog, local};
     use headcount_model::Partitioning;

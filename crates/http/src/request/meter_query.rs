@@ -81,7 +81,8 @@ pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
 
 /// Parses the parameters of [`SelectionParams`].
 pub(crate) fn page_of(
-    (tenants, meter): (Vec<TenantSpan>, &str),
+    tenants: Vec<TenantSpan>,
+    meter: &str,
     schedule: &Schedule,
     params: &QueryParams,
 ) -> Result<PageOf, Problem> {

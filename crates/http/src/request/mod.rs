@@ -8,4 +8,5 @@ pub(crate) mod held_tokens;
 pub(crate) mod meter_query;
 pub(crate) mod origin;
 pub(crate) mod params;
+pub(crate) mod plain;
 pub(crate) mod post_query;

@@ -53,7 +53,8 @@ impl AccessLimits {
         &self,
         heads: &Headers<'_>,
         version: Version,
-        (is_local, scheme): (bool, Scheme),
+        is_local: bool,
+        scheme: Scheme,
     ) -> Result<Foreign, Problem> {
         let host = the_host(heads, version)?;
         if is_local && host.is_some_and(|host| !self.leads_here(host)) {
@@ -168,11 +169,7 @@ mod tests {
     }
 
     fn checked(access: &AccessLimits, pairs: &[(&'static str, &str)]) -> Result<Foreign, u16> {
-        let checked = access.check(
-            &Headers::of(&headers(pairs)),
-            Version::HTTP_11,
-            (true, HTTP),
-        );
+        let checked = access.check(&Headers::of(&headers(pairs)), Version::HTTP_11, true, HTTP);
         checked.map_err(|problem| problem.into_response().status().as_u16())
     }
 
@@ -209,7 +206,8 @@ mod tests {
             let anybody = access.check(
                 &Headers::of(&headers(&[("host", host)])),
                 Version::HTTP_11,
-                (false, HTTP),
+                false,
+                HTTP,
             );
             assert!(anybody.is_ok(), "not limited to loopback");
         }
@@ -225,7 +223,7 @@ mod tests {
         let access = AccessLimits::default();
         assert_eq!(checked(&access, &[]), Err(400));
         assert_eq!(checked(&access, &[("host", "a"), ("host", "a")]), Err(400));
-        let older = access.check(&Headers::default(), Version::HTTP_10, (true, HTTP));
+        let older = access.check(&Headers::default(), Version::HTTP_10, true, HTTP);
         assert!(older.is_ok(), "HTTP/1.0 has no Host");
     }
 
@@ -270,7 +268,7 @@ mod tests {
         assert_eq!(foreign.expect("foreign"), "https://app.example");
         let pairs = [("origin", "https://localhost"), ("host", "localhost:443")];
         let encrypted = headers(&pairs);
-        let encrypted = access.check(&Headers::of(&encrypted), Version::HTTP_11, (true, HTTPS));
+        let encrypted = access.check(&Headers::of(&encrypted), Version::HTTP_11, true, HTTPS);
         assert!(encrypted.is_ok_and(|foreign| foreign.is_none()));
         let any = AccessLimits {
             cors_origins: vec![ANY.into()],

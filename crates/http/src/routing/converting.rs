@@ -5,7 +5,7 @@
 use axum::http::Method;
 use utoipa::openapi::OpenApi;
 
-use super::fast_path::Routes;
+use super::routes::Routes;
 use crate::api::health::healthz;
 use crate::error::Problem;
 use crate::request::grant::Needed;
@@ -21,10 +21,10 @@ pub fn converting_routes() -> Routes {
         )
     };
     let mut table = RouteTable::new(OpenApi::default())
-        .plain(Needed::Nothing, (Method::GET, "/healthz"), healthz)
-        .plain(Needed::Nothing, (Method::GET, "/"), not_yet);
+        .plain(Needed::Nothing, Method::GET, "/healthz", healthz)
+        .plain(Needed::Nothing, Method::GET, "/", not_yet);
     for method in [Method::GET, Method::POST, Method::DELETE] {
-        table = table.plain(Needed::Nothing, (method, "/{*path}"), not_yet);
+        table = table.plain(Needed::Nothing, method, "/{*path}", not_yet);
     }
     Routes::new(table, ())
 }

@@ -9,6 +9,7 @@ pub(crate) mod fast_path;
 pub(crate) mod in_process;
 pub(crate) mod methods;
 pub(crate) mod request_metrics;
+pub(crate) mod routes;
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ use crate::app::App;
 use crate::error::Problem;
 use crate::route_table::RouteTable;
 use crate::{backup, dashboard};
-use fast_path::Routes;
 use request_metrics::{RequestMetrics, measure};
+use routes::Routes;
 
 /// The routes of a node that runs a coordinator.
 #[must_use]

@@ -5,6 +5,7 @@
 //! running requests are answered within the drain timeout; connections that are still open then
 //! are cut.
 
+mod front;
 pub(crate) mod malformed;
 pub(crate) mod permits;
 pub(crate) mod serve_connection;
@@ -14,11 +15,11 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use hyper_util::server::graceful::GracefulShutdown;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::Instant;
 
@@ -30,6 +31,7 @@ use crate::connection::rejections::Rejections;
 use crate::connection::tls::Certificate;
 use crate::connection::{ConnectionOptions, Terms};
 use crate::request::origin::AccessLimits;
+use crate::routing::fast_path::FastPath;
 use headcount_net::{Listener, SocketAddress};
 use headcount_runtime::supervisor::Supervisor;
 use permits::{Accepted, ConnectionPermit, ConnectionPermits};
@@ -131,6 +133,7 @@ async fn accept_until(endpoint: &Endpoint, routes: Routes, mut stop: BoxFuture<'
         supervisor: endpoint.supervisor.clone(),
         rejections: Rejections::default(),
         buffered_bytes: AtomicUsize::new(0),
+        is_draining: AtomicBool::new(false),
     };
     let mut open = Open::new(routes, terms, limits);
     loop {
@@ -170,10 +173,12 @@ struct Served {
 /// The open connections.
 struct Open {
     routes: Routes,
+    fast_path: Option<Arc<FastPath>>,
     terms: Arc<Terms>,
     limits: ServerLimits,
     permits: ConnectionPermits,
-    graceful: GracefulShutdown,
+    /// Each connection has a receiver.
+    drain: watch::Sender<()>,
     connections: JoinSet<()>,
     callers: HashMap<Id, Served>,
     /// The connections that may not have shown a key yet, by their numbers.
@@ -189,6 +194,7 @@ struct Open {
 impl Open {
     fn new(routes: Routes, terms: Terms, limits: ServerLimits) -> Self {
         Self {
+            fast_path: FastPath::of(&routes).map(Arc::new),
             routes,
             terms: Arc::new(terms),
             limits,
@@ -196,7 +202,7 @@ impl Open {
             strangers: BTreeMap::new(),
             probes: BTreeMap::new(),
             accepted: 0,
-            graceful: GracefulShutdown::new(),
+            drain: watch::Sender::new(()),
             connections: JoinSet::new(),
             callers: HashMap::new(),
             addresses: HashMap::new(),
@@ -236,7 +242,8 @@ impl Open {
         let serving = Serving {
             routes: self.routes.clone(),
             caller: caller.clone(),
-            watcher: self.graceful.watcher(),
+            fast_path: self.fast_path.clone(),
+            drain: self.drain.subscribe(),
             idle_timeout,
         };
         let acceptor = self.terms.certificate.as_ref().map(Certificate::acceptor);
@@ -343,11 +350,14 @@ impl Open {
     /// timeout. Returns the number of connections that were cut.
     async fn drain(mut self) -> usize {
         let deadline = Instant::now() + self.limits.drain_timeout;
-        let graceful = std::mem::take(&mut self.graceful);
-        let mut answered = std::pin::pin!(graceful.shutdown());
+        self.terms.is_draining.store(true, Ordering::Relaxed);
+        self.drain.send_replace(());
         loop {
             let look = deadline.min(Instant::now() + HEAD_GRACE);
-            if tokio::time::timeout_at(look, &mut answered).await.is_ok() {
+            if tokio::time::timeout_at(look, self.drain.closed())
+                .await
+                .is_ok()
+            {
                 return 0;
             }
             while let Some(ended) = self.connections.try_join_next_with_id() {

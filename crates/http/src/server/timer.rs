@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Sleep, Timer};
 use parking_lot::Mutex;
 
-/// The longest first sleep of a connection: the time for the head of its first request.
+/// The time for the head of a connection's first request.
 pub(crate) const FIRST_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Kept = Arc<Mutex<Option<Pin<Box<tokio::time::Sleep>>>>>;
@@ -25,15 +25,15 @@ type Kept = Arc<Mutex<Option<Pin<Box<tokio::time::Sleep>>>>>;
 /// The timer of one connection. Its sleeps usually follow one another and reuse one Tokio timer.
 pub(crate) struct ConnectionTimer {
     kept: Kept,
-    /// The longest first sleep.
-    first_max: Duration,
+    /// The latest end of the first sleep.
+    first_deadline: tokio::time::Instant,
 }
 
-impl Default for ConnectionTimer {
-    fn default() -> Self {
+impl ConnectionTimer {
+    pub(crate) fn first_until(first_deadline: tokio::time::Instant) -> Self {
         Self {
             kept: Kept::default(),
-            first_max: FIRST_HEAD_TIMEOUT,
+            first_deadline,
         }
     }
 }
@@ -56,10 +56,7 @@ impl Timer for ConnectionTimer {
                 sleep.as_mut().reset(deadline);
                 sleep
             }
-            None => {
-                let first = tokio::time::Instant::now() + self.first_max;
-                Box::pin(tokio::time::sleep_until(deadline.min(first)))
-            }
+            None => Box::pin(tokio::time::sleep_until(deadline.min(self.first_deadline))),
         };
         Box::pin(Borrowed {
             sleep: Some(sleep),
@@ -100,7 +97,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_sleep_ends_when_it_should_though_the_timer_is_kept() {
-        let timer = ConnectionTimer::default();
+        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + FIRST_HEAD_TIMEOUT);
         // A sleep that is dropped early, a later one, an earlier one, a much later one that is
         // dropped early, and one before that.
         let far = LONG.div_duration_f64(STEP) as u32;
@@ -119,10 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_first_sleep_is_cut_short() {
-        let timer = ConnectionTimer {
-            first_max: STEP,
-            ..ConnectionTimer::default()
-        };
+        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + STEP);
         let first = tokio::time::timeout(LONG, timer.sleep(2 * LONG)).await;
         assert!(first.is_ok(), "it lasted longer");
         let begun = timer.now();
@@ -132,7 +126,7 @@ mod tests {
 
     #[tokio::test]
     async fn two_sleeps_at_once_both_end() {
-        let timer = ConnectionTimer::default();
+        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + FIRST_HEAD_TIMEOUT);
         drop(timer.sleep(STEP));
         let both = async { tokio::join!(timer.sleep(STEP), timer.sleep(2 * STEP)) };
         tokio::time::timeout(LONG, both).await.expect("they end");

@@ -1,0 +1,172 @@
+//! Serves the plain requests of a connection in front of hyper (docs/adr/0013-past-the-router.md).
+//!
+//! Invariant: at anything but a plain request that the fast path answers, hyper gets the connection
+//! for good, with all bytes that are not answered and what is left of its timeout. So only hyper
+//! rejects malformed requests and closes idle connections.
+
+use std::io::{self, Write};
+use std::pin::{Pin, pin};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::http::response::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use bytes::Buf;
+use http_body_util::BodyExt;
+use httpdate::HttpDate;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::connection::caller::Caller;
+use crate::request::plain::{self, Input, REQUEST_BYTES_MAX};
+use crate::response::JSON;
+use crate::routing::fast_path::{Answer, FastPath};
+use crate::routing::routes::COMMON_HEADERS;
+
+/// Maximum wait for a body after its head. Python's `http.client` writes them separately.
+const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// What hyper continues with.
+pub(super) struct Handover {
+    /// Input that is read and not answered.
+    pub unread: Vec<u8>,
+    /// When the head of the next request must be complete.
+    pub deadline: Instant,
+}
+
+/// The front of one connection.
+pub(super) struct Front<'c, S> {
+    pub stream: &'c mut S,
+    pub fast_path: &'c FastPath,
+    pub caller: &'c Caller,
+    pub idle_timeout: Duration,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
+    /// Answers requests until hyper is needed, or `stop` resolves between two of them. It waits
+    /// for the first until `deadline`. Returns `None` if it has closed the connection.
+    pub(super) async fn run(
+        self,
+        mut deadline: Instant,
+        mut stop: Pin<&mut impl Future<Output = ()>>,
+    ) -> io::Result<Option<Handover>> {
+        let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
+        let (mut headers, mut head) = (HeaderMap::new(), ResponseHead::default());
+        // It is set again only when it fires, which spares each request the runtime's timers.
+        let mut timer = pin!(sleep_until(deadline));
+        loop {
+            if input.is_empty() {
+                tokio::select! {
+                    biased;
+                    read = self.stream.read_buf(&mut input) => read?,
+                    () = &mut stop => break,
+                    () = &mut timer => {
+                        if timer.deadline() >= deadline {
+                            break;
+                        }
+                        timer.as_mut().reset(deadline);
+                        continue;
+                    }
+                };
+            }
+            let request = match plain::parse(&input, &mut headers) {
+                Input::Plain(request) => request,
+                Input::Head(bytes) => match read_body(self.stream, &mut input, bytes).await? {
+                    true => continue,
+                    false => break,
+                },
+                Input::Other => break,
+            };
+            let answer = self.fast_path.answer(&request, &headers, self.caller);
+            let (body, closes) = match answer.await {
+                Answer::Json(json) => {
+                    head.set_json(json.len());
+                    (json, false)
+                }
+                Answer::Response(response) => {
+                    let (parts, body) = response.into_parts();
+                    let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
+                    head.set(&parts, body.len());
+                    (body, parts.headers.contains_key(header::CONNECTION))
+                }
+                Answer::Declined => break,
+            };
+            input.drain(..request.bytes);
+            // A large body is not copied: it holds its share of the memory until it is sent.
+            let mut response = Buf::chain(&head.bytes[..], body);
+            self.stream.write_all_buf(&mut response).await?;
+            if closes {
+                return self.stream.shutdown().await.map(|()| None);
+            }
+            self.stream.flush().await?;
+            deadline = Instant::now() + self.idle_timeout;
+        }
+        let unread = input;
+        Ok(Some(Handover { unread, deadline }))
+    }
+}
+
+/// Reads until `input` has so many `bytes`. Returns whether they arrived in time.
+async fn read_body(
+    stream: &mut (impl AsyncRead + Unpin),
+    input: &mut Vec<u8>,
+    bytes: usize,
+) -> io::Result<bool> {
+    let read = async {
+        while input.len() < bytes && stream.read_buf(input).await? > 0 {}
+        Ok(input.len() >= bytes)
+    };
+    timeout(BODY_WAIT_MAX, read).await.unwrap_or(Ok(false))
+}
+
+/// The encoded head of a connection's last response.
+#[derive(Default)]
+struct ResponseHead {
+    bytes: Vec<u8>,
+    /// The Unix second and the body size for which [`Self::set_json`] can reuse it.
+    cached_for: Option<(u64, usize)>,
+}
+
+impl ResponseHead {
+    /// Encodes the head for status 200 and JSON, unless it is cached.
+    fn set_json(&mut self, body_bytes: usize) {
+        let now = SystemTime::now();
+        let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        if self.cached_for != Some((second, body_bytes)) {
+            let headers = [(header::CONTENT_TYPE, JSON)]
+                .into_iter()
+                .chain(COMMON_HEADERS);
+            self.encode(StatusCode::OK, headers, now, body_bytes);
+            self.cached_for = Some((second, body_bytes));
+        }
+    }
+
+    fn set(&mut self, parts: &Parts, body_bytes: usize) {
+        let headers = parts.headers.iter();
+        let headers = headers.filter(|(name, _)| *name != header::CONTENT_LENGTH);
+        self.encode(parts.status, headers, SystemTime::now(), body_bytes);
+        self.cached_for = None;
+    }
+
+    fn encode(
+        &mut self,
+        status: StatusCode,
+        headers: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+        now: SystemTime,
+        body_bytes: usize,
+    ) {
+        let out = &mut self.bytes;
+        out.clear();
+        // Writing to a vector does not fail.
+        let _ = write!(out, "HTTP/1.1 {status}\r\n");
+        for (name, value) in headers {
+            for part in [name.as_ref(), b": ", value.as_ref(), b"\r\n"] {
+                out.extend_from_slice(part);
+            }
+        }
+        let date = HttpDate::from(now);
+        let _ = write!(out, "content-length: {body_bytes}\r\ndate: {date}\r\n\r\n");
+    }
+}
+
+#[cfg(test)]
+mod tests;
