@@ -1,4 +1,4 @@
-//! The contenders that Headcount is measured against: its own engine alone, another store, a no-op
+//! The contenders that Headcount is measured against: its own engine alone, another store, a minimal
 //! server, and the load for Valkey, Kvrocks and RabbitMQ.
 //!
 //! Invariant: every measurement starts with empty data, checks the counts, and prints one JSON
@@ -11,7 +11,7 @@
 
 mod broker;
 mod engine;
-mod no_op;
+mod floor;
 mod reads;
 mod sets;
 mod stores;
@@ -29,8 +29,8 @@ enum Cli {
     Broker(broker::Options),
     /// Drive a store directly: batches of items, each committed durably
     Engine(engine::Options),
-    /// Serve responses like Headcount's without counting, until stopped
-    NoOp,
+    /// Serve durable single posts with the least work, until stopped
+    Floor(floor::Options),
     /// Count in the Valkey or Kvrocks on a port of this machine
     Sets(sets::Options),
 }
@@ -39,7 +39,7 @@ fn main() -> anyhow::Result<()> {
     match Cli::parse() {
         Cli::Broker(options) => broker::run(&options),
         Cli::Engine(options) => engine::run(&options),
-        Cli::NoOp => no_op::run(),
+        Cli::Floor(options) => floor::run(&options),
         Cli::Sets(options) => sets::run(&options),
     }
 }

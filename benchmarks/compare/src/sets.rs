@@ -32,9 +32,15 @@ pub struct Options {
     /// Port of the server, on this machine
     #[arg(long)]
     port: u16,
-    /// Port of a replica of it; can be repeated. A request then waits until one has synced it
+    /// Port of a replica of it; can be repeated
     #[arg(long = "replica", value_name = "PORT")]
     replicas: Vec<u16>,
+    /// Let each request wait until a replica has synced it
+    #[arg(long, requires = "replicas")]
+    wait: bool,
+    /// Send random UUIDs instead of ids that end in a counter
+    #[arg(long)]
+    uuids: bool,
     /// Send the commands of a request as one transaction, instead of only pipelining them
     #[arg(long)]
     transaction: bool,
@@ -122,15 +128,22 @@ impl Load<'_> {
         let mut connection = Connection::open(options.port).await?;
         let prefix = format!("{:011x}-{index}-", std::process::id());
         let (mut request, mut items) = (Vec::new(), Vec::new());
-        let has_replicas = !options.replicas.is_empty();
+        let id = |out: &mut Vec<u8>, number: u64| match options.uuids {
+            true => word(
+                out,
+                &uuid(std::process::id().into(), index << 40 | number),
+                "",
+            ),
+            false => numbered(out, &prefix, number),
+        };
         for first in (0..).step_by(options.items_per_request as usize) {
             let tenant = |number| below(mix(index << 40 | number), options.tenants);
             items.clear();
             items.extend((first..first + options.items_per_request).map(|it| (tenant(it), it)));
             items.sort_unstable();
             request.clear();
-            let lines = adds(&mut request, &prefix, &items, options.transaction);
-            if has_replicas {
+            let lines = adds(&mut request, id, &items, options.transaction);
+            if options.wait {
                 request.extend_from_slice(MAJORITY);
             }
             let started = Instant::now();
@@ -139,7 +152,7 @@ impl Load<'_> {
             }
             let mut new = 0;
             connection.call(&request, lines, |it| new += it).await?;
-            if has_replicas {
+            if options.wait {
                 let mut copies = 0;
                 connection.call(&[], 1, |it| copies = it).await?;
                 ensure!(copies >= 1, "no replica has the request");
@@ -177,7 +190,12 @@ impl Load<'_> {
 /// Appends one SADD for each tenant of `items`, which are sorted pairs of tenant and id. Returns
 /// the number of lines of the reply. A transaction adds one for MULTI, one for each queued command,
 /// and one for the number of replies.
-fn adds(out: &mut Vec<u8>, prefix: &str, items: &[(u64, u64)], transaction: bool) -> usize {
+fn adds(
+    out: &mut Vec<u8>,
+    id: impl Fn(&mut Vec<u8>, u64),
+    items: &[(u64, u64)],
+    transaction: bool,
+) -> usize {
     let groups = items.chunk_by(|a, b| a.0 == b.0);
     let commands = groups.clone().count();
     let transaction = transaction && commands > 1;
@@ -187,8 +205,8 @@ fn adds(out: &mut Vec<u8>, prefix: &str, items: &[(u64, u64)], transaction: bool
     for group in groups {
         command(out, "SADD", 1 + group.len());
         numbered(out, "t", group[0].0);
-        for (_, id) in group {
-            numbered(out, prefix, *id);
+        for (_, number) in group {
+            id(out, *number);
         }
     }
     if !transaction {
@@ -196,6 +214,14 @@ fn adds(out: &mut Vec<u8>, prefix: &str, items: &[(u64, u64)], transaction: bool
     }
     command(out, "EXEC", 0);
     2 + 2 * commands
+}
+
+/// A UUID of version 4 that looks random, and differs for each run and number.
+fn uuid(run: u64, number: u64) -> String {
+    let low = mix(number);
+    let text = format!("{:016x}{low:016x}", mix(low ^ mix(run)));
+    let [a, b, c, d, e] = [0..8, 8..12, 13..16, 17..20, 20..32].map(|it| &text[it]);
+    format!("{a}-{b}-4{c}-a{d}-{e}")
 }
 
 /// Begins a command with that many arguments.
@@ -296,11 +322,11 @@ mod tests {
         let items = [(1, 7), (1, 10), (3, 8)];
         let commands = "*4\r\n$4\r\nSADD\r\n$2\r\nt1\r\n$2\r\na7\r\n$3\r\na10\r\n\
                         *3\r\n$4\r\nSADD\r\n$2\r\nt3\r\n$2\r\na8\r\n";
-        let mut out = Vec::new();
-        assert_eq!(adds(&mut out, "a", &items, false), 2);
+        let (mut out, id) = (Vec::new(), |out: &mut Vec<u8>, it| numbered(out, "a", it));
+        assert_eq!(adds(&mut out, id, &items, false), 2);
         assert_eq!(out, commands.as_bytes());
         out.clear();
-        assert_eq!(adds(&mut out, "a", &items, true), 6);
+        assert_eq!(adds(&mut out, id, &items, true), 6);
         let transaction = format!("*1\r\n$5\r\nMULTI\r\n{commands}*1\r\n$4\r\nEXEC\r\n");
         assert_eq!(out, transaction.as_bytes());
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use headcount_testkit::{ports, process};
 use serde_json::Value;
 
-use super::plan::{BROKER, Load, REPLICATED, Run};
+use super::plan::{ASYNCHRONOUS, BROKER, Load, REPLICATED, Run};
 use super::processes::{result, start};
 use super::resources::{cpu_seconds, disk_bytes, peak_bytes, wait_until_idle};
 use super::results::{Results, summary};
@@ -105,7 +105,7 @@ impl Tools {
             // The compactions of an earlier work must not slow this one down.
             wait_until_idle(&shared.counters)?;
             match run.contender {
-                REPLICATED => {}
+                REPLICATED | ASYNCHRONOUS => {}
                 BROKER => return self.broker(&shared.broker_url),
                 _ => return self.load(run, &Target::Http(shared.url.clone()), results),
             }
@@ -116,7 +116,9 @@ impl Tools {
         create(&dir)?;
         let measured = match (&work.usage, run.cluster) {
             (Some(options), _) => self.usage(run, options, &dir),
-            _ if run.contender == REPLICATED => self.server(run, &dir, results),
+            _ if matches!(run.contender, REPLICATED | ASYNCHRONOUS) => {
+                self.server(run, &dir, results)
+            }
             (_, Some(size)) => self.fill_cluster(run, size, &dir),
             _ if work.files => self.script("benchmarks/files.sh", run, &dir),
             _ if work.connections == 0 => self.engine(run),
@@ -277,10 +279,10 @@ impl Tools {
         if matches!(target, Target::Http(_)) {
             command.args(work.options.split_whitespace());
         }
-        if run.contender == "no-op" {
+        if run.contender == "floor" {
             command.args(["--check", "false"]);
         }
-        let half = work.half.as_ref().filter(|_| run.contender != "no-op");
+        let half = work.half.as_ref().filter(|_| run.contender != "floor");
         let Some(half) = half else {
             return self.result(command);
         };
@@ -352,9 +354,12 @@ impl Tools {
                 port,
                 syncs_each,
                 replicas,
+                waits,
             } => command
                 .args(["sets", "--port", &port.to_string()])
                 .args(replicas.iter().map(|port| format!("--replica={port}")))
+                .args(waits.then_some("--wait"))
+                .args(load.uuids.then_some("--uuids"))
                 .args((*syncs_each && load.tenants > PIPELINED_MAX).then_some("--transaction")),
         };
         command

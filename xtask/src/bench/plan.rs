@@ -85,6 +85,8 @@ pub struct Work {
     #[serde(default = "thousand")]
     pub tenants: u32,
     pub ids: Option<u64>,
+    #[serde(default)]
+    pub uuids: bool,
     pub counters: Option<usize>,
     pub vary: Option<String>,
     #[serde(default)]
@@ -125,8 +127,10 @@ const fn thousand() -> u32 {
 /// The contenders of a default run.
 const HEADLINE: [&str; 3] = ["headcount", "valkey", "kvrocks"];
 
-/// The contenders beside a cluster: a Valkey primary with two replicas, and its broker alone.
+/// The contenders beside a cluster: a Valkey primary with two replicas, whose requests wait for one
+/// of them or for none, and its broker alone.
 pub const REPLICATED: &str = "valkey-replicas";
+pub const ASYNCHRONOUS: &str = "valkey-async";
 pub const BROKER: &str = "rabbitmq";
 
 /// The number of counters that hold an item in a cluster whose size varies.
@@ -139,6 +143,7 @@ pub struct Load {
     /// Items in a request.
     pub items: u32,
     pub tenants: u32,
+    pub uuids: bool,
 }
 
 impl Load {
@@ -170,6 +175,7 @@ impl Work {
             connections: self.connections,
             items: self.items,
             tenants: self.tenants,
+            uuids: self.uuids,
         }
     }
 
@@ -211,7 +217,7 @@ impl Run<'_> {
             work => work.files.then_some("file-tools"),
         };
         let of_contender = match self.contender {
-            "valkey" | "kvrocks" | REPLICATED => Some("peers"),
+            "valkey" | "kvrocks" | REPLICATED | ASYNCHRONOUS => Some("peers"),
             "postgres" => Some("postgresql"),
             _ => None,
         };

@@ -1,6 +1,6 @@
 //! The servers under load, apart from the cluster: how each is started, loaded and stopped.
 //!
-//! Invariant: every server but the no-op has synced a write to disk before it acknowledges it, and
+//! Invariant: every server has synced a write to disk before it acknowledges it, and
 //! has the fastest settings that were found for that (docs/performance/README.md).
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use headcount_testkit::ports;
 use headcount_testkit::process::{self, Process};
 
 use super::measure::{Tools, create};
-use super::plan::REPLICATED;
+use super::plan::{ASYNCHRONOUS, REPLICATED};
 use super::processes::{self, start};
 use super::resources::wait_until_idle;
 
@@ -39,6 +39,8 @@ pub enum Target {
         syncs_each: bool,
         /// The ports of its replicas.
         replicas: Vec<u16>,
+        /// Whether a request waits for one of them.
+        waits: bool,
     },
 }
 
@@ -62,14 +64,15 @@ impl Server {
         let data = dir.join("data");
         let (program, args) = match contender {
             "valkey" | "kvrocks" => return Self::start_peer(tools, contender, dir, &[]),
-            REPLICATED => return Self::start_replicated(tools, dir),
-            "no-op" => (&tools.contenders, "no-op"),
+            REPLICATED | ASYNCHRONOUS => {
+                return Self::start_replicated(tools, dir, contender == REPLICATED);
+            }
+            "floor" => (&tools.contenders, "floor"),
             "package" => (&tools.package, HEADCOUNT),
             _ => (&tools.headcount, HEADCOUNT),
         };
         let mut command = process::command(program);
-        command.args(args.split(' '));
-        command.env("HEADCOUNT_DATA_DIR", &data);
+        command.args(args.split(' ')).arg("--data-dir").arg(&data);
         let mut process = start(command, dir);
         let url = processes::ready(&mut process, &tools.stop, |server| {
             let url = server.face().url()?;
@@ -88,13 +91,20 @@ impl Server {
     }
 
     /// A Valkey primary with two replicas. The load generator waits until they follow it.
-    fn start_replicated(tools: &Tools, dir: &Path) -> Result<Self, String> {
+    fn start_replicated(tools: &Tools, dir: &Path, wait: bool) -> Result<Self, String> {
         // By default, a primary waits five seconds for more replicas before it serves the first.
         let at_once = ["--repl-diskless-sync-delay", "0"];
         let mut primary = Self::start_peer(tools, "valkey", dir, &at_once)?;
-        let Target::Sets { port, replicas, .. } = &mut primary.target else {
+        let Target::Sets {
+            port,
+            replicas,
+            waits,
+            ..
+        } = &mut primary.target
+        else {
             return Err("Valkey has no port".to_owned());
         };
+        *waits = wait;
         let port = port.to_string();
         for name in ["replica-1", "replica-2"] {
             let follow = ["--replicaof", "127.0.0.1", &port];
@@ -131,6 +141,7 @@ impl Server {
                 port,
                 syncs_each: !is_valkey,
                 replicas: Vec::new(),
+                waits: false,
             },
             data,
             compaction: Some(compaction),

@@ -99,6 +99,7 @@ fn unit(of: &str, value: f64) -> (f64, &'static str) {
         _ if of.ends_with("_seconds") => (1.0, " s"),
         _ if of.ends_with("_bytes") && value >= 1e9 => (1e9, " GB"),
         _ if of.ends_with("_bytes") => (1e6, " MB"),
+        _ if of.contains("_bytes_per_") => (1.0, " B"),
         _ => (1.0, ""),
     }
 }
