@@ -25,8 +25,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Some tests build earlier releases.
-          fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:

@@ -249,7 +249,7 @@ async fn post_ids(
     let doubt = Doubt::of(&client, tenant, target).await;
     let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
     let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
-    let posted = post((&client, target), &items, size, retry, args.json).await;
+    let posted = post(&client, target, &items, size, retry, args.json).await;
     posted.map_err(|stop| VoidError::Stopped {
         accepted: stop.accepted,
         ids: ids.len(),

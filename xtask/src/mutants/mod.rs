@@ -20,8 +20,8 @@ use patch::{Killer, Mutant};
 use report::{FIRST_SEED, Fate, Finder, Judged};
 use scratch::Scratch;
 
-/// Path of the table.
-const TABLE: &str = "docs/reports/mutants.md";
+/// Path of the summary.
+const SUMMARY: &str = "docs/reports/mutants.md";
 /// Timeout of a build, and of a killer.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
@@ -35,7 +35,7 @@ pub struct Options {
     only_check: bool,
 }
 
-/// Runs the mutants, and renews their rows of the table.
+/// Runs the mutants. A run of all renews the summary.
 ///
 /// # Errors
 /// A mutant survives or could not be decided, or a killer fails without its mutant.
@@ -46,9 +46,6 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         return run_command(tidy.current_dir(&workspace.root), LIMIT);
     }
     let mutants = patch::read(&workspace.root, &options.names)?;
-    let all_names = patch::read(&workspace.root, &[])?.into_iter();
-    let all_names = all_names.map(|mutant| mutant.name).collect();
-    let commit = workspace.commit();
     let bench = Bench::new(workspace)?;
     let mut all = Vec::new();
     for mutant in mutants {
@@ -57,10 +54,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         all.push(judged);
     }
     bench.check_killers(&all)?;
-    let path = workspace.root.join(TABLE);
-    let before = fs::read_to_string(&path).unwrap_or_default();
-    let table = report::markdown(&before, &commit, &all, &all_names);
-    fs::write(path, table).map_err(|why| format!("can't write {TABLE}: {why}"))?;
+    if options.names.is_empty() {
+        let written = fs::write(workspace.root.join(SUMMARY), report::markdown(&all));
+        written.map_err(|why| format!("can't write {SUMMARY}: {why}"))?;
+    }
     let alive = all.iter().filter(|it| !matches!(it.fate, Fate::Killed(_)));
     let alive: Vec<&str> = alive.map(|it| it.mutant.name.as_str()).collect();
     match alive.is_empty() {
