@@ -208,8 +208,7 @@ impl<'a> Post<'a> {
         Ok(response)
     }
 
-    /// Answers a post of the fast path with JSON. Its body is small and not compressed, and needs
-    /// no memory beyond the buffer of its connection.
+    /// Answers a post of the fast path with JSON. Its body is small and not compressed.
     pub(crate) async fn answer_buffered(
         &mut self,
         query: &str,
@@ -217,7 +216,7 @@ impl<'a> Post<'a> {
         body: &[u8],
     ) -> Result<Bytes, Problem> {
         let parsed = self.head(query, headers).and_then(|head| {
-            let permit = self.app.bodies.permit(self.grant.client());
+            let permit = self.app.bodies.reserve(self.grant.client(), body.len())?;
             self.parse(head, headers, body, permit)
         });
         let answer = match parsed {

@@ -1,8 +1,8 @@
 //! Receives request bodies, with limits on the size and time of each body and on the size of all
 //! bodies together.
 //!
-//! Invariant: no part of a body is kept here without reserving memory for it. If none is free,
-//! the body is rejected. A body of the fast path stays in its connection's buffer, and needs none.
+//! Invariant: no part of a body is kept without reserving memory for it. If none is free, the
+//! body is rejected.
 
 pub(crate) mod decompress;
 pub(crate) mod media;
@@ -66,9 +66,13 @@ impl Bodies {
         Self { limits, budget }
     }
 
-    /// An empty permit, for what is derived from a body that is in memory already.
-    pub(crate) fn permit(&self, client: Client) -> BodyPermit {
-        self.budget.permit(client)
+    /// Reserves memory for a small body of `client` that has arrived already.
+    pub(crate) fn reserve(&self, client: Client, bytes: usize) -> Result<BodyPermit, Problem> {
+        let mut permit = self.budget.permit(client);
+        match permit.take(bytes) {
+            true => Ok(permit),
+            false => Err(Problem::bodies_in_flight()),
+        }
     }
 
     /// Reserves memory for a large answer to `client` until it is sent or dropped.

@@ -141,6 +141,9 @@ mod tests {
     const POST: &str =
         "POST /items?partial=true HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n[]";
 
+    /// Characters that mean something in a head.
+    const DAMAGE: &str = "[ \t\r\n:,;#?/%0-9+é\0-]";
+
     fn is_plain(text: &str) -> bool {
         plain_request(text.as_bytes())
     }
@@ -200,7 +203,7 @@ mod tests {
     proptest! {
         #[test]
         fn hyper_reads_a_damaged_request_alike_if_it_is_plain(
-            edits in prop::collection::vec((0..POST.len(), 0..2_usize, "[ \t\r\n:,;#?/%0-9+é\0-]"), 1..3),
+            edits in prop::collection::vec((0..POST.len(), 0..2_usize, DAMAGE), 1..3),
         ) {
             let mut bytes = POST.as_bytes().to_vec();
             for (at, removed, text) in edits {

@@ -1,8 +1,7 @@
 //! Answers plain requests for posts and counts without the router.
 //!
-//! Invariant: a response does not depend on the path that its request took, except that this one
-//! still takes posts while the memory for bodies is used up. A request is declined before anything
-//! is counted or changed, so that the router can take it.
+//! Invariant: a response does not depend on the path that its request took. A request is declined
+//! before anything is counted or changed, so that the router can take it.
 
 use std::sync::Arc;
 use std::time::Instant;
