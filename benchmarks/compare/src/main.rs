@@ -1,5 +1,5 @@
-//! The contenders that Headcount is measured against: its own engine alone, another store, a minimal
-//! server, and the load for Valkey, Kvrocks and RabbitMQ.
+//! The contenders that Headcount is measured against: its own engine alone, another store, a
+//! minimal server, and the load for Valkey, Kvrocks and RabbitMQ.
 //!
 //! Invariant: every measurement starts with empty data, checks the counts, and prints one JSON
 //! object.

@@ -1,4 +1,4 @@
-//! What reading tells its caller.
+//! The events and errors that reading a file yields.
 //!
 //! Invariant: text from a file is quoted and shortened in every message.
 

@@ -1,7 +1,7 @@
 //! Lists the parts of a folder, as Spark, Hive and DuckDB write them.
 //!
 //! Invariant: the order depends on the names alone, and whatever is not hidden is a part or an
-//! error: nothing is passed over.
+//! error: nothing is skipped.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! Makes one id or one time of several cells.
+//! Joins several cells into a composite id or a time.
 //!
-//! Invariant: different cells never make the same id. The spelling of a joined id is frozen:
+//! Invariant: different cells never make the same id. The encoding of a composite id is frozen:
 //! another one would count every id again.
 
 use std::borrow::Borrow;

@@ -1,4 +1,4 @@
-//! What the user says about the files.
+//! The options for reading files.
 //!
 //! Invariant: what is not set is detected from the content.
 

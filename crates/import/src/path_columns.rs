@@ -1,4 +1,4 @@
-//! The columns that a part of a folder or of an archive has in its path, such as `tenant=acme/`.
+//! Hive partition columns in the path of a file, such as `tenant=acme/`.
 //!
 //! Invariant: only folders below the argument are columns, so that where an export is kept does not
 //! change what it counts.

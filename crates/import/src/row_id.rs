@@ -1,7 +1,7 @@
 //! The ids of `--id-from-row`: the hash of a row's cells, and its number among the equal rows.
 //!
-//! Invariant: an id depends on no flag but those that cut the file into cells. Its spelling, which
-//! docs/loading.md gives, is frozen: another one would count every row again.
+//! Invariant: an id depends on no flag but those that split the file into cells. Its encoding,
+//! which docs/loading.md gives, is frozen: another one would count every row again.
 
 use std::collections::HashMap;
 use std::io::Write;

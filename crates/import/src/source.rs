@@ -1,4 +1,4 @@
-//! What is known of a file apart from its bytes, and how to read it ahead.
+//! The name, path and options of an input file, and how to read it ahead.
 //!
 //! Invariant: reading ahead yields no rows, and can be stopped.
 

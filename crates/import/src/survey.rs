@@ -1,6 +1,6 @@
-//! Which formats fit all times of some files, and not only the first.
+//! Finds the time formats that parse all rows of some files, not only the first.
 //!
-//! Invariant: a time speaks against a format only if another one reads it, so a row that is simply
+//! Invariant: a time rules a format out only if another one parses it, so a row that is simply
 //! invalid decides nothing. The memory does not grow with the files.
 
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Tells a column of times that a load without `--time-column` passes over.
+//! Warns of a time column that a load without `--time-column` ignores.
 //!
 //! Invariant: a number is taken for a time only under a name that says so: most are ids or amounts.
 

@@ -1,4 +1,4 @@
-//! Signs that a file is not read as its owner means it.
+//! Warnings that a file is probably misread.
 //!
 //! Invariant: a warning never changes a value: a changed id would count a second time.
 

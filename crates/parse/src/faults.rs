@@ -1,6 +1,6 @@
-//! The errors of the items of a body, each with its place.
+//! The errors of the items of a body, each with its location.
 //!
-//! Invariant: their number is limited, or room is requested for each before it is kept.
+//! Invariant: their number is limited, or memory is reserved for each before it is kept.
 
 use std::fmt::Display;
 

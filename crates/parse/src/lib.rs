@@ -4,10 +4,10 @@
 //! Invariant: parsing is all or nothing, unless invalid items are left out: it returns either all
 //! items of the body, which are valid, or an error that names what is wrong and where in the whole
 //! body. No input causes a panic. Allocations are bounded by the size of the body, except for the
-//! errors of items that are left out, for which room is requested first.
+//! errors of items that are left out, for which memory is reserved first.
 //!
 //! The layers, from the bottom: JSON fields (`plain`, `json`); options, errors and findings; the
-//! collector; the shapes of items, events and readings, and the readers of a body (`body`, `seeds`).
+//! collector; the shapes of items, events and readings; the readers of a body (`body`, `seeds`).
 
 mod body;
 mod cloud_event;

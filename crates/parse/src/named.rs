@@ -1,4 +1,4 @@
-//! The shape of JSON that is taken as it is: the URL of the post names its fields.
+//! The shape of arbitrary JSON objects, whose fields the URL of the post names.
 //!
 //! Invariant: a field that is named must be there; the clock and `tenant=` never stand in for it.
 //! Values mean what they mean under the usual names.

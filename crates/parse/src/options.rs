@@ -1,4 +1,4 @@
-//! What the caller says about a body: its format, its fields, and what happens to invalid items.
+//! The options for parsing a body: its format, its fields, and what happens to invalid items.
 //!
 //! Invariant: nothing here is detected from the body.
 

@@ -54,6 +54,7 @@ pub struct Items {
     pub tenants: GroupedItems,
     /// The number of these items, including duplicates.
     pub count: usize,
-    /// The errors of the items that were left out, in their order; see [`Invalid::IsLeftOut`].
+    /// The errors of the items that were left out, in their order; see
+    /// [`crate::Invalid::IsLeftOut`].
     pub left_out: Vec<ItemError>,
 }

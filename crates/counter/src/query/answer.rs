@@ -1,4 +1,4 @@
-//! How a counter answers a query: when it waits, and what the answer says that it covers.
+//! How a counter answers a query: when it waits, and which batches the answer covers.
 //!
 //! Invariant: the value and the coverage of an answer come from one commit. The disk is never read
 //! while the committed state is locked.

@@ -36,7 +36,7 @@ pub struct LocalCounter<R> {
     pub(crate) progress: Watching,
     pub(crate) is_alone: bool,
     disk_reads: Arc<Semaphore>,
-    /// Under which its long scans have their places.
+    /// Identifies this counter in the queue of long scans.
     pub(crate) scans: Number,
     disconnected: Disconnected,
     pub(super) begin_purge: BeginPurge,

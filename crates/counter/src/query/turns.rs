@@ -16,7 +16,7 @@ const RUNNING_MAX: usize = 2;
 /// The most long scans of one counter that run or wait for their turn.
 pub(crate) const LONG_SCANS_MAX: usize = 16;
 
-/// Tells the counters of a process apart, and the scans.
+/// A unique id for a counter of this process, or for a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Number(u64);
 
@@ -31,7 +31,7 @@ struct Entry {
     number: Number,
     counter: Number,
     share: Share,
-    /// Tells the scan of its turn; `None` once it has it. Dropped, it refuses the scan.
+    /// Starts the scan; `None` once it runs. Dropping it refuses the scan.
     waiting: Option<oneshot::Sender<()>>,
 }
 
@@ -77,7 +77,7 @@ impl ScanSlot<'_> {
         self.told.is_none()
     }
 
-    /// Waits for the turn. Fails if a scan of another share takes the place meanwhile.
+    /// Waits for the turn. Fails if another caller's scan takes the slot meanwhile.
     pub(crate) async fn turn(&mut self) -> Result<(), QueryError> {
         match self.told.take() {
             // `has_turn` may have seen the refusal already, and a receiver must not be asked twice.
@@ -96,8 +96,8 @@ impl Drop for ScanSlot<'_> {
     }
 }
 
-/// The scan that gives up its place at a full counter: the last that waits of the largest share.
-/// With a difference of one, two shares would only displace each other in turn.
+/// The scan to evict from a full queue: the last waiting one of the caller with the most. With a
+/// difference of one, two callers would only evict each other in turn.
 fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usize> {
     let here = || (entries.iter().enumerate()).filter(|(_, it)| it.counter == counter);
     let places = |share: &Share| here().filter(|(_, it)| it.share == *share).count();
@@ -106,8 +106,8 @@ fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usi
     (places(&last.share) >= places(newcomer) + 2).then_some(at)
 }
 
-/// The scan that may begin now: the first that waits of a share with the fewest that run. A read of
-/// several partitions thereby keeps a turn, however long the scans of another share are.
+/// The scan that may begin now: the first waiting one of a caller with the fewest running. A read
+/// of several partitions thereby keeps a turn, however long the scans of another caller are.
 fn next(entries: &[Entry]) -> Option<usize> {
     let running = Vec::from_iter(entries.iter().filter(|it| it.waiting.is_none()));
     let turns = |share: &Share| running.iter().filter(|it| it.share == *share).count();
@@ -116,12 +116,12 @@ fn next(entries: &[Entry]) -> Option<usize> {
     (running.len() < RUNNING_MAX).then_some(at)
 }
 
-/// Lets the next scan begin, if one may. The other scans of its share go to the end of the line.
+/// Lets the next scan begin, if one may. The other scans of its caller go to the end of the line.
 fn give_turn(entries: &mut [Entry]) {
     let Some(entry) = next(entries).and_then(|at| entries.get_mut(at)) else {
         return;
     };
-    // If its query is gone, its place is dropped next, which passes the turn on.
+    // If its query is gone, its slot is dropped next, which passes the turn on.
     let _ = entry.waiting.take().map(|tell| tell.send(()));
     let share = entry.share.clone();
     entries.sort_by_key(|it| it.share == share);
@@ -137,7 +137,7 @@ mod tests {
         turns.enter(counter, Share::Key(key.to_owned())).ok()
     }
 
-    /// Takes as many places as the key gets.
+    /// Takes as many slots as the key gets.
     fn fill<'t>(turns: &'t Turns, counter: Number, key: &str) -> Vec<ScanSlot<'t>> {
         std::iter::from_fn(|| enter(turns, counter, key)).collect()
     }

@@ -1,4 +1,4 @@
-//! What a merge with restored history would take from a counter, or bring back to it.
+//! Finds the data that merging a restored backup would delete or resurrect in a counter.
 //!
 //! Invariant: it only reads, and memory is bounded. A fork is found by positions, whatever the
 //! stores hold. Every comparison of content matches on all kinds of keys, without a wildcard.
@@ -23,9 +23,9 @@ const FORK: &str = "add a history that has forked from this cluster's, as a stag
 /// A kind of harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
-    /// A mark erases items.
+    /// An erasure mark deletes items.
     Erases,
-    /// Voids take items back.
+    /// Voids delete items.
     Voids,
     /// So many voids that they were not compared.
     MayVoid,
@@ -35,9 +35,9 @@ pub enum Harm {
     RevivesEvents,
     /// The same for readings.
     RevivesReadings,
-    /// A mark erases readings.
+    /// An erasure mark deletes readings.
     ErasesReadings,
-    /// Voids take readings back.
+    /// Voids delete readings.
     VoidsReadings,
     /// Other versions replace those that count.
     CorrectsReadings,
@@ -57,7 +57,7 @@ struct CountsByTenant {
     others: u64,
 }
 
-/// The harm that the content of two stores shows, and what their positions tell.
+/// The harm that a comparison of two stores finds, in their content and their positions.
 struct Comparison {
     found: MergeHarm,
     lineage: Lineage,

@@ -17,11 +17,11 @@ use headcount_rpc::{Peer, QueryError, SnapshotStream};
 pub(super) struct Keys {
     stream: SnapshotStream,
     decoder: SnapshotDecoder,
-    /// The keys that were read and not yet passed.
+    /// The keys that were read and not yet consumed.
     rest: Option<(GroupName, VecDeque<ItemHash>)>,
     /// The marks so far. They come first.
     pub(super) erased: ErasedTenants,
-    /// The readings that were read and not yet passed. They follow the keys, and ascend by id.
+    /// The readings that were read and not yet consumed. They follow the keys, and ascend by id.
     readings: VecDeque<(ReadingId, Version)>,
     has_ended: bool,
 }
@@ -90,7 +90,7 @@ impl Keys {
         Ok(())
     }
 
-    /// The id of the next reading. All keys are passed.
+    /// The id of the next reading. All keys must be consumed.
     async fn peek_reading(&mut self) -> Result<Option<&ReadingId>, QueryError> {
         while self.readings.is_empty() && !self.has_ended {
             self.read().await?;

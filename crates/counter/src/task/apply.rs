@@ -114,7 +114,7 @@ fn insert(
         let voids = back.iter().filter(|it| it.kind().needs_id());
         others += store.insert_all(partition, &ids_of(voids), None)?;
     }
-    // Marks go by places in the batch, so the keys that are present by now keep theirs.
+    // New items are marked by their index in the batch, so keys that are present stay in it.
     let mut ids = back.to_vec();
     ids.extend(ids_of(added));
     let new = store.insert_all(partition, &ids, marks)?;

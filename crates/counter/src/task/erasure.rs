@@ -1,4 +1,4 @@
-//! How a counter's handle has its task begin a purge.
+//! Asks a counter's task to begin a purge.
 //!
 //! Invariant: a purge begins between two commits, after everything that was delivered before.
 

@@ -1,11 +1,11 @@
 //! Runs a counter's task on a dedicated thread, or on the runtime while items arrive one at a time.
 //!
-//! Invariant: the task is in one place at a time, and its end, however caused, is reported. On the
-//! runtime it blocks a worker at most for the commit of one post, and never the only worker.
+//! Invariant: the task runs on one executor at a time, and its end, however caused, is reported. On
+//! the runtime it blocks a worker at most for the commit of one post, and never the only worker.
 //!
 //! Waking a sleeping thread takes about half as long as a commit to a fast disk. With a dedicated
 //! thread, a post that arrives alone pays for two wake-ups, to the thread and back; posts that
-//! arrive together share them. Hence the two places (docs/adr/0012-a-counter-moves.md).
+//! arrive together share them. Hence the two executors (docs/adr/0012-a-counter-moves.md).
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};

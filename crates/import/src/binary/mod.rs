@@ -1,4 +1,4 @@
-//! Files that are not text: those that are read, and those that are only named.
+//! Detects binary formats. Parquet and xlsx are read; others get an error that names them.
 //!
 //! Invariant: a build without the library of a format still recognises it, and names the feature.
 

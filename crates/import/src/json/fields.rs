@@ -1,8 +1,8 @@
 //! Takes the id, the tenant and the time from a row of JSON.
 //!
-//! Invariant: an object that is a valid row by its own fields is read so. Only in a file without
-//! one is an object read as a CloudEvent, or for the rows in its array. No array is read after
-//! an object that is a row itself, even one that is invalid or left out.
+//! Invariant: an object with the wanted fields is a row. Only a file without such objects falls
+//! back to CloudEvents or to a nested array of rows. Even an invalid or skipped row rules out the
+//! array.
 
 use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};

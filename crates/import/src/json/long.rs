@@ -1,4 +1,4 @@
-//! An object that is longer than a row, and may have the rows in an array.
+//! Reads the nested array of rows from an object that exceeds the size limit of a row.
 //!
 //! Invariant: the array is in a temporary file, not in memory. None of its rows is read before the
 //! end of the object has shown that it is the only one.

@@ -1,4 +1,4 @@
-//! Cuts JSON into rows: the lines of NDJSON, or the elements of arrays, also in an object.
+//! Splits JSON into rows: the lines of NDJSON, or the elements of arrays, also in an object.
 //!
 //! Invariant: only one row is in memory. An array without its end is an error, because the file may
 //! have been cut off.

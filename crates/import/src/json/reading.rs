@@ -1,6 +1,6 @@
-//! What a row of JSON has for a reading: its values, its dimensions and its hash.
+//! Extracts the values, the dimensions and the hash of a reading from a JSON row.
 //!
-//! Invariant: a row may lack a value or a dimension, but a name that no row has is told.
+//! Invariant: a row may lack a value or a dimension, but a name that no row has is reported.
 
 use serde_json::value::RawValue;
 

@@ -1,7 +1,7 @@
 //! Makes a reading of a row: its amounts and its dimensions.
 //!
-//! Invariant: the service would accept the reading. A value that `--null` leaves out takes none of
-//! the row's others with it.
+//! Invariant: the service would accept the reading. If `--null` omits one value, the row's other
+//! values still count.
 
 use std::borrow::{Borrow, Cow};
 

@@ -1,6 +1,6 @@
-//! Tells a table's headers from its titles and its rows.
+//! Distinguishes a table's header from title lines and data rows.
 //!
-//! Invariant: a record that could be a row is never dropped without a word.
+//! Invariant: a record that could be a row is never dropped silently.
 
 use std::borrow::Cow;
 use std::collections::HashSet;

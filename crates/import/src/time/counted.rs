@@ -1,6 +1,6 @@
-//! Times that are counted from another day than 1970-01-01: a spreadsheet's days, and .NET's ticks.
+//! Times with an epoch other than Unix: a spreadsheet's days, and .NET's ticks.
 //!
-//! Invariant: they are on a clock in an unknown zone, and are never told from a Unix time by size.
+//! Invariant: they are local times, and their magnitude never distinguishes them from a Unix time.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, date};

@@ -1,7 +1,7 @@
-//! Times as programs spell them apart from RFC 3339: mail and HTTP, web servers' logs, `date`,
-//! the `toString` of Go, Java and JavaScript, the basic form of ISO 8601, and .NET's JSON.
+//! Common time formats other than RFC 3339: mail and HTTP, web servers' logs, `date`, the
+//! `toString` of Go, Java and JavaScript, the basic form of ISO 8601, and .NET's JSON.
 //!
-//! Invariant: only what has one meaning is read. The year has four digits, and the month is a word
+//! Invariant: only unambiguous times are parsed. The year has four digits, and the month is a word
 //! or in the place that ISO 8601 gives it.
 
 use std::borrow::Cow;

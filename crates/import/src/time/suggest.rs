@@ -1,6 +1,6 @@
-//! The usual formats that fit a time.
+//! Suggests a `--time-format` that parses a time.
 //!
-//! Invariant: a format that fits a text is only ever suggested.
+//! Invariant: a guessed format is suggested, never applied.
 
 use jiff::fmt::strtime;
 
