@@ -30,6 +30,13 @@ def fit_meters(case: schemathesis.Case) -> None:
             reading.update(values={"cost": "1.5"}, dimensions={"model": "l"}, revision=0)
 
 
+def fit_list(query: dict[str, object]) -> None:
+    """The same for a list of readings. Its cursor is opaque, and its period must be in order."""
+    valid = {"meter": ["cost"], "where": ["model:l"], "from": "2025-05-01", "to": "2025-05-03", "tz": "Europe/Berlin"}
+    query.update({name: valid[name] for name in valid.keys() & query.keys()})
+    query.pop("cursor", None)
+
+
 def keep_invalid(case: schemathesis.Case, mutated: set[str | None]) -> None:
     """schemathesis.toml replaces these parameters by valid values, also where a case meant them to be invalid."""
     for name in mutated & {"after", "partial", "timeout_ms"} & (case.query or {}).keys():
@@ -57,6 +64,8 @@ def before_call(ctx: schemathesis.HookContext, case: schemathesis.Case, kwargs: 
         case.query["step"] = "hour"
     if "meter" in case.path or case.path == "/readings":
         fit_meters(case)
+    elif case.path.endswith("/readings"):
+        fit_list(case.query or {})
     if case.path not in ("/events", "/readings"):
         return
     for event in case.body if isinstance(case.body, list) else [case.body]:
