@@ -103,6 +103,7 @@ async fn serve(mut stream: TcpStream, posts: mpsc::Sender<Pending>) -> Result<()
     while input.len() < REQUEST_BYTES_MAX && stream.read_buf(&mut input).await? > 0 {
         let json = match body(&input)? {
             None => continue,
+            Some([]) if input.starts_with(b"GET /readyz") => r#"{"status":"ready"}"#.to_owned(),
             Some([]) => r#"{"tenant":"t1","count":1000,"exact":true}"#.to_owned(),
             Some(json) => {
                 let Item { id, tenant } = serde_json::from_slice(json)?;
