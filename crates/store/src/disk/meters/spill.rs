@@ -2,6 +2,9 @@
 //! that gets its lines.
 //!
 //! Invariant: no manifest contains its runs, so nothing of them remains after a crash or a drop.
+//!
+//! These are the engine's own flush and compaction, not the [`Sorter`](crate::disk::sorter::Sorter):
+//! records, lines and summaries have different orders, and rows with equal keys must be combined.
 
 use std::sync::Arc;
 
