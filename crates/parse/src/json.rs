@@ -50,11 +50,14 @@ impl<'a> From<Plain<'a>> for Field<'a> {
 }
 
 /// A field as JSON text, for one whose type matters.
-#[derive(Clone, Copy, Default)]
-pub(crate) enum Written<'a> {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Written<'a> {
+    /// The object does not have it.
     #[default]
     Missing,
+    /// The object has it more than once.
     Repeated,
+    /// Its JSON.
     Once(&'a str),
 }
 

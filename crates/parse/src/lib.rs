@@ -27,6 +27,7 @@ mod named_tests;
 mod number_tests;
 mod options;
 mod outcome;
+mod path;
 mod plain;
 mod reading;
 #[cfg(test)]
@@ -49,8 +50,10 @@ pub use crate::cloud_event::binary::{
 };
 pub use crate::cloud_event::one::{CloudEvent, parse_cloud_event};
 pub use crate::findings::{ByReason, Finding, Findings, Reason};
+pub use crate::json::Written;
 pub use crate::options::{Dated, Format, Invalid, Layout, PATH_CHARS_MAX, Rules, Timing};
 pub use crate::outcome::{ERASED, INVALID_ITEMS_MAX, ItemError, Items, ParseError};
+pub use crate::path::{IsAlike, value_at};
 pub use crate::reading::{Mapping, ReadingRules};
 
 /// Parses a JSON body: one item, or an array of at most `items_max` items.

@@ -11,8 +11,9 @@ use crate::event::{Clock, OTHER_TYPE};
 use crate::faults::{Faults, ItemLocation, MISSING, When};
 use crate::ignored::Ignored;
 use crate::item::checked_id;
-use crate::json::{Field, Written, each_member, field_of_json, next_name};
+use crate::json::{Field, Written, next_name};
 use crate::options::{Layout, Timing};
+use crate::path::Search;
 use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter};
 
 /// Reads items by a [`Layout`], and keeps them.
@@ -28,59 +29,6 @@ pub(crate) struct NamedFields<'a> {
     time: Written<'a>,
     has_specversion: bool,
     ignored: Ignored<'a>,
-}
-
-/// The search for one path in one item.
-pub(crate) struct Search<'l, 'a> {
-    path: &'l str,
-    /// For a time, which may be repeated if it is the same.
-    clock: Option<Clock<'l>>,
-    pub(crate) found: Written<'a>,
-    /// The number of objects around `found`.
-    depth: usize,
-}
-
-impl<'l, 'a> Search<'l, 'a> {
-    pub(crate) fn new(path: &'l str, clock: Option<Clock<'l>>) -> Self {
-        Self {
-            path,
-            clock,
-            found: Written::Missing,
-            depth: usize::MAX,
-        }
-    }
-
-    /// Looks at a field of the item. Returns whether it is the wanted one.
-    pub(crate) fn look(&mut self, name: &str, json: &'a str) -> bool {
-        self.look_for(self.path, 0, name, json);
-        name == self.path
-    }
-
-    fn look_for(&mut self, path: &str, depth: usize, name: &str, json: &'a str) {
-        match path.strip_prefix(name) {
-            Some("") if depth < self.depth => {
-                (self.found, self.depth) = (Written::Once(json), depth)
-            }
-            Some("") if depth == self.depth => match self.clock {
-                Some(clock) => clock.set(&mut self.found, json),
-                None => self.found = Written::Repeated,
-            },
-            Some(rest) if rest.starts_with('.') => {
-                each_member(json, |name, json| {
-                    self.look_for(&rest[1..], depth + 1, &name, json)
-                });
-            }
-            _ => {}
-        }
-    }
-
-    pub(crate) fn field(&self) -> Field<'a> {
-        match self.found {
-            Written::Missing => Field::Missing,
-            Written::Repeated => Field::Repeated,
-            Written::Once(json) => field_of_json(json),
-        }
-    }
 }
 
 impl<'l> NamedShape<'l> {
@@ -142,11 +90,12 @@ impl Shape for NamedShape<'_> {
         let [mut id, mut tenant] =
             ["id", "tenant"].map(|it| Search::new(self.layout.path(it), None));
         let mut time = Search::new(self.layout.path("time"), self.clock());
+        let has_times = self.clock().is_some();
         let (mut ignored, mut has_specversion) = (Ignored::default(), false);
         while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
             let json = object.next_value::<&RawValue>()?.get();
             has_specversion |= name == "specversion";
-            let is_time = time.clock.is_some() && time.look(&name, json);
+            let is_time = has_times && time.look(&name, json);
             if !(id.look(&name, json) | tenant.look(&name, json) | is_time) {
                 ignored.note_of_log(name, json);
             }

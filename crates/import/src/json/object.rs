@@ -11,10 +11,11 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::Problem;
-use crate::names::{self, Found};
+use crate::names::is_named;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::value::Value;
+use headcount_parse::{Written, value_at};
 
 /// Maximum depth of the paths that are listed.
 const LISTED_DEPTH_MAX: usize = 3;
@@ -63,23 +64,14 @@ fn string(json: &str) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// The value at a path. A name with dots in it wins over nested objects.
+/// The value at a path, whose names may be in another case.
 pub(super) fn find<'a>(object: &Members<'a>, path: &str, role: Role) -> Value<'a> {
-    let nested = path
-        .rmatch_indices('.')
-        .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
-    for (name, rest) in std::iter::once((path, None)).chain(nested) {
-        let json = match names::find(object.iter().map(|(name, _)| &**name), name) {
-            Found::Nowhere => continue,
-            Found::Twice => return Value::Unusable("occurs more than once"),
-            Found::At(at) => object[at].1,
-        };
-        return match rest {
-            None => of_role(json, role),
-            Some(rest) => members(json).map_or(Value::Missing, |inner| find(&inner, rest, role)),
-        };
+    let members = object.iter().map(|(name, json)| (&**name, *json));
+    match value_at(members, path, is_named) {
+        Written::Missing => Value::Missing,
+        Written::Repeated => Value::Unusable("occurs more than once"),
+        Written::Once(json) => of_role(json, role),
     }
-    Value::Missing
 }
 
 /// A value for this role, from valid JSON.
