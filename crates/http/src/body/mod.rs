@@ -66,7 +66,7 @@ impl Bodies {
         Self { limits, budget }
     }
 
-    /// Reserves memory for a small body of `client` that has arrived already.
+    /// Reserves memory for bytes of `client` that exist already.
     pub(crate) fn reserve(&self, client: Client, bytes: usize) -> Result<BodyPermit, Problem> {
         let mut permit = self.budget.permit(client);
         match permit.take(bytes) {
@@ -80,10 +80,9 @@ impl Bodies {
         if answer.len() <= SMALL_BYTES {
             return Ok(answer);
         }
-        let mut permit = self.budget.permit(client);
-        match permit.take(answer.len()) {
-            true => Ok(permit.hold(answer)),
-            false => Err(Problem::overloaded(
+        match self.reserve(client, answer.len()) {
+            Ok(permit) => Ok(permit.hold(answer)),
+            Err(_) => Err(Problem::overloaded(
                 "Too many large answers are being sent. Read them faster, or ask for less at once.",
             )),
         }

@@ -87,10 +87,10 @@ pub(crate) struct Lent<B> {
 }
 
 /// Lends a body to a handler that may drop it.
-pub(crate) fn lend<B>(body: Option<B>) -> (Lent<B>, Back<B>) {
+pub(crate) fn lend<B>(body: B) -> (Lent<B>, Back<B>) {
     let back = Back::default();
     let lent = Lent {
-        body,
+        body: Some(body),
         back: Arc::clone(&back),
     };
     (lent, back)

@@ -107,9 +107,6 @@ impl Routes {
     }
 
     /// Answers a request of `caller`.
-    ///
-    /// Parts and body are passed by reference until they are read: passed by value, they would be
-    /// copied in each function.
     pub(crate) async fn answer<B>(
         self,
         request: Request<B>,
@@ -118,8 +115,8 @@ impl Routes {
     where
         B: HttpBody<Data = Bytes, Error: Display + Into<axum::BoxError>> + Send + Unpin + 'static,
     {
-        let (mut parts, body) = request.into_parts();
-        let mut body = Some(body);
+        let (parts, body) = request.into_parts();
+        let (body, unread) = drain_body::lend(body);
         let _answering = caller.answering();
         let heads = Headers::of(&parts.headers);
         let waits_to_continue = heads.waits_to_continue;
@@ -133,20 +130,23 @@ impl Routes {
         let mut response = match caller.check(&heads, parts.version) {
             Ok(foreign) => {
                 let span = self.request_span(&mut info, &parts);
-                let let_in = || self.let_in(&mut parts, &mut body, foreign, &caller, &mut info);
-                traced(span, let_in).await
+                let body = Body::new(body);
+                traced(span, || {
+                    self.let_in(parts, body, foreign, &caller, &mut info)
+                })
+                .await
             }
             Err(problem) => {
+                drop(body);
                 if let Some(app) = &self.inner.app {
                     caller.note_grant(None, &app.keys);
                 }
                 self.refuse(problem, &info.method)
             }
         };
-        if let Some(left) = body.filter(|left| !left.is_end_stream()) {
-            // Boxed because it is rare: unboxed, it would enlarge the future of every request.
-            let settled = drain_body::settle(left, waits_to_continue, &mut response, &caller);
-            Box::pin(settled).await;
+        let unread = unread.lock().take();
+        if let Some(left) = unread.filter(|left| !left.is_end_stream()) {
+            drain_body::settle(left, waits_to_continue, &mut response, &caller).await;
         }
         self.finish(&mut response, info, &caller).await;
         Ok(response)
@@ -165,8 +165,7 @@ impl Routes {
         }
         self.inner.error_log.finish(response, info);
         if let Some(delay) = caller.delay(response.status()) {
-            // Boxed because it is rare.
-            Box::pin(sleep(delay)).await;
+            sleep(delay).await;
         }
         if caller.ends() {
             drain_body::close_after(response);
@@ -200,18 +199,15 @@ impl Routes {
         tracing::debug_span!("request", request_id, method = %parts.method, path)
     }
 
-    /// Answers a request that passed the access check. The unread rest of its body stays in `body`.
-    async fn let_in<B>(
+    /// Answers a request that passed the access check.
+    async fn let_in(
         &self,
-        parts: &mut Parts,
-        body: &mut Option<B>,
+        mut parts: Parts,
+        body: Body,
         foreign: Foreign,
         caller: &Caller,
         info: &mut RequestInfo,
-    ) -> Response<ResponseBody>
-    where
-        B: HttpBody<Data = Bytes, Error: Display + Into<axum::BoxError>> + Send + Unpin + 'static,
-    {
+    ) -> Response<ResponseBody> {
         let (route, _) = self.inner.index.find(&parts.method, parts.uri.path());
         if foreign.is_some() && !is_own_page(&parts.headers) {
             parts.headers.remove(header::COOKIE);
@@ -224,7 +220,7 @@ impl Routes {
                 return response;
             }
         };
-        let path = || without_voided_id(parts).unwrap_or_else(|| parts.uri.to_string());
+        let path = || without_voided_id(&parts).unwrap_or_else(|| parts.uri.to_string());
         info.audited = audited(&grant, route.needed, caller, &parts.method, path);
         parts.extensions.insert(grant);
         let answer = self.by_router(parts, body, route.needed, foreign, caller);
@@ -253,37 +249,31 @@ impl Routes {
     }
 
     /// Passes a request with its grant to the router.
-    async fn by_router<B>(
+    async fn by_router(
         &self,
-        parts: &mut Parts,
-        kept: &mut Option<B>,
+        mut parts: Parts,
+        body: Body,
         needed: Needed,
         foreign: Foreign,
         caller: &Caller,
-    ) -> Response<ResponseBody>
-    where
-        B: HttpBody<Data = Bytes, Error: Display + Into<axum::BoxError>> + Send + Unpin + 'static,
-    {
+    ) -> Response<ResponseBody> {
         let only_probes = caller.only_probes();
         if only_probes && !PROBES.contains(&parts.uri.path()) {
             return caller.why_only_probes().into_response().map(Either::Right);
         }
-        if let Some(answer) = methods::preflight(parts, &foreign) {
+        if let Some(answer) = methods::preflight(&parts, &foreign) {
             return answer.map(Either::Left);
         }
         if needed.takes_back()
-            && let Err(problem) = self.check_page(parts, &foreign, caller)
+            && let Err(problem) = self.check_page(&parts, &foreign, caller)
         {
             let mut response = self.refuse(problem, &parts.method);
             methods::share(&mut response, foreign);
             return response;
         }
-        let (nothing, ()) = Request::new(()).into_parts();
-        let mut parts = std::mem::replace(parts, nothing);
         parts.extensions.insert(caller.clone());
         let asks_methods = parts.method == Method::OPTIONS;
-        let (body, back) = drain_body::lend(kept.take());
-        let request = Request::from_parts(parts, Body::new(body));
+        let request = Request::from_parts(parts, body);
         let answered = self.inner.router.call(request).await;
         let mut response = answered.unwrap_or_else(|never| match never {});
         if asks_methods {
@@ -291,7 +281,6 @@ impl Routes {
         }
         let mut response = response.map(Either::Right);
         methods::share(&mut response, foreign);
-        *kept = back.lock().take();
         response
     }
 
