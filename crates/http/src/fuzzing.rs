@@ -19,7 +19,7 @@ use crate::body::decompress::unpack;
 use crate::body::media::Packing;
 use crate::body::memory_budget::{Client, MemoryBudget};
 use crate::request::params::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
-use crate::request::plain::{self, Input};
+use crate::request::plain::{Head, Input};
 use headcount_model::Partitioning;
 
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
@@ -61,11 +61,15 @@ pub fn query(raw: &str) -> Option<Vec<(String, String)>> {
 pub fn plain_request(input: &[u8]) -> bool {
     /// More than hyper needs for two requests that are in memory.
     const POLLS_MAX: usize = 100;
-    let mut headers = HeaderMap::new();
-    let Input::Plain(plain) = plain::parse(input, &mut headers) else {
+    let mut plain = Head::default();
+    let Input::Plain(body) = plain.read(input) else {
         return false;
     };
-    let both = [&input[..plain.bytes], b"GET /next HTTP/1.1\r\n\r\n"].concat();
+    let both = [
+        &input[..plain.request_bytes()],
+        b"GET /next HTTP/1.1\r\n\r\n",
+    ]
+    .concat();
     let read = Mutex::new(Vec::new());
     let note = async |request: Request<Incoming>| {
         let (mut parts, body) = request.into_parts();
@@ -85,7 +89,7 @@ pub fn plain_request(input: &[u8]) -> bool {
     let has_ended = (0..POLLS_MAX).any(|_| served.as_mut().poll(&mut context).is_ready());
     let line = format!("{} {} {}", plain.method, plain.path(), plain.query());
     let expected = [
-        (line, headers, Some(plain.body.to_vec())),
+        (line, plain.headers, Some(body.to_vec())),
         ("GET /next ".to_owned(), HeaderMap::new(), Some(Vec::new())),
     ];
     assert!(has_ended, "hyper waits for more");

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
+use std::cell::RefCell;
+
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -35,7 +37,7 @@ use headcount_runtime::clock::now_ms;
 const PARSE_INLINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The response to a post.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, PartialEq, Serialize, ToSchema)]
 #[schema(example = json!({
     "accepted": 1,
     "new": 1,
@@ -98,6 +100,22 @@ impl Accepted {
             errors: None,
             warnings: Vec::new(),
         }
+    }
+
+    /// Its JSON. Most small posts of a batch get the same, so each thread keeps its last one.
+    fn into_json(self) -> Bytes {
+        thread_local!(static LAST: RefCell<Option<(Accepted, Bytes)>> = const { RefCell::new(None) });
+        // Lists would make what is kept large.
+        if self.after.is_some() || self.errors.is_some() || !self.warnings.is_empty() {
+            return to_json(&self);
+        }
+        LAST.with_borrow_mut(|last| match last {
+            Some((response, json)) if *response == self => json.clone(),
+            _ => {
+                let json = to_json(&self);
+                last.insert((self, json)).1.clone()
+            }
+        })
     }
 }
 
@@ -196,12 +214,8 @@ impl<'a> Post<'a> {
         headers: HeaderMap,
         body: Body,
     ) -> Result<Whole, Problem> {
-        let answer = match self.receive(query, headers, body).await {
-            Ok(parsed) => self.commit(parsed).await,
-            Err(problem) => Err(problem),
-        };
-        self.flag(&answer);
-        let mut response = whole(answer?);
+        let parsed = self.receive(query, headers, body).await;
+        let mut response = whole(self.finish(parsed).await?);
         if let Some(voids) = self.voids {
             response.extensions_mut().insert(voids);
         }
@@ -219,20 +233,21 @@ impl<'a> Post<'a> {
             let permit = self.app.bodies.reserve(self.grant.client(), body.len())?;
             self.parse(head, headers, body, permit)
         });
+        self.finish(parsed).await
+    }
+
+    /// Commits a post that could be parsed, and records the errors and doubts of any post.
+    async fn finish(&mut self, parsed: Result<Parsed, Problem>) -> Result<Bytes, Problem> {
         let answer = match parsed {
             Ok(parsed) => self.commit(parsed).await,
             Err(problem) => Err(problem),
         };
-        self.flag(&answer);
-        answer
-    }
-
-    fn flag(&self, answer: &Result<Bytes, Problem>) {
         let flagged = &self.app.flagged;
-        match answer {
+        match &answer {
             Ok(_) => flagged.accepted(self.grant, &self.findings),
             Err(problem) => flagged.refused(self.grant, problem, &self.findings),
         }
+        answer
     }
 
     fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
@@ -389,8 +404,8 @@ impl<'a> Post<'a> {
             warnings: self.findings.warnings(),
         };
         Ok(match held {
-            Some(permit) => permit.hold(to_json(&answer)),
-            None => to_json(&answer),
+            Some(permit) => permit.hold(answer.into_json()),
+            None => answer.into_json(),
         })
     }
 }

@@ -22,19 +22,32 @@ const NOT_PLAIN: [HeaderName; 4] = [
     header::UPGRADE,
 ];
 
-/// A whole plain request, apart from its headers.
-#[derive(Debug)]
-pub(crate) struct PlainRequest<'b> {
+/// The head of a plain request. A client mostly repeats its last one, or at least the headers, so a
+/// connection keeps it.
+#[derive(Debug, Default)]
+pub(crate) struct Head {
+    /// Empty unless the other fields were parsed from them.
+    bytes: Vec<u8>,
     pub method: Method,
     /// The path and the query.
-    pub target: &'b str,
+    pub target: String,
     path_bytes: usize,
-    pub body: &'b [u8],
-    /// Its size with the head.
-    pub bytes: usize,
+    /// Without `Content-Length`.
+    pub headers: HeaderMap,
+    body_bytes: usize,
 }
 
-impl PlainRequest<'_> {
+/// What the input of a connection begins with.
+#[derive(Debug)]
+pub(crate) enum Input<'b> {
+    /// A whole plain request, which has this body.
+    Plain(&'b [u8]),
+    /// The head of a plain request, whose body is not complete.
+    Head,
+    Other,
+}
+
+impl Head {
     pub(crate) fn path(&self) -> &str {
         &self.target[..self.path_bytes]
     }
@@ -42,57 +55,55 @@ impl PlainRequest<'_> {
     pub(crate) fn query(&self) -> &str {
         self.target.get(self.path_bytes + 1..).unwrap_or_default()
     }
-}
 
-/// What the input of a connection begins with.
-#[derive(Debug)]
-pub(crate) enum Input<'b> {
-    Plain(PlainRequest<'b>),
-    /// The head of a plain request that has this size with its body.
-    Head(usize),
-    Other,
-}
-
-/// Reads the first request of `input`. If it is plain, `headers` gets its headers, without
-/// `Content-Length`. A client mostly repeats them, so the caller passes those of its last request.
-pub(crate) fn parse<'b>(input: &'b [u8], headers: &mut HeaderMap) -> Input<'b> {
-    parse_plain(input, headers).unwrap_or(Input::Other)
-}
-
-fn parse_plain<'b>(input: &'b [u8], headers: &mut HeaderMap) -> Option<Input<'b>> {
-    let mut slots = [const { MaybeUninit::uninit() }; HEADERS_MAX];
-    let mut head = httparse::Request::new(&mut []);
-    let Ok(Status::Complete(head_bytes)) = head.parse_with_uninit_headers(input, &mut slots) else {
-        return None;
-    };
-    let method = match (head.method?, head.version?) {
-        ("POST", 1) => Method::POST,
-        ("GET", 1) => Method::GET,
-        _ => return None,
-    };
-    let target = head.path.filter(|it| is_plain_target(it))?;
-    let is_length = |it: &&Header<'_>| it.name.eq_ignore_ascii_case("content-length");
-    let mut lengths = head.headers.iter().filter(is_length);
-    let body_bytes = match (lengths.next(), lengths.next()) {
-        (None, _) if method == Method::GET => 0,
-        (Some(only), None) if method == Method::POST => length(only.value)?,
-        _ => return None,
-    };
-    let bytes = Some(head_bytes + body_bytes).filter(|it| *it <= REQUEST_BYTES_MAX)?;
-    let others = head.headers.iter().filter(|it| !is_length(it));
-    if !are_same(headers, others.clone()) {
-        *headers = plain_headers(others)?;
+    /// The size of the request with its body.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.bytes.len() + self.body_bytes
     }
-    let Some(body) = input.get(head_bytes..bytes) else {
-        return Some(Input::Head(bytes));
-    };
-    Some(Input::Plain(PlainRequest {
-        method,
-        target,
-        path_bytes: target.bytes().take_while(|it| *it != b'?').count(),
-        body,
-        bytes,
-    }))
+
+    /// Reads the first request of `input`, and becomes its head if it is plain.
+    pub(crate) fn read<'b>(&mut self, input: &'b [u8]) -> Input<'b> {
+        let is_repeated = !self.bytes.is_empty() && input.starts_with(&self.bytes);
+        if !is_repeated && self.parse(input).is_none() {
+            return Input::Other;
+        }
+        let body = input.get(self.bytes.len()..self.request_bytes());
+        body.map_or(Input::Head, Input::Plain)
+    }
+
+    fn parse(&mut self, input: &[u8]) -> Option<()> {
+        self.bytes.clear();
+        let mut slots = [const { MaybeUninit::uninit() }; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut []);
+        let Ok(Status::Complete(head_bytes)) = head.parse_with_uninit_headers(input, &mut slots)
+        else {
+            return None;
+        };
+        self.method = match (head.method?, head.version?) {
+            ("POST", 1) => Method::POST,
+            ("GET", 1) => Method::GET,
+            _ => return None,
+        };
+        let target = head.path.filter(|it| is_plain_target(it))?;
+        let is_length = |it: &&Header<'_>| it.name.eq_ignore_ascii_case("content-length");
+        let mut lengths = head.headers.iter().filter(is_length);
+        self.body_bytes = match (lengths.next(), lengths.next()) {
+            (None, _) if self.method == Method::GET => 0,
+            (Some(only), None) if self.method == Method::POST => length(only.value)?,
+            _ => return None,
+        };
+        if head_bytes + self.body_bytes > REQUEST_BYTES_MAX {
+            return None;
+        }
+        let others = head.headers.iter().filter(|it| !is_length(it));
+        if !are_same(&self.headers, others.clone()) {
+            self.headers = plain_headers(others)?;
+        }
+        target.clone_into(&mut self.target);
+        self.path_bytes = target.bytes().take_while(|it| *it != b'?').count();
+        self.bytes.extend_from_slice(&input[..head_bytes]);
+        Some(())
+    }
 }
 
 /// Whether a target is a path and a query of the characters that RFC 3986 allows there.
@@ -181,22 +192,31 @@ mod tests {
     }
 
     #[test]
-    fn a_request_never_gets_the_headers_of_an_earlier_one() {
-        let mut headers = HeaderMap::new();
-        for lines in [
-            "A: 1\r\nB: 2",
-            "a: 1\r\nB: 2",
-            "A: 1\r\nB: 3",
-            "A: 1",
-            "A: 1\r\nA: 1",
-            "B: 1",
+    fn a_request_never_gets_anything_of_an_earlier_one() {
+        let with = |lines| POST.replace("Host: a", lines);
+        let mut kept = Head::default();
+        for text in [
+            with("A: 1\r\nB: 2"),
+            with("A: 1\r\nB: 2").replace("[]", "{}"),
+            with("a: 1\r\nB: 2"),
+            with("A: 1\r\nB: 3"),
+            with("A: 1"),
+            with("A: 1\r\nA: 1"),
+            with("B: 1"),
+            POST.to_owned(),
+            POST.replace("true", "TRUE"),
+            POST.replace(": 2", ": 1"),
+            POST.to_owned(),
+            "GET /a HTTP/1.1\r\nExpect: a\r\n\r\n".to_owned(),
+            POST.to_owned(),
+            POST.replace("[]", "["),
+            "GET /a HTTP/1.1\r\n\r\n".to_owned(),
         ] {
-            let (text, mut fresh) = (POST.replace("Host: a", lines), HeaderMap::new());
-            for headers in [&mut headers, &mut fresh] {
-                assert!(matches!(parse(text.as_bytes(), headers), Input::Plain(_)));
-            }
-            assert_eq!(headers, fresh, "{lines:?}");
-            assert_eq!(headers.len(), lines.lines().count());
+            let read = |head: &mut Head| match head.read(text.as_bytes()) {
+                Input::Other => None,
+                input => Some(format!("{input:?} {head:?}")),
+            };
+            assert_eq!(read(&mut kept), read(&mut Head::default()), "{text:?}");
         }
     }
 

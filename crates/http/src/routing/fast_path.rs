@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::http::{HeaderMap, Response, StatusCode, Version};
+use axum::http::{Response, StatusCode, Version};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http_body_util::Either;
@@ -23,7 +23,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::headers::Headers;
 use crate::request::params::{QueryParams, path_segment};
-use crate::request::plain::PlainRequest;
+use crate::request::plain::Head;
 use crate::response::{ResponseBody, whole};
 use crate::route_table::Fast;
 
@@ -62,16 +62,11 @@ impl FastPath {
     }
 
     /// Answers a request of `caller`.
-    pub(crate) async fn answer(
-        &self,
-        request: &PlainRequest<'_>,
-        headers: &HeaderMap,
-        caller: &Caller,
-    ) -> Answer {
-        let (routes, method) = (&self.routes, &request.method);
+    pub(crate) async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
+        let (routes, method, headers) = (&self.routes, &request.method, &request.headers);
         let (route, tenant) = routes.inner.index.find(method, request.path());
         let heads = Headers::of(headers);
-        let Some(fast) = route.fast.filter(|_| self.takes(request, &heads, caller)) else {
+        let Some(fast) = route.fast.filter(|_| self.takes(&heads, body, caller)) else {
             return Answer::Declined;
         };
         let _answering = caller.answering();
@@ -96,12 +91,12 @@ impl FastPath {
             }
         };
         let audited = audited(&grant, route.needed, caller, method, || {
-            request.target.to_owned()
+            request.target.clone()
         });
         let started = Instant::now();
         let answer = if let Some(posted) = posted {
             let (mut post, query) = (Post::new(&self.app, &grant, posted), request.query());
-            post.answer_buffered(query, headers, request.body).await
+            post.answer_buffered(query, headers, body).await
         } else {
             self.count(caller, &grant, tenant, request.query()).await
         };
@@ -118,8 +113,8 @@ impl FastPath {
     }
 
     /// Whether a request needs nothing that only the router does.
-    fn takes(&self, request: &PlainRequest<'_>, heads: &Headers<'_>, caller: &Caller) -> bool {
-        request.body.len() <= self.app.limits.bodies.body_bytes_max
+    fn takes(&self, heads: &Headers<'_>, body: &[u8], caller: &Caller) -> bool {
+        body.len() <= self.app.limits.bodies.body_bytes_max
             && !caller.only_probes()
             // The router makes the span of a request.
             && !tracing::enabled!(Level::DEBUG)

@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::response::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use bytes::Buf;
 use http_body_util::BodyExt;
 use httpdate::HttpDate;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::connection::caller::Caller;
-use crate::request::plain::{self, Input, REQUEST_BYTES_MAX};
+use crate::request::plain::{Head, Input, REQUEST_BYTES_MAX};
 use crate::response::JSON;
 use crate::routing::fast_path::{Answer, FastPath};
 use crate::routing::routes::COMMON_HEADERS;
@@ -50,7 +50,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
         mut stop: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<Handover>> {
         let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
-        let (mut headers, mut head) = (HeaderMap::new(), ResponseHead::default());
+        let (mut request, mut head) = (Head::default(), ResponseHead::default());
         // It is set again only when it fires, which spares each request the runtime's timers.
         let mut timer = pin!(sleep_until(deadline));
         loop {
@@ -68,15 +68,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
                     }
                 };
             }
-            let request = match plain::parse(&input, &mut headers) {
-                Input::Plain(request) => request,
-                Input::Head(bytes) => match read_body(self.stream, &mut input, bytes).await? {
+            let body = match request.read(&input) {
+                Input::Plain(body) => body,
+                Input::Head => match read_body(self.stream, &mut input, &request).await? {
                     true => continue,
                     false => break,
                 },
                 Input::Other => break,
             };
-            let answer = self.fast_path.answer(&request, &headers, self.caller);
+            let answer = self.fast_path.answer(&request, body, self.caller);
             let (body, closes) = match answer.await {
                 Answer::Json(json) => {
                     head.set_json(json.len());
@@ -90,7 +90,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
                 }
                 Answer::Declined => break,
             };
-            input.drain(..request.bytes);
+            input.drain(..request.request_bytes());
             // A large body is not copied: it holds its share of the memory until it is sent.
             let mut response = Buf::chain(&head.bytes[..], body);
             self.stream.write_all_buf(&mut response).await?;
@@ -105,12 +105,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
     }
 }
 
-/// Reads until `input` has so many `bytes`. Returns whether they arrived in time.
+/// Reads until `input` has the body after `head`. Returns whether it arrived in time.
 async fn read_body(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut Vec<u8>,
-    bytes: usize,
+    head: &Head,
 ) -> io::Result<bool> {
+    let bytes = head.request_bytes();
     let read = async {
         while input.len() < bytes && stream.read_buf(input).await? > 0 {}
         Ok(input.len() >= bytes)
