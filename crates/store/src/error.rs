@@ -140,8 +140,8 @@ impl StoreError {
         matches!(self, Self::Full(_))
     }
 
-    /// What to do if the error has ended a command, as the end of its message. It is empty if the
-    /// message says that already.
+    /// Advice to append to the message if this error ends a command. Empty if the message already
+    /// says what to do.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {

@@ -55,9 +55,9 @@ pub struct StoreStats {
     pub memory_bytes: u64,
     /// Number of sorted runs; 0 for a store without runs.
     pub runs: u64,
-    /// The memory limit that would keep posts fast, if the store has outgrown its own.
+    /// The memory limit that would keep posts fast, if the store has outgrown its current limit.
     pub memory_wanted_bytes: Option<u64>,
-    /// Readings since the opening that had the revision and a meter of a known version, but other
+    /// Readings since startup that had the revision and a meter of a known version, but other
     /// values or dimensions.
     pub conflicts: u64,
 }
@@ -72,11 +72,11 @@ pub struct StoreStats {
 ///   machine. A commit of an empty write batch costs nothing.
 /// - A tenant's count in a partition always equals the number of its ids there, less its voids.
 /// - Sightings are keys like ids, in groups of their own. They are in no count, list, total or
-///   growth. Whoever inserts one inserts its id before the same commit.
-/// - So are voids. A voided id is in no count and no usage.
-/// - The ids of readings are keys, in no count. A reading is a version of one, and is absent if it
-///   changes [what counts](headcount_model::Versions), or brings the text of its id. Whoever
-///   inserts or ingests one does the same with its id. An insert with readings marks nothing.
+///   growth. The caller must insert a sighting's id in the same commit.
+/// - The same holds for voids. A voided id is in no count and no usage.
+/// - The ids of readings are keys, in no count. A reading is a version of such an id, and is new if
+///   it changes the [current versions](headcount_model::Versions) or adds the id's text. The caller
+///   must insert or ingest the id with the reading. An insert with readings does not set `marks`.
 /// - A mark erases its tenant: readers and snapshots see none of its other keys, and inserts and
 ///   ingests drop them.
 /// - A snapshot of another store is ingested by [`begin_ingest`](Self::begin_ingest), any number of
@@ -109,7 +109,7 @@ pub trait Store: Send + 'static {
         marks: Option<&mut Marks>,
     ) -> Result<u64, StoreError>;
 
-    /// Takes the readings of the last insert that may not count as they were sent.
+    /// Takes the readings of the last insert that may not take effect as sent, with the reasons.
     fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)> {
         Vec::new()
     }
@@ -196,15 +196,15 @@ pub trait Store: Send + 'static {
         Ok(())
     }
 
-    /// Commits the write batch, and begins to remove the keys of erased tenants from all files.
-    /// If `reopen` is one of them, its mark goes last: the name is then as if it was never used. No
-    /// replica of a cluster may do that. [`StoreReader::purge_progress`] tells the end. A purge
-    /// waits for an open ingest. The inserts between two records or commits all see the name
-    /// erased, or all open.
+    /// Commits the write batch, and begins to remove the keys of erased tenants from all files. If
+    /// `reopen` is one of them, its erasure mark is removed last: the name is then as if it was
+    /// never used. No replica of a cluster may do that. [`StoreReader::purge_progress`] reports
+    /// completion. A purge waits for an open ingest. The inserts between two records or commits all
+    /// see the name erased, or all open.
     ///
     /// # Errors
-    /// [`StoreError::Full`], with the bytes that it lacks; any other error when a write or flush
-    /// failed.
+    /// [`StoreError::Full`], with the number of bytes missing; any other error when a write or
+    /// flush failed.
     fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
         let _ = reopen;
         let unsupported = std::io::ErrorKind::Unsupported.into();
@@ -221,7 +221,7 @@ pub trait Store: Send + 'static {
     fn check(&self) -> Result<(), StoreError>;
 
     /// The reason why commits are refused while there is no space on the disk. `None` as soon as
-    /// there is space; the store checks this without a call.
+    /// there is space; the store checks this in the background.
     fn full(&self) -> Option<String> {
         None
     }
@@ -243,8 +243,8 @@ pub type TenantCounts = (TenantName, PartitionCounts);
 /// A group of any kind with the numbers of its keys, one for each partition in order.
 pub type GroupCounts = (GroupName, PartitionCounts);
 
-/// All keys of one commit, ascending by group, then by hash. A group with many comes in several
-/// parts. An error ends the iterator.
+/// All keys of one commit, ascending by group, then by hash. A group with many keys comes in
+/// several parts. An error ends the iterator.
 pub type AllItems = Box<dyn Iterator<Item = Result<TenantItems, StoreError>> + Send>;
 
 /// All groups of one commit with their stored counts, ascending. An error ends the iterator.
@@ -257,8 +257,8 @@ pub struct Snapshot {
     pub committed: CommittedState,
     /// The items that `committed` includes: exactly these, without duplicates.
     pub items: AllItems,
-    /// The versions of its readings that count, and their voids: ascending by tenant, then by hash.
-    /// They are no keys of `committed`.
+    /// The current versions of its readings, and their voids: ascending by tenant, then by hash.
+    /// They do not count as keys of `committed`.
     pub readings: AllItems,
     /// Begins to read the counts, to compare them with the items.
     pub counts: Box<dyn FnOnce() -> Result<AllCounts, StoreError> + Send>,
@@ -367,8 +367,8 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         hash: &ItemHash,
     ) -> PendingRead<bool>;
 
-    /// Begins to look up whether an id is voided, as [`look_up`](Self::look_up) does whether it
-    /// counts. A reader that knows no voids says no.
+    /// Like [`look_up`](Self::look_up), but for whether an id is voided. A reader without support
+    /// for voids returns `false`.
     fn look_up_void(
         &self,
         _committed: &RwLockReadGuard<'_, CommittedState>,
@@ -390,7 +390,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         counts.zip_with(is_voided, |counts, is_voided| (counts, is_voided))
     }
 
-    /// How far the last [purge](Store::purge) is. Must not be called while a
+    /// The progress of the last [purge](Store::purge). Must not be called while a
     /// [`committed`](Self::committed) is held.
     fn purge_progress(&self) -> PurgeProgress {
         PurgeProgress::default()
@@ -406,7 +406,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     ) -> PendingRead<Vec<PartitionCounts>>;
 
     /// Begins to list the tenants of `range` in the commit of `committed`, a guard that this reader
-    /// returned. One that has only readings has zeros.
+    /// returned. A tenant with only readings has zero counts.
     fn list(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
@@ -414,16 +414,16 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     ) -> PendingRead<Vec<TenantCounts>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
-    /// returned. The reading itself is short; it leaves a long scan to its caller. New ids need
-    /// none.
+    /// returned. The read itself is short: a long scan is returned for the caller to run. Counting
+    /// new ids needs no scan.
     fn usage(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &UsageOf,
     ) -> PendingRead<Scan>;
 
-    /// Begins to answer a question about readings, as [`usage`](Self::usage) does. A reader that
-    /// knows no readings has none.
+    /// Begins to answer a query about readings, as [`usage`](Self::usage) does. A reader without
+    /// support for readings returns an empty result.
     fn meters(
         &self,
         _committed: &RwLockReadGuard<'_, CommittedState>,

@@ -64,14 +64,14 @@ struct Shared {
     growth: Mutex<GrowthSample>,
 }
 
-/// All committed items. Those of an erased tenant go at once.
+/// All committed items. The items of an erased tenant are removed immediately.
 struct Items {
     tenants: Tenants,
     keys: HashSet<Key>,
     readings: BTreeMap<(TenantName, ItemHash), Record>,
 }
 
-/// Adds a reading to the record of its id. Returns whether that has changed.
+/// Adds a reading to the record of its id. Returns whether the record changed.
 fn add_reading(record: &mut Record, group: &GroupName, hash: ItemHash) -> bool {
     group.reading().is_some_and(|(version, id)| {
         let id = id
@@ -149,7 +149,7 @@ impl Items {
         (keys.len() - before) as u64
     }
 
-    /// The usage of a tenant, by its definition.
+    /// Computes a tenant's usage directly from the definition.
     fn usage(
         &self,
         tenant: &TenantName,
@@ -238,8 +238,8 @@ impl MemoryStore {
         }
     }
 
-    /// Makes the store that a process finds after the one with `reader` was killed: its last
-    /// commit. What the other process still does with its store does not change this one.
+    /// Simulates a restart after a kill: a new store with the last commit of `reader`. Later writes
+    /// to the old store do not affect the new store.
     #[must_use]
     pub fn after_kill(reader: &MemoryReader) -> Self {
         let mut committed = reader.committed().clone();

@@ -1,4 +1,5 @@
-//! What a store or a backup is part of, in a file of its own, which earlier releases ignore.
+//! The origin of a store or backup: the service and partition that it belongs to. It is kept in a
+//! separate file, which earlier releases ignore.
 //!
 //! Invariant: the file is replaced atomically, so it can be read without the directory's lock.
 //!
@@ -8,9 +9,9 @@
 //! |---|---|
 //! | magic `HCOR`, format version (1) | 4, 4 |
 //! | partition, number of partitions | 2, 2 |
-//! | number of the service's ids, and these, ascending | 1, 16 each |
+//! | number of the service's ids, then the ids, ascending | 1, 16 each |
 //! | whether it is restored (0 or 1) | 1 |
-//! | if so: epoch, time of the backup (Unix ms), whether that named its service | 16, 8, 1 |
+//! | if so: epoch, time of the backup (Unix ms), whether the backup named its service | 16, 8, 1 |
 //! | CRC-32 (IEEE) of all of the above | 4 |
 
 use std::path::Path;
@@ -50,7 +51,7 @@ pub fn encode(origin: &Origin) -> Vec<u8> {
     out
 }
 
-/// The origin with which `bytes` begin, and what follows it.
+/// Decodes the origin at the start of `bytes`. Returns it and the remaining bytes.
 #[must_use]
 pub fn split(bytes: &[u8]) -> Option<(Origin, &[u8])> {
     let mut cursor = Cursor::new(bytes.strip_prefix(&*FORMAT.start())?);
@@ -71,7 +72,7 @@ pub fn split(bytes: &[u8]) -> Option<(Origin, &[u8])> {
         partitioning,
         restored,
     };
-    // This checks the checksum, and the order of the ids.
+    // Re-encoding verifies the checksum and the order of the ids.
     let rest = bytes.strip_prefix(&*encode(&origin))?;
     (partition.0 < partitioning.count()).then_some((origin, rest))
 }
@@ -92,7 +93,7 @@ pub(crate) fn write(files: &dyn Files, origin: &Origin) -> Result<(), StoreError
     files.replace(NAME, &encode(origin))
 }
 
-/// Whose the data directory at `path` is, and what it is part of. It may be in use.
+/// Reads the identity and origin of the data directory at `path`, which may be in use.
 ///
 /// # Errors
 /// [`StoreError::Foreign`] if it is no data directory; others if one of the files can't be read.
@@ -102,7 +103,7 @@ pub fn of_dir(path: &Path) -> Result<(Identity, Option<Origin>), StoreError> {
 }
 
 impl DataDir {
-    /// Records durably what the store is part of.
+    /// Durably records the origin of the store.
     ///
     /// # Errors
     /// The file can't be written.

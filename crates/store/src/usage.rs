@@ -1,4 +1,4 @@
-//! What a reader is asked about usage, and the scan that answers it.
+//! Usage queries (ids per tenant and time bucket), and the scans that answer them.
 //!
 //! Invariant: a scan belongs to the commit in which it was begun, however late it runs.
 
@@ -10,29 +10,29 @@ use headcount_model::{Measure, Period, Shape, TenantName, Usage};
 /// The most tenants of one scan.
 pub const SCANNED_TENANTS_MAX: usize = u16::MAX as usize;
 
-/// The usage that is asked for.
+/// A usage query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageOf {
     /// The tenants: ascending, each once, at most [`SCANNED_TENANTS_MAX`].
     pub tenants: Vec<TenantName>,
     /// The buckets.
     pub period: Period,
-    /// Which ids they count.
+    /// Which ids the buckets count.
     pub measure: Measure,
-    /// Which counts there are. It must [suit](Shape::suits) the period and the measure.
+    /// Which counts to return. It must [suit](Shape::suits) the period and the measure.
     pub shape: Shape,
 }
 
-/// Reads sightings. It ends early, without a result, once its flag is set.
+/// Runs a long scan. Returns `None` early once the cancellation flag is set.
 pub type RunScan<T = Vec<Usage>> =
     Box<dyn FnOnce(&AtomicBool) -> Result<Option<T>, StoreError> + Send>;
 
-/// An answer, by default the usage of each tenant in order, or the work that it takes.
+/// A result, by default the usage of each tenant in order, or the scan that computes it.
 pub enum Scan<T = Vec<Usage>> {
     /// There was little to read, or the answer was known.
     Done(T),
-    /// There is much to read. Until it is run or dropped, the scan keeps the memtables and the
-    /// files of its commit.
+    /// There is much to read. Until it is run or dropped, the scan pins the memtables and the files
+    /// of its commit.
     Long {
         /// About how many sightings it reads.
         sightings: u64,

@@ -45,8 +45,8 @@ pub struct Recount {
     /// Number of keys that lack their id. A recount leaves it to
     /// [`count_orphans`](crate::disk::count_orphans), which reads them once more.
     pub orphans: u64,
-    /// Whether the totals of new ids or meters differ from the facts. A recount leaves that to
-    /// [`is_ledger_right`](crate::disk::is_ledger_right).
+    /// Whether the totals of new ids or meters differ from the keys and records that they are
+    /// derived from. A recount leaves that to [`is_ledger_right`](crate::disk::is_ledger_right).
     pub is_ledger_wrong: bool,
     /// All tenants with a difference, ascending.
     pub differences: Vec<Difference>,
@@ -175,14 +175,14 @@ fn count(items: &TenantItems, partitioning: Partitioning, counts: &mut [u64]) {
     }
 }
 
-/// Items that are looked at of each group.
+/// The most items sampled per group.
 const SAMPLED_MAX: usize = 256;
 
-/// A store is taken for a smaller partition by a chance of less than 2 to the minus this.
+/// The probability of mistaking a store for a finer partition is below `2^-CERTAINTY_BITS`.
 const CERTAINTY_BITS: f64 = 64.0;
 
-/// The partition of a finer division than `partitioning` that has all items of a store, if they are
-/// too many for that to be chance. The store lacks the rest of what it passes for then.
+/// Detects a store whose items all fall into one partition of a finer partitioning, and are too
+/// many for that to be chance. Such a store lacks the rest of the partition that it claims to hold.
 ///
 /// # Errors
 /// When the disk cannot be read.
@@ -198,7 +198,7 @@ pub fn finer_part(
             .hashes
             .iter()
             .step_by(group.hashes.len() / SAMPLED_MAX + 1);
-        // The other keys of an id are in its partition by rule, not by chance.
+        // An id's other keys always share its partition, so they are not independent samples.
         if matches!(group.kind(), GroupKind::Ids | GroupKind::ReadingIds) {
             sampled += sample.len();
         }

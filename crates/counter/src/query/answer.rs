@@ -170,7 +170,7 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     /// The epochs that an answer names: at least those that changed after the commit `since`, or
-    /// all. Cold ones are left to their digest.
+    /// all. Cold epochs appear only as a digest.
     fn named(
         &self,
         committed: &CommittedState,

@@ -1,7 +1,7 @@
-//! How a counter answers about erased tenants and their purge.
+//! Handles requests to list erased tenants, purge their keys, and reopen their names for reuse.
 //!
-//! Invariant: only a counter that runs alone reopens a name. In a cluster, the snapshot of a peer
-//! would bring the mark back, over items that were acknowledged meanwhile.
+//! Invariant: only a standalone counter reopens a name. In a cluster, a peer's snapshot would bring
+//! back the erasure mark (the tenant's tombstone) and hide items acknowledged since.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use headcount_model::{PurgeProgress, TenantName};
 use headcount_rpc::{ERASED_PAGE_MAX, ErasureReply, ErasureRequest};
 use headcount_store::StoreReader;
 
-/// Begins a purge, which may reopen a name; or says why it can't.
+/// Starts a purge, optionally reopening a tenant name. The error says why it cannot start.
 pub(crate) type BeginPurge =
     Arc<dyn Fn(Option<TenantName>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 

@@ -81,8 +81,8 @@ impl<R: StoreReader> LocalCounter<R> {
         }
     }
 
-    /// Declares it the only counter of a coordinator that ends with it. No answer can then have
-    /// less than an earlier one, so the coordinator need not keep what they cover: a whole position
+    /// Declares this the only counter of a coordinator with the same lifetime. No answer can then
+    /// cover less than an earlier one, so the coordinator need not track coverage: a whole position
     /// names only the epochs with holes, and other answers name none.
     #[must_use]
     pub fn alone(self) -> Self {
@@ -228,7 +228,8 @@ impl<R: StoreReader> Answers<ListQuery> for LocalCounter<R> {
     }
 }
 
-/// Why the counter lacks items, if it has heard that the cluster is restored and has none of that.
+/// Why the counter lacks items, if it knows that the cluster was restored from a backup but has not
+/// received the restored data.
 fn not_restored(committed: &CommittedGuard<'_>) -> Option<String> {
     let holes = committed.position().live().with_holes();
     holes

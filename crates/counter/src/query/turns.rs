@@ -1,7 +1,7 @@
 //! Which long scan runs next, and which is refused when there are too many.
 //!
 //! Invariant: queuing is fair. A lone caller may use all slots, and gives one up to any caller that
-//! has at least two fewer. No caller waits behind more than one scan of each other.
+//! has at least two fewer. No caller waits behind more than one scan of each other caller.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,20 +35,20 @@ struct Entry {
     waiting: Option<oneshot::Sender<()>>,
 }
 
-/// The long scans of a process. Those that wait are in the order of their turns.
+/// The long scans of a process. Waiting scans are in queue order.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<Vec<Entry>>);
 
-/// The slot of a scan, queued and then running, until it is dropped.
+/// A scan's slot, held while it is queued or running. Dropping the slot releases it.
 pub(crate) struct ScanSlot<'t> {
     turns: &'t Turns,
     number: Number,
-    /// `None` once it has its turn.
+    /// Signals that the scan may start; `None` once the signal was received.
     told: Option<oneshot::Receiver<()>>,
 }
 
 impl Turns {
-    /// Gives a scan of `counter` a slot, if necessary that of a caller that has more.
+    /// Queues a scan of `counter`. A full queue evicts a scan of a caller that holds more slots.
     pub(crate) fn enter(&self, counter: Number, share: Share) -> Result<ScanSlot<'_>, QueryError> {
         let entries = &mut *self.0.lock();
         if entries.iter().filter(|it| it.counter == counter).count() >= LONG_SCANS_MAX {
@@ -80,7 +80,8 @@ impl ScanSlot<'_> {
     /// Waits for the turn. Fails if another caller's scan takes the slot meanwhile.
     pub(crate) async fn turn(&mut self) -> Result<(), QueryError> {
         match self.told.take() {
-            // `has_turn` may have seen the refusal already, and a receiver must not be asked twice.
+            // `has_turn` may have seen the refusal already, and a receiver must not be polled
+            // again.
             Some(told) if told.is_terminated() => Err(QueryError::Busy),
             Some(told) => told.await.map_err(|_| QueryError::Busy),
             None => Ok(()),
@@ -96,8 +97,8 @@ impl Drop for ScanSlot<'_> {
     }
 }
 
-/// The scan to evict from a full queue: the last waiting one of the caller with the most. With a
-/// difference of one, two callers would only evict each other in turn.
+/// The scan to evict from a full queue: the last waiting scan of the caller with the most slots.
+/// With a difference of one, two callers would only evict each other in turn.
 fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usize> {
     let here = || (entries.iter().enumerate()).filter(|(_, it)| it.counter == counter);
     let places = |share: &Share| here().filter(|(_, it)| it.share == *share).count();
@@ -106,8 +107,8 @@ fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usi
     (places(&last.share) >= places(newcomer) + 2).then_some(at)
 }
 
-/// The scan that may begin now: the first waiting one of a caller with the fewest running. A read
-/// of several partitions thereby keeps a turn, however long the scans of another caller are.
+/// The scan that may start now: the first waiting scan of the caller with the fewest running. A
+/// multi-partition read thus keeps making progress, however long another caller's scans take.
 fn next(entries: &[Entry]) -> Option<usize> {
     let running = Vec::from_iter(entries.iter().filter(|it| it.waiting.is_none()));
     let turns = |share: &Share| running.iter().filter(|it| it.share == *share).count();
@@ -116,12 +117,12 @@ fn next(entries: &[Entry]) -> Option<usize> {
     (running.len() < RUNNING_MAX).then_some(at)
 }
 
-/// Lets the next scan begin, if one may. The other scans of its caller go to the end of the line.
+/// Starts the next scan, if any may start, and moves its caller's other scans to the queue's end.
 fn give_turn(entries: &mut [Entry]) {
     let Some(entry) = next(entries).and_then(|at| entries.get_mut(at)) else {
         return;
     };
-    // If its query is gone, its slot is dropped next, which passes the turn on.
+    // If the query was cancelled, its slot is dropped next, which starts another scan.
     let _ = entry.waiting.take().map(|tell| tell.send(()));
     let share = entry.share.clone();
     entries.sort_by_key(|it| it.share == share);

@@ -1,7 +1,7 @@
-//! How a counter answers about usage and meters: short scans at once, long ones a few at a time.
+//! Answers usage and meter queries. Short scans run immediately, long scans a few at a time.
 //!
-//! Invariant: a scan ends when its query is dropped. A query that waits for its turn keeps no
-//! memtable and no file of the store.
+//! Invariant: a scan ends when its query is dropped. A queued query pins no memtable and no file of
+//! the store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -19,8 +19,8 @@ use headcount_rpc::{
 use headcount_store::usage::{RunScan, Scan, UsageOf};
 use headcount_store::{PendingRead, StoreReader};
 
-/// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors,
-/// if they are of few ids (docs/performance/profiles.md).
+/// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors, if
+/// they belong to few distinct ids (docs/performance/profiles.md).
 const SIGHTINGS_MAX: u64 = 2_000_000_000;
 
 static TURNS: LazyLock<Turns> = LazyLock::new(Turns::default);
@@ -116,7 +116,7 @@ impl<R: StoreReader> LocalCounter<R> {
                         drop(run);
                         place.turn().await?;
                         with_turn = Some(place);
-                        // An equal scan may have left its result meanwhile.
+                        // An identical scan may have cached its result meanwhile.
                         continue;
                     }
                     Ok(scan(run, place).await?)
@@ -127,7 +127,7 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 }
 
-/// Runs a scan, which keeps its turn until its threads have ended.
+/// Runs a scan, holding its slot until its threads have ended.
 async fn scan<T: Send + 'static>(
     run: RunScan<T>,
     turn: ScanSlot<'static>,

@@ -31,12 +31,12 @@ use headcount_telemetry as telemetry;
 use headcount_telemetry::GaugeShare;
 
 /// How long a counter waits until all batches reach its queue before it takes a snapshot that
-/// cannot make it complete. It needs another one afterwards.
+/// cannot make it complete. It needs another snapshot afterwards.
 const REACHED_PATIENCE: Duration = Duration::from_secs(15);
 
-/// How long a barrier is kept that a complete counter has not applied yet. One that is always a few
-/// seconds behind never applies the barrier of a round in time, but it applies that of an earlier
-/// one. If it was restarted, or its queue was purged, it never does.
+/// How long to keep a barrier that a complete counter has not applied yet. A counter that always
+/// lags by a few seconds misses the current round's barrier, but applies an earlier round's. After
+/// a restart or a purge of its queue, it never applies the barrier.
 const KEPT_MAX: Duration = Duration::from_secs(600);
 
 /// Pause after a snapshot found no space on the disk, since the next attempt transfers it from its
@@ -289,7 +289,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         self.own.set_catch_up(Some(what.into()));
     }
 
-    /// The same, and why a peer that may be complete is of no help.
+    /// Like `tell`, but adds why a peer that may be complete is distrusted.
     fn tell_waiting(&self, what: &str) {
         let mut peers = (self.cluster.peers)().into_iter();
         match peers.find_map(|peer| (self.distrust)(peer.name())) {
@@ -308,8 +308,8 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         self.ask_peers_within(barriers, wait).await
     }
 
-    /// What each reachable peer holds once `barriers`, or those that are kept, have passed through
-    /// its queue.
+    /// What each reachable peer holds once `barriers`, or the barriers kept from earlier rounds,
+    /// have passed through its queue.
     async fn ask_peers_behind(&self, barriers: &[BatchId]) -> Vec<PeerInfo> {
         let mut views = self.ask_peers(Some(barriers)).await;
         if let Some((kept, ..)) = &self.kept {
@@ -416,7 +416,7 @@ fn holding(coverage: Coverage, is_trusted: bool) -> Holding {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PeerForks {
     seen: u64,
-    /// With the last snapshot that was fetched because of them.
+    /// The number of forks as of the last snapshot fetched because of forks.
     fetched: u64,
 }
 
@@ -432,8 +432,9 @@ impl PeerForks {
 }
 
 impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
-    /// Fetches what peers have applied under a sequence with two contents. Positions do not show
-    /// that one counter has only one of them, if its coordinator died before all queues had both.
+    /// Fetches forks from peers: two different batches with the same sequence. Positions do not
+    /// show that a counter has only one of the two, if its coordinator died before all queues had
+    /// both.
     pub(crate) async fn fetch_forks(&mut self) -> Result<(), RoundError> {
         for peer in (self.cluster.peers)() {
             let status = tokio::time::timeout(self.options.ask_timeout, peer.status());

@@ -76,7 +76,8 @@ impl<R: StoreReader> Backups<R> {
         self
     }
 
-    /// Sets which counters prove nothing. If this is one, it needs a peer that does.
+    /// Sets which counters cannot vouch for completeness. If this counter is distrusted, it needs a
+    /// trusted peer.
     #[must_use]
     pub fn distrusting(self, distrust: Distrust) -> Self {
         Self { distrust, ..self }
@@ -85,7 +86,7 @@ impl<R: StoreReader> Backups<R> {
     /// Waits until a copy of the store has everything that was acknowledged before.
     ///
     /// # Errors
-    /// The counter may lack something, or is one of a cluster and cannot write a checkpoint.
+    /// The counter may be incomplete, or is in a cluster and cannot write a checkpoint.
     pub async fn prepare(&self) -> Result<(), BackupRefused> {
         tracing::info!(counter = self.counter.name(), "backup requested");
         self.check_complete().await?;
@@ -98,7 +99,7 @@ impl<R: StoreReader> Backups<R> {
         self.get_what_peers_have(&barriers).await?;
         match self.control.send(Command::Checkpoint).await {
             Ok(()) => {}
-            // The copy takes from memory what the files lack.
+            // The backup reads the unflushed commits from memory.
             Err(ControlError::Full(_)) if self.is_alone => {}
             Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what)),
             Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
@@ -135,7 +136,7 @@ impl<R: StoreReader> Backups<R> {
 
     /// Waits until the counter has every batch that one of its peers had after the barriers. A
     /// coordinator that does not name this counter may have acknowledged batches without a copy for
-    /// it, and a queue may have lost its last ones.
+    /// it, and a queue may have lost its last batches.
     async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), BackupRefused> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),

@@ -75,7 +75,8 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
             let until = deadline.min(Instant::now() + pause);
             match tokio::time::timeout_at(until, self.append()).await {
                 Ok(appended) => sent.push(appended?),
-                // The broker is slow. It may still confirm this one, and the next waits behind it.
+                // The broker is slow. It may still confirm this barrier, and the next waits behind
+                // it.
                 Err(_) if sent.is_empty() => {
                     pause *= 2;
                     continue;

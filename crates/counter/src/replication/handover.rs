@@ -33,7 +33,7 @@ pub enum NotHandedOver {
     /// It may not have applied everything that is in its queue.
     #[error("its queue may have batches that it has not applied: {0}")]
     Behind(#[from] NoBarrier),
-    /// It takes nothing from its queue, because its disk is full or a batch does not decode.
+    /// The replica does not consume its queue, because its disk is full or a batch does not decode.
     #[error(
         "it can't read its queue, which may have the only copy of a batch; headcount status tells \
          why"
@@ -73,14 +73,14 @@ impl<R: StoreReader> Handover<R> {
     /// Does the same as [`verify`](Self::verify). The flag is ignored.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `verify`.
     #[deprecated(note = "use `verify`")]
     pub async fn check(&self, successors: &[CounterName], _: bool) -> Result<(), NotHandedOver> {
         self.verify(successors).await
     }
 
     /// Checks that `successors` have everything that the replica has, and everything that was in
-    /// its queue when this was called. They get some time for it.
+    /// its queue when this was called. The successors get some time to catch up.
     ///
     /// # Errors
     /// [`NotHandedOver`]. Check again later.

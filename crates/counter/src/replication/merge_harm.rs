@@ -1,7 +1,8 @@
 //! Finds the data that merging a restored backup would delete or resurrect in a counter.
 //!
-//! Invariant: it only reads, and memory is bounded. A fork is found by positions, whatever the
-//! stores hold. Every comparison of content matches on all kinds of keys, without a wildcard.
+//! Invariant: it only reads, and memory is bounded. A fork (diverged history) is detected from the
+//! positions, the sets of applied batches, regardless of content. Every comparison of content
+//! matches on all kinds of keys, without a wildcard.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,23 +28,23 @@ pub enum Harm {
     Erases,
     /// Voids delete items.
     Voids,
-    /// So many voids that they were not compared.
+    /// There are too many voids to check whether they delete items.
     MayVoid,
     /// Items from before a reopening count again.
     RevivesItems,
-    /// The same for events.
+    /// Events from before a reopening count again.
     RevivesEvents,
-    /// The same for readings.
+    /// Readings from before a reopening count again.
     RevivesReadings,
     /// An erasure mark deletes readings.
     ErasesReadings,
     /// Voids delete readings.
     VoidsReadings,
-    /// Other versions replace those that count.
+    /// Restored versions of readings supersede the current versions.
     CorrectsReadings,
 }
 
-/// How many keys of which tenants each kind of harm concerns. As text, what the merge "would" do.
+/// The number of affected keys by kind of harm and tenant. Displays as what the merge "would" do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MergeHarm {
     /// Whether the restored history has forked from the live one.
@@ -61,7 +62,7 @@ struct CountsByTenant {
 struct Comparison {
     found: MergeHarm,
     lineage: Lineage,
-    /// Whether restored history has joined the live cluster before, or is required there.
+    /// Whether the live cluster has merged a restored backup before, or is waiting for one.
     was_restored: bool,
 }
 
@@ -77,7 +78,7 @@ impl MergeHarm {
         !self.is_fork && self.harms.is_empty()
     }
 
-    /// Notes a harm to so many keys of a tenant.
+    /// Records that `harm` affects `keys` keys of `tenant`.
     pub fn add(&mut self, harm: Harm, tenant: TenantName, keys: u64) {
         let tally = self.harms.entry(harm).or_default();
         match tally.named.len() < NAMED_MAX || tally.named.contains_key(&tenant) {
@@ -86,7 +87,7 @@ impl MergeHarm {
         }
     }
 
-    /// Adds the harm to another partition.
+    /// Adds the harm found in another partition.
     pub fn add_all(&mut self, other: Self) {
         self.is_fork |= other.is_fork;
         for (harm, CountsByTenant { named, others }) in other.harms {
@@ -97,8 +98,8 @@ impl MergeHarm {
         }
     }
 
-    /// Compares the snapshots of a `restored` store and of a `peer` in its partition. What the
-    /// marks would erase is left to the caller, because that may be in any partition.
+    /// Compares the snapshots of a `restored` store and of a `peer` in its partition. The caller
+    /// must check what erasure marks would delete, because those keys may be in any partition.
     ///
     /// # Errors
     /// A snapshot fails.
@@ -106,8 +107,8 @@ impl MergeHarm {
         Ok(Self::compare(restored, peer).await?.found)
     }
 
-    /// The same for a complete `peer` that has applied its queue. It has the whole live history,
-    /// so a fork shows too.
+    /// Like `of`, for a complete `peer` that has applied its queue. Such a peer has the whole live
+    /// history, so forks are detected too.
     ///
     /// # Errors
     /// A snapshot fails.
@@ -123,8 +124,8 @@ impl MergeHarm {
         } = Self::compare(restored, peer).await?;
         found.is_fork = match lineage {
             Lineage::Ancestor => false,
-            // The partition was empty when the service was copied. After a restore, it may as well
-            // have begun empty, and have learned its service from another partition.
+            // The partition was empty when the service was copied. After a restore, it may instead
+            // have started empty and learned its service id from another partition.
             Lineage::Unrelated => is_same_service && !was_restored,
             Lineage::LaterBackup => !Self::of_only_live(restored, peer).await?.is_none(),
             Lineage::Fork => true,
@@ -136,7 +137,7 @@ impl MergeHarm {
         let (ours, mut own) = Keys::open(restored).await?;
         let (theirs, mut live) = Keys::open(peer).await?;
         let lineage = Lineage::of(&ours, &theirs);
-        // Only a service that runs alone reopens, so the cluster must have come from a backup.
+        // Only a standalone service reopens names, so this matters only in a restored cluster.
         let was_restored = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
         let mut found = Self::default();
         if !covers(&theirs, &ours) {
@@ -160,7 +161,7 @@ impl MergeHarm {
         })
     }
 
-    /// What counts at `counter`, and would be hidden by marks of these tenants.
+    /// Finds the live data in `counter` that erasing `tenants` would hide.
     ///
     /// # Errors
     /// The snapshot fails.
@@ -189,7 +190,7 @@ impl MergeHarm {
                         found.add(Harm::Erases, tenant, count - voided);
                     }
                 }
-                // An event counts by its id, and a reading by its versions, which follow.
+                // Events are counted via their ids, and readings via their versions, below.
                 GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => {}
                 GroupKind::Mark => {}
             }
@@ -203,14 +204,14 @@ impl MergeHarm {
         Ok(found)
     }
 
-    /// What the `peer` has, and the `restored` store neither has nor hides.
+    /// Finds the data of `peer` that the `restored` store neither contains nor hides.
     async fn of_only_live(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
         let (mut own, mut live) = (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
         Self::of_the_past(&mut live, &mut own).await
     }
 
-    /// The `later` store has applied every batch of the `earlier` one. So each key that it lacks,
-    /// and does not hide, has gone by a reopening.
+    /// Finds the harm of merging `earlier` into `later`, which has applied all of its batches. Any
+    /// key that `later` lacks and does not hide must have been removed by a reopening.
     async fn of_the_past(earlier: &mut Keys, later: &mut Keys) -> Result<Self, QueryError> {
         let mut found = Self::default();
         while let Some((group, hashes)) = earlier.next().await? {
@@ -238,14 +239,14 @@ impl MergeHarm {
         Ok(found)
     }
 
-    /// The ids of the counter that only the history has voided.
+    /// Finds the live ids that only the restored store has voided.
     async fn of_voids(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
         let (mut found, mut new) = (Self::default(), Vec::new());
         while let Some((group, hashes)) = own.next().await? {
             match group.kind() {
                 GroupKind::Mark => continue,
                 GroupKind::Voids => {}
-                // They only add, and follow the voids.
+                // These kinds only add data, and sort after the voids.
                 GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Ids => break,
                 // `of_readings` compares them.
                 GroupKind::Readings => break,
@@ -267,7 +268,7 @@ impl MergeHarm {
         Ok(found)
     }
 
-    /// The readings of the counter that the history has voided, or has in a version that wins.
+    /// Finds the live readings that the restored store has voided or superseded.
     async fn of_readings(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
         let mut found = Self::default();
         while let Some((id, versions)) = own.next_reading().await? {

@@ -19,7 +19,7 @@ pub(super) struct Keys {
     decoder: SnapshotDecoder,
     /// The keys that were read and not yet consumed.
     rest: Option<(GroupName, VecDeque<ItemHash>)>,
-    /// The marks so far. They come first.
+    /// The tenants of the erasure marks read so far. Marks sort first.
     pub(super) erased: ErasedTenants,
     /// The readings that were read and not yet consumed. They follow the keys, and ascend by id.
     readings: VecDeque<(ReadingId, Version)>,
@@ -98,7 +98,7 @@ impl Keys {
         Ok(self.readings.front().map(|(id, _)| id))
     }
 
-    /// The versions of an id. Each call must ask for a later one.
+    /// The versions of an id. Each call must ask for a greater id.
     pub(super) async fn versions_of(&mut self, id: &ReadingId) -> Result<Versions, QueryError> {
         let mut versions = Versions::default();
         while self.peek_reading().await?.is_some_and(|next| next <= id) {
@@ -118,7 +118,7 @@ impl Keys {
         Ok(Some((id, versions)))
     }
 
-    /// Those of `hashes` that `group` does not have. Each call must ask for later keys.
+    /// Returns the `hashes` that are missing from `group`. Each call must ask for greater keys.
     pub(super) async fn lacking(
         &mut self,
         group: &GroupName,

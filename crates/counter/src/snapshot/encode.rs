@@ -27,7 +27,7 @@ pub struct SnapshotEncoder {
     held: Option<TenantItems>,
     /// The epochs that are not wholly encoded yet.
     epochs: Peekable<Box<dyn Iterator<Item = ReadEpoch> + Send>>,
-    /// The number of encoded ranges of the first of them.
+    /// The number of encoded ranges of the first remaining epoch.
     ranges_done: usize,
     frames: Frames,
     /// The tenant of the last key.
@@ -35,7 +35,7 @@ pub struct SnapshotEncoder {
     /// Tenants and items so far.
     tenants: u64,
     items: u64,
-    /// Those of the items that are readings, and so no keys of the store.
+    /// How many of the items are readings, which do not count as keys of the store.
     readings: u64,
     stage: Stage,
 }

@@ -37,9 +37,9 @@
 //! | … CRC-32 (IEEE) of all bytes of the stream before this frame | 4 |
 //!
 //! Readings follow all other keys, ascending by tenant and hash. Version 5 is only for
-//! [extended](GroupName::is_extended) ones, so an older counter can catch up until its cluster has
-//! agreed on these. Their ids are never left out: anti-entropy compares positions, not content, and
-//! would not bring them back.
+//! [extended](GroupName::is_extended) readings, so an older counter can catch up until its cluster
+//! has agreed to use them. The text of their ids is never left out: anti-entropy compares
+//! positions, not content, and would not bring it back.
 
 mod decode;
 mod encode;
@@ -57,11 +57,11 @@ const MAGIC: [u8; 4] = *b"HCSN";
 const VERSION: u32 = 1;
 /// The version of a snapshot with sightings, which earlier releases refuse by its first bytes.
 const VERSION_DATED: u32 = 2;
-/// The same for voids and marks.
+/// The version of a snapshot with voids or erasure marks.
 const VERSION_DELETIONS: u32 = 3;
-/// The same for readings.
+/// The version of a snapshot with readings.
 const VERSION_READINGS: u32 = 4;
-/// The same for extended readings.
+/// The version of a snapshot with extended readings, which release 0.4 cannot read.
 const VERSION_EXTENDED: u32 = 5;
 /// Bytes of the stream before its first frame.
 const PREAMBLE_BYTES: usize = 8;

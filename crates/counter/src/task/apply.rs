@@ -1,8 +1,8 @@
 //! Applies one delivered batch to a store.
 //!
 //! Invariant: after any batches in any order, each applied any number of times, a tenant's count is
-//! the number of distinct hashes among them that are not taken back. The seen-set ensures this; the
-//! position only saves work and records coverage.
+//! the number of distinct hashes among them that are not voided or erased. The seen-set ensures
+//! this; the position only saves work and records coverage.
 
 use std::collections::HashMap;
 
@@ -70,7 +70,7 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     Ok((counted, new))
 }
 
-/// The readings of a batch that was just inserted that may not count as they were sent.
+/// The readings of the batch just inserted that may not take effect as sent, by index.
 fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
     let misses = store.take_misses();
     if misses.is_empty() {
@@ -86,7 +86,7 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
     (found.filter_map(|(index, item)| Some((index, *misses.get(&item)?)))).collect()
 }
 
-/// The groups of a batch that take something back, and the others.
+/// Splits the groups of a batch into deletions (erasure marks and voids) and the rest.
 fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
     let groups = batch.tenants();
     let back = groups.iter().take_while(|it| it.kind().takes_back());
@@ -95,8 +95,8 @@ fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
 
 /// Inserts the keys of a batch. Returns the numbers of new items and of other new keys.
 ///
-/// The id of an event, a reading or a void is derived here. As an entry of its own it could come in
-/// another batch, or not at all.
+/// The id key of an event, a reading or a void is derived here. If it were sent separately, it
+/// could arrive in another batch, or not at all.
 fn insert(
     store: &mut impl Store,
     batch: &Batch,
@@ -108,13 +108,13 @@ fn insert(
     }
     let (back, added) = split(batch);
     let mut others = 0;
-    // First, so that what they take back is not new.
+    // Deletions go first, so that the items they delete are not reported as new.
     if !back.is_empty() {
         others += store.insert_all(partition, back, None)?;
         let voids = back.iter().filter(|it| it.kind().needs_id());
         others += store.insert_all(partition, &ids_of(voids), None)?;
     }
-    // New items are marked by their index in the batch, so keys that are present stay in it.
+    // New items are flagged by batch index, so the deletions stay in the list as placeholders.
     let mut ids = back.to_vec();
     ids.extend(ids_of(added));
     let new = store.insert_all(partition, &ids, marks)?;
@@ -128,7 +128,7 @@ fn insert(
     ))
 }
 
-/// The ids of the keys of groups, in the same order.
+/// The id key for each key in `groups`, in the same order.
 fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantItems> {
     let mut ids: Vec<TenantItems> = Vec::new();
     for group in groups {

@@ -28,21 +28,21 @@ pub(crate) enum Command {
     Finish {
         /// The position of the snapshot.
         position: Position,
-        /// Makes the store complete, unless the log has reported another possible loss since: how
-        /// often it had reported one when the round began.
+        /// The number of possible losses reported when the round began. If set, the store becomes
+        /// complete unless the log has reported another loss since.
         completes: Option<u64>,
     },
     /// Discards the staged keys.
     Abandon,
     /// Begins a checkpoint of everything that is committed.
     Checkpoint,
-    /// Begins a purge, at whose end this name is open again.
+    /// Starts a purge. If a tenant is given, its name is reopened when the purge ends.
     Purge(Option<TenantName>),
     /// Ends the task.
     Stop,
 }
 
-/// A command, and where its outcome goes. The error describes what found no space.
+/// A command and its reply channel. The error names the operation that ran out of disk space.
 pub(crate) type Ordered = (Command, oneshot::Sender<Result<(), String>>);
 
 /// Why a command failed.
@@ -143,12 +143,13 @@ pub(crate) struct SnapshotCollector {
     pub items: u64,
     sightings: u64,
     readings: u64,
-    /// Voids that are still to be taken off the ids, which come later.
+    /// Voids still to be subtracted from the ids, which arrive later.
     voids: u64,
 }
 
 impl SnapshotCollector {
-    /// What has arrived, for operators. Sightings come first, so items alone would stand still.
+    /// Progress text for operators. Sightings arrive first, so an item count alone would look
+    /// stuck.
     pub(crate) fn progress(&self) -> String {
         match self.sightings {
             _ if self.readings > 0 => {

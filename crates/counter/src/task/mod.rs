@@ -302,8 +302,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             pending.items += batch.item_count();
             let weights = batch.tenants().iter().map(TenantItems::readings_weight);
             pending.weight += weights.sum::<usize>();
-            // Barriers may have waited long in a node that was cut off from the broker, and the
-            // marks of a history have no time.
+            // Barriers may have waited long in a node that was cut off from the broker, and history
+            // marks have no timestamp.
             if batch.item_count() > 0 {
                 pending.accepted_at_ms = pending.accepted_at_ms.max(Some(batch.accepted_at_ms()));
             }
@@ -394,14 +394,15 @@ fn tell_fork(epoch: Epoch) {
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
-    /// Refuses the pending deliveries, which the store has discarded because of `why`: no space.
+    /// Refuses the pending deliveries, which the store discarded on a full disk. `why` is the
+    /// error.
     pub(super) fn refuse(&mut self, pending: &Pending, why: &str) {
         self.recorded.clear();
         self.progress.set_pending(None);
         self.meters.interrupted();
         let is_final = self.note_full(pending.up_to, why);
         if is_final {
-            // Nothing before these barriers waits for space.
+            // The deliveries before these barriers were dropped, so the barriers have passed.
             self.progress.note(&pending.barriers, |_| {});
         }
         // The batches may be committed even if the generation is not.
@@ -417,7 +418,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         self.deliveries.refuse(up_to, why)
     }
 
-    /// Records whether the store has space, which the store detects.
+    /// Polls whether the store is full, and pauses or resumes deliveries accordingly.
     pub(super) async fn look_at_room(&mut self) -> Result<(), CounterError> {
         match (self.store.full(), self.progress.is_full()) {
             (Some(why), false) => {

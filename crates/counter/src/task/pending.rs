@@ -10,7 +10,7 @@ use headcount_model::{BatchId, KeptGeneration};
 /// Number of items that makes a commit due, regardless of the delay that the log allows.
 const COMMIT_ITEMS_MAX: usize = 1 << 16;
 
-/// The same for the weight of readings, in bytes.
+/// The weight of pending readings, in bytes, that triggers a commit.
 const COMMIT_WEIGHT_MAX: usize = 8 << 20;
 
 /// Deliveries that are applied and wait for a commit. By default there are none.
@@ -21,7 +21,7 @@ pub(crate) struct Pending {
     /// The last delivery that the commit holds.
     pub up_to: DeliveryTag,
     pub items: usize,
-    /// That of their readings.
+    /// The weight of the pending readings, in bytes.
     pub weight: usize,
     /// How often the log reported a possible loss.
     pub losses: u64,

@@ -209,7 +209,7 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
     let Some((tenant, version)) = tenant(0).zip(version.ok()) else {
         return Ok(());
     };
-    // The first has no text.
+    // The first reading lacks the text of its id.
     for number in 0..8 {
         let id = number.to_string();
         let group = GroupName::of_reading(tenant.tenant(), &version, (number > 0).then_some(&id));
@@ -219,7 +219,7 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Reads their meter in every way.
+/// Queries the meter of the sample readings in every way.
 fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreError> {
     for (aggregate, by) in [
         (Aggregate::Sum, 0),

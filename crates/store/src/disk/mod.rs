@@ -9,9 +9,9 @@
 //!
 //! A log-structured merge tree (O'Neil et al., 1996) without updates. A key is in exactly one
 //! memtable or run, and rows (`ledger`, `meters`) combine in any order, so memtables and runs need
-//! no ordering. A key is the name of a tenant and the hash of an item. Sightings, voids and the
-//! marks of erased tenants are keys too, under [names of their own](headcount_model::GroupName).
-//! Only the keys of erased tenants ever go.
+//! no ordering. A key is the name of a tenant and the hash of an item. Sightings (event times),
+//! voids (tombstones of ids) and marks (tombstones of erased tenants) are keys too, under [names of
+//! their own](headcount_model::GroupName). Only the keys of erased tenants are ever removed.
 //!
 //! No list of tenants exists besides the keys, so neither memory nor the work of a flush grows with
 //! the number of tenants. A memtable numbers its own tenants, which makes its keys short. A run is
@@ -80,16 +80,17 @@
 //! # Ledger
 //!
 //! Beside its keys, a run has the rows of the `ledger`: each id's earliest quarter-hour, and the
-//! number of such ids by tenant and quarter-hour. They follow from sightings and voids. A commit
-//! derives them, a compaction combines them, and a mark hides them like keys. A snapshot has none:
-//! an ingest derives them from the keys that it gets, and an opening from those of a store of an
-//! earlier release (`first_ledger`). Both sort these keys by id (`sorter`).
+//! number of such ids by tenant and quarter-hour. The rows are derived from sightings and voids. A
+//! commit derives them, a compaction combines them, and a mark hides them like keys. A snapshot has
+//! none: an ingest derives them from the keys that it gets, and recovery from the keys of a store
+//! of an earlier release (`first_ledger`). Both sort these keys by id (`sorter`).
 //!
 //! # Readings
 //!
-//! A reading has a key, and rows in columnar `chunk`s: a record by id, and signed lines by time,
-//! with summaries (`meters`). A commit that displaces more than its memory holds, such as a large
-//! void, is made as an ingest. An opening converts the readings of release 0.4 (`first_lines`).
+//! A reading (a version of an id's meter values) has a key, and rows in columnar `chunk`s: a record
+//! by id, and lines (signed entries) by time, with summaries (`meters`). A commit that supersedes
+//! more data than fits in memory, such as a large void, is made as an ingest. Recovery converts the
+//! readings of release 0.4 (`first_lines`).
 //!
 //! # Filters
 //!
@@ -111,24 +112,24 @@
 //! compactions preempt larger ones. Readers hold references to the runs that they read; after the
 //! last one, the compaction thread removes an obsolete run, and frees its space in slices.
 //!
-//! # Taking back
+//! # Deletion
 //!
 //! A count is a tenant's ids less its voids. A mark hides all other keys of its tenant from its
-//! commit on: readers skip them, totals lack them, and inserts and ingests drop new ones. A flush
-//! leaves them out, and so does a compaction once the mark is in a run. An opening reads the erased
-//! names and the totals from the runs (`kinds`), and compares the ids with the checkpoint.
+//! commit on: readers skip them, totals exclude them, and inserts and ingests drop new ones. A
+//! flush leaves them out, and so does a compaction once the mark is in a run. Recovery reads the
+//! erased names and the totals from the runs (`kinds`), and compares the ids with the checkpoint.
 //!
 //! A `purge` starts a fresh segment, flushes, removes the old segments, and rewrites each run with
-//! hidden keys. It needs space for what stays of one run, and may use both reserves
-//! (`purge_space`). A reopening then rewrites the runs with the mark, and replaces them by one
-//! manifest.
+//! hidden keys. It needs space for the surviving keys of one run, and may use both reserves
+//! (`purge_space`). A reopening, which makes the name usable again, then rewrites the runs with the
+//! mark, and replaces them in one manifest update.
 //!
 //! # Cold epochs
 //!
 //! The position has an epoch for each incarnation of any coordinator, for ever. When a checkpoint
-//! would have more than [`DiskOptions::live_epochs_max`], those without holes that did not change
-//! last are merged into a new file (`epoch_spill`), which later checkpoints share. A look-up reads
-//! one frame of it. A batch of a cold epoch makes the epoch live again.
+//! would have more than [`DiskOptions::live_epochs_max`], the epochs without holes that have not
+//! changed recently are merged into a new file (`epoch_spill`), which later checkpoints share. A
+//! look-up reads one frame of it. A batch of a cold epoch makes the epoch live again.
 //!
 //! # Ingest
 //!
@@ -172,7 +173,7 @@
 //!
 //! A write or an allocation that finds no space *before* the sync of its commit is undone without
 //! poisoning the store, because no durable state depends on it yet. A commit erases the header of
-//! its record, so that no opening takes the record for a commit, and drops the write batch. A
+//! its record, so that recovery does not take the record for a commit, and drops the write batch. A
 //! flush, a compaction or an ingest removes the files that it made. Then the store is *full*: it
 //! commits only marks, answers from the state that it has, and resumes when there is space again
 //! (`disk_space`). An error from a sync, also for lack of space, always poisons the store, because
@@ -180,16 +181,16 @@
 //!
 //! A purge and a backup of a full store cannot wait for a flush. They make one run of both
 //! memtables (`unflushed`): the purge on disk (`purge_journal`), the backup in memory. Such purges
-//! may add 16 runs to the limit, and the run takes memory in addition to the limit.
+//! may add 16 runs to the run limit, and the run takes memory in addition to the memory limit.
 //!
 //! # Costs
 //!
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
-//! An id with a time has a row of about 13, and a total takes 3. docs/sizing.md has readings.
-//! A compaction needs the disk space of its inputs a second time until it ends. Memtables,
-//! filters and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent
-//! of the number of keys. The names in memtables, and while they are sorted, take at most half of
-//! that in addition, and the indexes 24 to 60 bytes per block of up to 340 keys.
+//! An id with a time has a row of about 13, and a total takes 3. docs/sizing.md covers readings. A
+//! compaction needs the disk space of its inputs a second time until it ends. Memtables, filters
+//! and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent of the
+//! number of keys. The names in memtables, and while they are sorted, take at most half of that in
+//! addition, and the indexes 24 to 60 bytes per block of up to 340 keys.
 //!
 //! # Limits
 //!
@@ -313,11 +314,11 @@ const MEMTABLE_SLOTS_MIN: usize = 16;
 /// Minimum memory for the tenants of a memtable, in bytes: a thousand with short names.
 const TENANTS_BYTES_MIN: usize = 64 * 1024;
 
-/// Maximum memory for the counts that were read last: some ten thousand tenants. They are forgotten
-/// at once, and readers wait for that.
+/// Maximum memory for the counts that were read last: some ten thousand tenants. The cache is
+/// cleared as a whole, and readers wait meanwhile.
 const COUNTS_BYTES_MAX: usize = 12 << 20;
 
-/// The steps in which a greater memory limit is suggested.
+/// The granularity of a suggested memory limit.
 const MEMORY_STEP_BYTES: usize = 16 << 20;
 
 /// Bytes per slot: one slot in each of two memtables, and its hash in the sorted copy.
@@ -352,8 +353,8 @@ impl DiskOptions {
         2 * self.memtable_keys_max() * super::KEY_BYTES
     }
 
-    /// Memory for what the readings of one commit displace. Beyond it, they are committed as an
-    /// ingest.
+    /// Memory for the versions that one commit's readings supersede. A commit that needs more is
+    /// written as an ingest.
     fn displaced_bytes_max(&self) -> usize {
         self.meters_bytes_max() / 2
     }
@@ -377,10 +378,11 @@ impl DiskOptions {
         (self.memory_bytes_max / 16).min(COUNTS_BYTES_MAX)
     }
 
-    /// The least limit at which `ids` ids have filters of full size, if this one leaves them less
-    /// than half of that. Many new ids then cost a read of each large run.
+    /// The smallest memory limit that gives `ids` ids full-size filters, if the current limit gives
+    /// the filters less than half of what they need. Many new ids then cost a read of each large
+    /// run.
     fn memory_wanted(&self, ids: u64) -> Option<u64> {
-        // During a compaction of all runs, the old filters, the new one and a folded copy.
+        // A full compaction holds the old filters, the new filter and a folded copy.
         let needed = run::filter::full_bytes(ids).saturating_mul(5) / 2;
         let suffices = |&memory_bytes_max: &usize| {
             Self {
@@ -407,7 +409,8 @@ impl DiskOptions {
         self.filters_bytes_of(self.memory_bytes_max)
     }
 
-    /// The same of another limit, while memtables and counts keep what they have by this one.
+    /// The filter budget under another memory limit, if memtables and counts keep their current
+    /// sizes.
     fn filters_bytes_of(&self, memory_bytes_max: usize) -> u64 {
         let used = self.memtable_slots() * MEMTABLES_SLOT_BYTES + self.counts_bytes_max();
         memory_bytes_max.saturating_sub(used) as u64

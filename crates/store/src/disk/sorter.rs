@@ -1,6 +1,6 @@
-//! An external merge sort of hashes, each with a number.
+//! An external merge sort of hashes, each tagged with a number.
 //!
-//! Invariant: its memory is bounded, and its file has no name, so nothing of it outlasts a crash or
+//! Invariant: its memory is bounded, and its file is unlinked, so nothing of it outlasts a crash or
 //! is in a backup. It never takes the space that the store needs for a flush.
 //!
 //! It sorts as many records as fit, appends them to its file as a chunk, and merges all chunks at
@@ -25,7 +25,7 @@ use headcount_model::ItemHash;
 pub(crate) const RECORD_BYTES: usize = size_of::<Record>();
 /// The most records that are written, or passed on, at once.
 const RECORDS_AT_ONCE: usize = 1 << 12;
-/// The fewest records that are read of a chunk at once.
+/// The fewest records that are read from a chunk at once.
 const READ_RECORDS_MIN: usize = 16;
 
 /// A hash with a number. Records sort by their hash, then by their number.
@@ -92,7 +92,7 @@ pub(crate) struct Sorter {
     file: Option<(Arc<dyn Files>, DiskFile)>,
     /// The positions of each chunk's records in the file.
     chunks: Vec<Range<u64>>,
-    /// The sum of the records in the file, which stands for a checksum.
+    /// The sum of the records in the file, which serves as a checksum.
     sum: u128,
     has_failed: bool,
 }
@@ -133,7 +133,7 @@ impl Sorter {
         }
     }
 
-    /// Whether it could not write its file. That says nothing about the store.
+    /// Whether writing the scratch file failed, which does not imply that the store has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }

@@ -3,8 +3,8 @@
 //! Invariant: a checkpoint and the runs of the same manifest contain the same commits.
 //!
 //! Layout, little-endian: frames (see [`super::frames`]). The first frame: commit u64, partitions
-//! u16, complete u8, items u64, tenants u32, epochs u32. Then frames of whole numbers by which
-//! tenants are counted (u64 each, see [`super::distinct`]), then frames of whole epochs (partition
+//! u16, complete u8, items u64, tenants u32, epochs u32. Then frames of the name hashes that count
+//! distinct tenants (u64 each, see [`super::distinct`]), then frames of whole epochs (partition
 //! u16, epoch u128, prefix u64, last checksum u32, ranges u32; each range two u64).
 
 use super::distinct::DistinctNames;

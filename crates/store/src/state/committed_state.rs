@@ -24,13 +24,14 @@ use crate::{StoreError, StoredPosition, WriteBatch};
 pub struct CommittedState {
     partitioning: Partitioning,
     tenants: DistinctNames,
-    /// Without hidden keys, so that no compaction changes them. A checkpoint has only the number of
-    /// ids: the runs tell the rest.
+    /// Key totals. They exclude hidden keys, so that no compaction changes them. A checkpoint
+    /// stores only the number of ids; the other totals are read from the runs.
     pub(crate) totals: KeyTotals,
     pub(crate) erased: Arc<ErasedTenants>,
-    /// Not in a checkpoint, but in the manifest.
+    /// Whether any reading may be extended. Stored in the manifest, not in a checkpoint.
     pub(crate) has_extended: bool,
-    /// How often names were reopened since the store was opened. Only then do keys go and return.
+    /// How often names were reopened since the store was opened. Only a reopening lets a removed
+    /// key be inserted again.
     pub(crate) reopenings: u64,
     pub(crate) position: StoredPosition,
     /// The number of commits since the store was opened, and of those that were recovered then.
@@ -90,8 +91,8 @@ impl CommittedState {
             .saturating_sub(self.erased.len() as u64)
     }
 
-    /// The names of which [`Self::tenants`] is the number. A checkpoint has no erased ones, because
-    /// a reopening writes no new checkpoint.
+    /// The names that [`Self::tenants`] counts. A checkpoint omits erased tenants, because a
+    /// reopening writes no new checkpoint.
     pub(crate) fn distinct_tenants(&self) -> DistinctNames {
         let mut tenants = self.tenants.clone();
         tenants.remove(&self.erased);
@@ -195,8 +196,8 @@ impl CommittedState {
         self.complete
     }
 
-    /// Applies one commit, whose groups `tenants` has by now. None of its epochs may be cold. The
-    /// caller takes the keys that new marks hide off the totals.
+    /// Applies one commit, whose groups must already be in `tenants`. None of its epochs may be
+    /// cold. The caller subtracts the keys hidden by new erasure marks from the totals.
     pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &Tenants) {
         self.commits += 1;
         self.tenants.add(staged.tenants());
@@ -223,7 +224,7 @@ impl CommittedState {
         }
     }
 
-    /// Forgets erased tenants of which nothing is left. Their marks had so many keys.
+    /// Forgets erased tenants that are fully purged. `marks` is the number of their mark keys.
     pub(crate) fn reopen(&mut self, tenants: &ErasedTenants, marks: u64) {
         for tenant in tenants.iter() {
             Arc::make_mut(&mut self.erased).remove(tenant);

@@ -1,12 +1,12 @@
-//! The rule of `measure=new`: where an id counts.
+//! The rule of `measure=new`: in which quarter-hour an id counts as new.
 //!
 //! Invariant: commits, ingests and `verify` change totals through [`Earliest::yields_to`] alone.
 
 use crate::{Key, TenantNumber};
 use headcount_model::{CheckedTenant, GroupKind, GroupName, Quarter};
 
-/// Where an id counts as new. Of all that its keys say, the least holds: a void, then the earliest
-/// time. A minimum knows neither order nor repetition.
+/// The quarter-hour in which an id counts as new: the minimum over its keys, with a void below all
+/// times. Taking the minimum is commutative and idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Earliest(pub(crate) u32);
 
@@ -20,7 +20,8 @@ impl Earliest {
         Self(quarter.number() + 1)
     }
 
-    /// What the keys of a group say of their ids, if anything.
+    /// The value that the keys of `group` give their ids; `None` unless they are voids or
+    /// sightings.
     pub(crate) fn of(group: &GroupName) -> Option<Self> {
         match group.kind() {
             GroupKind::Voids => Some(Self::VOID),
@@ -33,7 +34,7 @@ impl Earliest {
         Quarter::new(self.0.checked_sub(1)?)
     }
 
-    /// If `fact` replaces it, passes what that adds to totals to `add`, and returns `true`.
+    /// If `fact` is less than `self`, passes the changes in totals to `add` and returns `true`.
     #[inline]
     pub(crate) fn yields_to(self, fact: Self, mut add: impl FnMut(Quarter, i64)) -> bool {
         if fact < self {
@@ -44,8 +45,8 @@ impl Earliest {
     }
 }
 
-/// The keys of a commit that have a time or void their id, by group, with what they say. `name`
-/// tells the group of a number.
+/// The facts of a commit: its sightings and voids by group, each group with its `Earliest` value.
+/// `name` maps a group's number to its name.
 pub(crate) fn facts<'k>(
     keys: &'k [Key],
     name: impl Fn(TenantNumber) -> Option<&'k GroupName>,

@@ -64,8 +64,8 @@ impl GrowthSample {
             let old = std::mem::replace(&mut self.present, Window::new(now));
             self.last = (age < 2 * WINDOW).then_some(old);
         }
-        // Voids come before the ids that they bring. The void of a known id brings none, and then
-        // hides one item of its tenant in the same commit.
+        // Voids precede the id keys that are inserted with them. Voiding a known id inserts no id
+        // key, and so cancels out another new item of its tenant in the same commit.
         let mut voids = BTreeMap::<&str, u64>::new();
         for (name, mut count) in added {
             match name.kind() {
@@ -85,7 +85,7 @@ impl GrowthSample {
         }
     }
 
-    /// Forgets whose items those of reopened tenants were. They keep their places in the samples.
+    /// Stops attributing sampled items to reopened tenants. The items keep their sample slots.
     pub(crate) fn forget(&mut self, reopened: &ErasedTenants) {
         let windows = self.last.iter_mut().chain([&mut self.present]);
         for name in windows

@@ -1,6 +1,6 @@
 //! Numbers of keys, by kind.
 //!
-//! Invariant: a void has its id, so the items are the ids less the voids.
+//! Invariant: every void (an id's tombstone) has its id key, so items = ids - voids.
 
 use std::ops::{AddAssign, SubAssign};
 
@@ -17,7 +17,7 @@ pub(crate) struct KeyTotals {
 }
 
 impl KeyTotals {
-    /// The totals of groups with their numbers of keys.
+    /// Sums the key counts of `groups` by kind.
     pub(crate) fn of<'g>(groups: impl IntoIterator<Item = (&'g GroupName, u64)>) -> Self {
         let mut totals = Self::default();
         for (group, keys) in groups {
@@ -36,7 +36,7 @@ impl KeyTotals {
         }
     }
 
-    /// The totals of so many ids alone.
+    /// Totals with `ids` ids and no other keys.
     pub(crate) fn of_ids(ids: u64) -> Self {
         Self {
             ids,
@@ -64,7 +64,7 @@ impl AddAssign for KeyTotals {
 }
 
 impl SubAssign for KeyTotals {
-    /// Only damage that no checksum notices would make one negative.
+    /// Saturates: only corruption that passes the checksums could make a total negative.
     fn sub_assign(&mut self, other: Self) {
         self.combine(other, u64::saturating_sub);
     }

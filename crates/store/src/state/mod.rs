@@ -1,7 +1,7 @@
 //! What a store knows besides its keys: the staged batch, the committed totals and position, and
 //! the files that keep them.
 //!
-//! Invariant: nothing here knows runs or memtables.
+//! Invariant: nothing here depends on runs or memtables.
 
 pub(crate) mod checkpoint;
 pub(crate) mod committed_state;

@@ -3,8 +3,8 @@
 //! Invariant: every epoch that changed after the commit `forgotten` is listed, once. The list is
 //! bounded.
 //!
-//! An answer to a node that knows an earlier one has to name only what changed since. That is what
-//! delta-state replication sends (Almeida, Shoker and Baquero, 2018), with the commit as the
+//! An answer to a node that knows an earlier answer has to name only what changed since. That is
+//! what delta-state replication sends (Almeida, Shoker and Baquero, 2018), with the commit as the
 //! interval's end.
 
 use std::collections::VecDeque;
@@ -61,7 +61,7 @@ impl RecentEpochs {
         (commit >= self.forgotten).then(|| later.map(|&(_, epoch)| epoch))
     }
 
-    /// Forgets the changes up to the last one of an epoch that `is_cold`.
+    /// Forgets the changes up to the last change of an epoch that `is_cold`.
     pub(crate) fn forget(&mut self, is_cold: impl Fn((Partition, Epoch)) -> bool) {
         if let Some(at) = self.changes.iter().rposition(|&(_, epoch)| is_cold(epoch)) {
             self.forgotten = self.changes[at].0;

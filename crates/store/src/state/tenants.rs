@@ -76,7 +76,7 @@ impl Tenants {
         self.names.len()
     }
 
-    /// Whether any of the names is not that of ids.
+    /// Whether any group holds keys other than ids.
     pub(crate) fn has_other_kinds(&self) -> bool {
         self.has_other_kinds
     }
@@ -240,8 +240,8 @@ impl Tenants {
             .collect()
     }
 
-    /// Adds those tenants with these numbers to `least` for which `is_before` is false, and keeps
-    /// the least `limit`. A sort of all names would take ten times as long.
+    /// Adds the tenants with these numbers to `least`, skipping names for which `is_before` holds,
+    /// and keeps the smallest `limit`. A sort of all names would take ten times as long.
     pub(crate) fn keep_least(
         &self,
         numbers: Range<usize>,
@@ -268,7 +268,7 @@ pub(crate) fn add_up(sums: &mut [u64], counts: &[u64]) {
     both.for_each(|(sum, count)| *sum += count);
 }
 
-/// Takes voids off ids, partition by partition.
+/// Subtracts voids from ids, partition by partition.
 pub(crate) fn take_off(ids: &mut [u64], voids: &[u64]) {
     let both = ids.iter_mut().zip(voids);
     both.for_each(|(ids, voids)| *ids = ids.saturating_sub(*voids));

@@ -53,7 +53,7 @@ impl WriteBatch {
             .or_else(|| self.numbers.get(group).copied())
     }
 
-    /// The group with such a number.
+    /// The name of the group with this number, committed or new.
     pub(crate) fn name<'t>(
         &'t self,
         number: TenantNumber,
@@ -121,17 +121,17 @@ impl WriteBatch {
         }
     }
 
-    /// Adds a reading that changes something.
+    /// Stages a reading that changes its id's record.
     pub(crate) fn add_reading(&mut self, group: GroupName, hash: ItemHash) {
         self.readings.push((group, hash));
     }
 
-    /// Those readings, in their order.
+    /// The staged readings, in insertion order.
     pub(crate) fn readings(&self) -> &[(GroupName, ItemHash)] {
         &self.readings
     }
 
-    /// Whether any of them [is extended](GroupName::is_extended).
+    /// Whether any staged reading [is extended](GroupName::is_extended).
     pub(crate) fn has_extended(&self) -> bool {
         self.readings.iter().any(|(group, _)| group.is_extended())
     }
@@ -166,16 +166,16 @@ impl WriteBatch {
             .filter_map(move |(number, _, added)| Some((name(number)?, added)))
     }
 
-    /// The numbers of added keys, whose groups `committed` has by now.
+    /// The totals of the added keys. Their groups must already be in `committed`.
     pub(crate) fn added_totals(&self, committed: &Tenants) -> KeyTotals {
         match committed.has_other_kinds() {
             true => KeyTotals::of(self.added_by_name(committed)),
-            // Plain posts are spared a look at each name.
+            // With only ids, there is no need to check the kind of each group.
             false => KeyTotals::of_ids(self.added().map(|(.., added)| added).sum()),
         }
     }
 
-    /// The tenants that it erases.
+    /// The tenants that this batch erases.
     pub(crate) fn erased(&self) -> &ErasedTenants {
         &self.erased
     }

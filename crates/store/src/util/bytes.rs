@@ -179,7 +179,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// The same for a number that fits 64 bits.
+    /// Like `signed`, for a number that fits in 64 bits.
     #[inline]
     pub(crate) fn signed_64(&mut self) -> Option<i64> {
         let zigzag = self.varint()?;

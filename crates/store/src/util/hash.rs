@@ -59,7 +59,7 @@ thread_local! {
 }
 
 /// Lets each thread draw the same seeds in every process, so that work can be counted: in a full
-/// hash table, it varies by a tenth with them. The thread of flushes makes memtables, too.
+/// hash table, the work varies by a tenth with the seeds. The flush thread makes memtables, too.
 #[cfg(feature = "test-util")]
 pub fn repeat_seeds() {
     REPEATING.call_once(|| ());

@@ -1,13 +1,13 @@
-//! A hash index over a list that only grows: it leads from the hash of a value to its position.
+//! A hash index over an append-only list: maps the hash of a value to its position.
 //!
-//! Invariant: an entry is in the first bucket, from that of its hash on, that had room for it.
+//! Invariant: an entry is in the first bucket, probing from its home bucket, that had room for it.
 //! Buckets fill from their first slot, and at least one is never full.
 //!
 //! A bucket is one cache line, as in F14's vector map
 //! (<https://engineering.fb.com/2019/04/25/developer-tools/f14/>). So a lookup and the insertion
-//! after it cost one cache miss, and a batch can [load](HashIndex::touch) all of its lines at once,
-//! which the tables of libraries do not offer. An entry has the position plus one in its low bits,
-//! and bits of the hash in the others. An empty slot is 0.
+//! after it cost one cache miss, and a batch can [load](HashIndex::touch) all of its cache lines at
+//! once, which library hash tables do not offer. An entry has the position plus one in its low
+//! bits, and bits of the hash in the others. An empty slot is 0.
 
 use super::huge_pages::Pages;
 
@@ -77,8 +77,8 @@ impl HashIndex {
         std::hint::black_box(first_bytes.fold(0, |all, byte| all | byte));
     }
 
-    /// The position of the value with this hash in most cases, without a branch. Otherwise any
-    /// number.
+    /// A branch-free guess at the position of the value with this hash. Usually right, but may be
+    /// any number.
     #[inline]
     pub(crate) fn guess(&self, hash: u64) -> u32 {
         let buckets = self.buckets();

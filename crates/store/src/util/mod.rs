@@ -1,6 +1,6 @@
 //! Encodings, hashes and tables that the other modules build on.
 //!
-//! Invariant: nothing here knows a store.
+//! Invariant: nothing here depends on a store.
 
 pub(crate) mod bytes;
 pub(crate) mod hash;

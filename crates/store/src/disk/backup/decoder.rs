@@ -233,12 +233,12 @@ impl BackupCheck {
     /// Checks the next bytes.
     ///
     /// # Errors
-    /// They are not what was sent.
+    /// The bytes are not what was sent.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         self.decoder.push(bytes, &mut Nowhere)
     }
 
-    /// What the stream says about itself, once its index has arrived.
+    /// The backup's metadata, once its index has arrived.
     #[must_use]
     pub fn label(&self) -> Option<BackupLabel> {
         self.decoder.index.as_ref().map(Index::label)

@@ -52,7 +52,7 @@ impl BackupDir {
         let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
         let known = Index::read(files)?;
-        // What an interrupted backup left would take the space of the next one.
+        // Leftovers of an interrupted backup would take space that the next backup needs.
         remove_unused(files, known.as_ref())?;
         Ok(Self {
             _hold: hold,
@@ -68,7 +68,7 @@ impl BackupDir {
         Self { origin, ..self }
     }
 
-    /// What the backup in the directory `path` says about itself; `None` if there is none.
+    /// The metadata of the backup in the directory `path`; `None` if there is no backup.
     ///
     /// # Errors
     /// A file can't be read.
@@ -81,8 +81,8 @@ impl BackupDir {
             return Ok(None);
         };
         let mut origin = origin::read(&dir)?;
-        // A crash or an earlier release may have replaced the index alone, and other items need
-        // another epoch.
+        // A crash or an earlier release may have replaced the index but not the origin, and a
+        // backup with different items needs a different epoch.
         if let Some(restored) = origin.as_mut().and_then(|it| it.restored.as_mut()) {
             restored.epoch.0 ^= u128::from(index.taken_at_ms) << 64;
         }
@@ -92,8 +92,8 @@ impl BackupDir {
         }))
     }
 
-    /// Whether erasures explain that the backup in `newer` has fewer keys than that in `older`: its
-    /// store has taken something back, and has applied every batch of the other.
+    /// Whether erasures explain that the backup in `newer` has fewer keys than the backup in
+    /// `older`: the newer store has deletions, and has applied every batch of the older.
     ///
     /// # Errors
     /// A file can't be read.
@@ -104,10 +104,10 @@ impl BackupDir {
         Ok(has_shrunk?.unwrap_or(false))
     }
 
-    /// Checks that the backup in `newer` may replace that of another store in `older`.
+    /// Checks that the backup in `newer` may replace another store's backup in `older`.
     ///
     /// # Errors
-    /// [`BackupError::Forked`] if it lacks a part of that history, or a file can't be read.
+    /// [`BackupError::Forked`] if `newer` lacks part of the older history, or a file can't be read.
     pub fn check_succeeds(newer: &Path, older: &Path) -> Result<(), BackupError> {
         compare(newer, older, |newer, older| newer.check_succeeds(older)).map(drop)
     }
@@ -125,7 +125,7 @@ impl BackupDir {
             .filter(|known| !known.manifest.is_former)
             .flat_map(|known| &known.manifest.runs);
         let (files, mut has) = (&self.sink.files, Vec::new());
-        // It is sent each time, and a damaged one would look like that of another history.
+        // The epoch file is sent each time, and a damaged copy would look like a fork.
         let epochs = self
             .sink
             .known
@@ -152,18 +152,18 @@ impl BackupDir {
     /// Takes the next bytes of the stream.
     ///
     /// # Errors
-    /// They are not what was sent, are a backup of another store, or can't be written.
+    /// The bytes are not what was sent, are a backup of another store, or can't be written.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let pushed = self.decoder.push(bytes, &mut self.sink);
         pushed.inspect_err(|error| give_back_space(&*self.sink.files, error))
     }
 
-    /// Recounts the received backup, then puts it in the place of the one before.
+    /// Recounts the received backup, then replaces the previous backup with it.
     ///
     /// # Errors
-    /// The stream was truncated, a file is missing or damaged, counts are wrong, or the backup
-    /// before has batches that it lacks. That one is unchanged; the next backup replaces a file
-    /// of it that is damaged.
+    /// The stream was truncated, a file is missing or damaged, counts are wrong, or the previous
+    /// backup has batches that the new one lacks. The previous backup is unchanged; the next backup
+    /// replaces any damaged file in it.
     pub fn finish(self, options: DiskOptions) -> Result<BackupSummary, BackupError> {
         let (index, _) = self.decoder.finish()?;
         let files = &self.sink.files;
@@ -188,7 +188,7 @@ impl BackupDir {
         let replaced = files.replace(index::NAME, &index.encode()?);
         let replaced = replaced.map_err(BackupError::from);
         replaced.inspect_err(|error| give_back_space(&**files, error))?;
-        // First, because that makes room for the origin.
+        // Remove unused files first, to free space for the origin file.
         remove_unused(&**files, Some(&index))?;
         if let Some(origin) = &self.origin {
             origin::write(&**files, origin)?;
@@ -219,7 +219,7 @@ fn give_back_space(files: &dyn Files, error: &BackupError) {
     }
 }
 
-/// Calls `judge` with the backups in two directories; `None` if one has none.
+/// Calls `judge` with the backups in two directories; `None` if either has no backup.
 fn compare<T>(
     newer: &Path,
     older: &Path,
@@ -289,8 +289,8 @@ pub(super) fn check(
     })
 }
 
-/// The beginning of the name of a file that marks another one as damaged. That one is kept until it
-/// has been received again.
+/// The name prefix of a marker for a damaged file. The damaged file is kept until it has been
+/// received again.
 const DAMAGED: &str = ".damaged-";
 
 fn mark_damaged(files: &dyn Files, name: &str) -> Result<(), StoreError> {

@@ -140,13 +140,12 @@ impl Iterator for BackupEncoder {
 }
 
 impl DiskReader {
-    /// Makes a backup of the last checkpoint, once a checkpoint that has begun is written. If the
-    /// last one that was requested found no space, makes one of the last commit. Leaves out the
-    /// runs with these [fingerprints](super::BackupDir::has). `taken_at_ms` is when the backup
-    /// began.
+    /// Backs up the last checkpoint, after waiting for any checkpoint in progress. If the last
+    /// requested checkpoint ran out of space, backs up the last commit instead. Leaves out the runs
+    /// with these [fingerprints](super::BackupDir::has). `taken_at_ms` is when the backup began.
     ///
     /// # Errors
-    /// When a file cannot be read, when not even a manifest has space, or when the store is
+    /// When a file cannot be read, when there is no space even for a manifest, or when the store is
     /// poisoned.
     pub fn backup(&self, has: &[String], taken_at_ms: u64) -> Result<BackupEncoder, StoreError> {
         let shared = &*self.shared;
@@ -204,8 +203,8 @@ fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
     Ok(manifest.commit >= wanted.max(manifest.last_derived()))
 }
 
-/// Takes numbers for a run and a checkpoint that only a backup has. The manifest records that: if
-/// the store used them after a restart, its next backup would look like one of another history.
+/// Allocates file numbers for a backup-only run and checkpoint, and persists that in the manifest.
+/// If the store reused them after a restart, its next backup would look like a fork.
 fn take_numbers(shared: &Shared) -> Result<(u64, u64), StoreError> {
     let numbers = (shared.take_number()?, shared.take_number()?);
     let recorded = shared.or_in_last_reserve(|| shared.change_manifest(|_| {}).map(drop));
@@ -231,7 +230,7 @@ fn flush_in_memory(
         let bytes = content.len() as u64;
         (file, Content::Bytes(content), bytes)
     };
-    // The budget of the store would fold its other filters for good.
+    // Using the store's filter budget would shrink its other filters permanently.
     let filters = Filters::new(FILTER_BYTES_MAX);
     let run = unflushed.write_run(Arc::new(memory.clone()), of_run, &filters)?;
     manifest.runs.extend(run.as_ref().map(RunEntry::from));

@@ -36,8 +36,8 @@
 //! | length of the store's `MANIFEST`, and its content | 4, … |
 //! | CRC-32 (IEEE) of all of the above | 4 |
 //!
-//! What a backup is part of is an [origin](crate::origin): the file `ORIGIN` of a backup directory,
-//! and the bytes before the stream in a backup that is one file.
+//! A backup's [origin](crate::origin) names its service and partition. It is the file `ORIGIN` of a
+//! backup directory, and the bytes before the stream in a single-file backup.
 
 mod decoder;
 mod dir;
@@ -97,14 +97,14 @@ impl BackupFile {
     }
 }
 
-/// What a backup says about itself.
+/// The metadata of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupLabel {
     /// When the backup of this store began, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
     /// The counter that it is of.
     pub counter: String,
-    /// Its keys of all kinds, not recounted. Its index does not tell how many are items.
+    /// The number of keys of all kinds, not recounted. The index does not say how many are items.
     pub keys: u64,
     /// The origin of a store that is restored from it. Backups of earlier releases have none.
     pub origin: Option<headcount_model::Origin>,

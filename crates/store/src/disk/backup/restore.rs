@@ -48,7 +48,7 @@ impl RestoredDir {
         })
     }
 
-    /// Records what the store will be part of.
+    /// Records the origin (service and partition) of the restored store.
     ///
     /// # Errors
     /// The file can't be written.
@@ -59,7 +59,7 @@ impl RestoredDir {
     /// Takes the next bytes of the stream.
     ///
     /// # Errors
-    /// They are not what was sent, or can't be written.
+    /// The bytes are not what was sent, or can't be written.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         self.decoder.push(bytes, &mut self.sink)
     }

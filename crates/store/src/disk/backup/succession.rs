@@ -1,7 +1,7 @@
 //! Whether a backup may replace another.
 //!
-//! Invariant: a backup is replaced only by one whose history contains its own, whatever kinds of
-//! data they hold. Only one that cannot tell its history is judged by its number of keys alone.
+//! Invariant: a backup is replaced only by a backup that has all of its batches, whatever kinds of
+//! data they hold. Key counts alone decide only if either history cannot be read.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Backup<'_> {
         }
     }
 
-    /// Whether it has every batch of `older`; `None` if one of them cannot tell its history.
+    /// Whether this backup has every batch of `older`; `None` if either history cannot be read.
     pub(super) fn contains(self, older: Self) -> Result<Option<bool>, StoreError> {
         let Some(before) = older.history()? else {
             return Ok(None);
@@ -54,7 +54,7 @@ impl Backup<'_> {
         Ok(self.history()?.map(|it| it.contains_history(&before)))
     }
 
-    /// Whether a merge with `older` would change nothing. It reads both.
+    /// Whether merging `older` into this backup would change nothing. Reads both backups.
     fn has_content_of(self, older: Self) -> Result<bool, StoreError> {
         let reader = |it: Self| reader_of(it.files, it.index, DiskOptions::default());
         let compare = || {
@@ -62,7 +62,7 @@ impl Backup<'_> {
             contains(newer.snapshot()?, older.snapshot()?)
         };
         match compare() {
-            // The next backup must mend it. The newer one was just recounted.
+            // The newer backup was just recounted, so `older` is damaged and must stay replaceable.
             Err(StoreError::Damaged { .. }) => Ok(self.keys() >= older.keys()),
             contains => contains,
         }
@@ -81,7 +81,8 @@ impl Backup<'_> {
         self.index.check_same_store(other.index, path).is_ok()
     }
 
-    /// `None` in the former format, and if it is damaged: the next backup must mend that.
+    /// The applied batches. `None` if the backup has the legacy format or is damaged, so that the
+    /// next backup can replace it.
     fn history(self) -> Result<Option<Position>, StoreError> {
         let manifest = &self.index.manifest;
         if manifest.is_former || manifest.checkpoint == 0 {
@@ -108,8 +109,8 @@ impl Backup<'_> {
     }
 }
 
-/// Whether `newer` has or hides each key of `older`, and has no reading that would yield to one of
-/// `older`.
+/// Whether `newer` contains or hides each key of `older`, and no reading of `older` would supersede
+/// a reading of `newer`.
 fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
     let erased = Arc::clone(newer.committed.erased());
     let mut held = keys(newer.items).peekable();

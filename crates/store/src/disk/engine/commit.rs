@@ -89,7 +89,8 @@ impl DiskStore {
         }
     }
 
-    /// Returns the [older facts](Self::older_facts) in the record.
+    /// Appends the write batch to the journal. Returns the record's [older
+    /// facts](Self::older_facts).
     fn append_staged(&mut self) -> Result<Vec<Earliest>, StoreError> {
         match self.freeze_if_due().and_then(|()| self.append_record()) {
             Err(error) if error.is_full() && self.only_erases == Some(true) => {
@@ -104,8 +105,8 @@ impl DiskStore {
         }
     }
 
-    /// Appends marks although the store is full, because only an erasure lets a purge free space.
-    /// They may overfill the memtable, and leave half of the last reserve to that purge.
+    /// Appends erasure marks although the store is full, because only an erasure lets a purge free
+    /// space. They may overfill the memtable, and leave half of the last reserve to that purge.
     #[cold]
     fn append_marks(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let full = match self.append_record() {
@@ -123,7 +124,7 @@ impl DiskStore {
         }
     }
 
-    /// Refuses the write batch if the store is full. Freezes the memtable if that is.
+    /// Refuses the write batch if the store is full. Freezes the memtable if it is full.
     fn freeze_if_due(&mut self) -> Result<(), StoreError> {
         self.shared.check_space()?;
         let options = &self.shared.options;
@@ -174,7 +175,7 @@ impl DiskStore {
         self.only_erases = None;
     }
 
-    /// Freezes before it is due, unless that might make the store full.
+    /// Freezes the memtable early, unless its flush might fill the disk.
     pub(crate) fn freeze_if_room(&mut self) -> Result<(), StoreError> {
         let bytes = {
             let version = self.shared.version();

@@ -1,8 +1,8 @@
 //! Compaction: merges runs, so that their number stays logarithmic in the number of keys.
 //!
-//! Invariant: a compaction changes which runs contain the keys, and drops only those that a mark
-//! in a run hides: a backup has no journal. Its inputs stay in the version and the manifest until
-//! its output has replaced them.
+//! Invariant: a compaction changes which runs contain the keys, and drops only keys whose erasure
+//! mark (the tenant's tombstone) is already in a run, because a backup has no journal. Its inputs
+//! stay in the version and the manifest until its output has replaced them.
 //!
 //! Runs are tiered by size. Each tier is [`FANOUT`] times the one below, and once a tier has
 //! `FANOUT` runs they are compacted into one. A key is therefore rewritten about log₄(number of
@@ -106,9 +106,9 @@ fn pick(mut runs: Vec<RunEntry>, busy: &[u64], base: u64, tiers: u32) -> Option<
 /// a multiple of [`DiskOptions::space_check_interval`](crate::disk::DiskOptions).
 const PAUSES: u32 = 16;
 
-/// What the thread of compactions does next.
+/// The next job of the compaction thread.
 enum Job {
-    /// Compacts the runs with these numbers, which are of this tier.
+    /// A compaction: the tier, and the numbers of its input runs.
     Merge((u32, Vec<u64>)),
     Purge,
 }
@@ -296,7 +296,7 @@ fn merge(shared: &Shared, job: (u32, Vec<u64>), busy: &mut Vec<u64>) -> Result<(
     Merge::new(shared, &inputs, tier, None)?.run(busy)
 }
 
-/// Compacts runs for a purge, also without the marks of `reopened`.
+/// Compacts runs for a purge, and also drops the erasure marks of `reopened`.
 pub(crate) fn rewrite(
     shared: &Shared,
     inputs: &[Arc<Run>],
@@ -318,7 +318,7 @@ struct Merge<'m> {
     erased: ErasedTenants,
     /// If it is part of a purge: the tenants whose marks it drops too.
     reopened: Option<&'m ErasedTenants>,
-    /// The keys of these marks that it has met.
+    /// The number of mark keys of `reopened` dropped so far.
     marks: u64,
 }
 
@@ -355,14 +355,16 @@ impl<'m> Merge<'m> {
         done
     }
 
-    /// Whether it must end now. A purge goes on in a full store, because it frees space.
+    /// Whether the compaction must abort. A purge continues in a full store, because it frees
+    /// space.
     fn gives_up(&self) -> bool {
         let shared = self.shared;
         let is_in_the_way = self.reopened.is_none() && is_hopeless(shared);
         shared.is_stopping() || shared.is_poisoned() || is_in_the_way
     }
 
-    /// The smaller compaction that runs first. One that has no space must not end a purge.
+    /// The smaller compaction that preempts this one. During a purge it is skipped if it lacks disk
+    /// space, because its failure would abort the purge.
     fn preempted_by(&self, busy: &[u64]) -> Option<(u32, Vec<u64>)> {
         let job = next_job(self.shared, busy, self.tier);
         job.filter(|job| self.reopened.is_none() || has_space(self.shared, &job.1))
@@ -373,7 +375,7 @@ impl<'m> Merge<'m> {
         both.is_some_and(|(reopened, tenant)| reopened.contains(tenant.as_str()))
     }
 
-    /// Writes the keys and rows that stay as the run `number`. Returns `None` if it was cancelled.
+    /// Writes the surviving keys and rows as the run `number`. Returns `None` if it was cancelled.
     fn write(&mut self, number: u64, busy: &mut Vec<u64>) -> Result<Option<Run>, StoreError> {
         let Self { shared, inputs, .. } = *self;
         let hidden = kinds::hidden(inputs, &self.erased)?;

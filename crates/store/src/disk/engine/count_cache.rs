@@ -21,7 +21,7 @@ const TENANT_BYTES_MAX: usize = (size_of::<(GroupName, Counts)>() + 1) * 24 / 7;
 
 /// See the module documentation.
 pub(crate) struct CountCache {
-    /// When the tenants would take more, all are forgotten: to read one again costs a few blocks.
+    /// The memory limit. Exceeding it clears the cache: rereading a tenant costs a few blocks.
     bytes_max: usize,
     generation: u64,
     /// The memtable that was frozen when this generation began, until it is flushed.
@@ -74,7 +74,7 @@ impl CountCache {
 
     /// Begins the generation in which `frozen` is not the memtable any more.
     pub(crate) fn freeze(&mut self, generation: u64, frozen: Weak<SharedMemtable>) {
-        // A reopening, on another thread, may have begun a later one.
+        // A reopening, on another thread, may have begun a later generation.
         (self.generation, self.frozen) = (generation.max(self.generation), frozen);
     }
 

@@ -1,7 +1,8 @@
 //! Disk space: handles a full disk and detects when it has space again.
 //!
-//! Invariant: while the store is full, it commits only marks and no thread waits for space. An
-//! operation that found no space is undone, and earlier commits can be read.
+//! Invariant: while the store is full, it commits only erasure marks (tenant tombstones) and no
+//! thread waits for space. An operation that found no space is undone, and earlier commits can be
+//! read.
 //!
 //! The store is *full* from the moment that a commit or a flush finds no space. It stops being full
 //! when no flush waits for space, the *reserve* is complete, and the space that the next commit may
@@ -10,12 +11,12 @@
 //! any more, it has space for a while, and does not alternate between accepting and rejecting
 //! items.
 //!
-//! The reserve is a file of at most [`RESERVE_BYTES_MAX`] without content. A flush that finds
-//! no space releases it, once: the commits in the journal then become a run, and their segment
-//! becomes the space of the next one. Without the reserve, a small disk that is filled by the
-//! journal could wait forever for space that only a flush frees. An opening and a clean shutdown
-//! release the reserve too, for their own writes, and so do erasures and purges that need more than
-//! the [last reserve](super::last_reserve).
+//! The reserve is a file of at most [`RESERVE_BYTES_MAX`] without content. A flush that finds no
+//! space releases it, once: the commits in the journal then become a run, and their segment becomes
+//! the space of the next one. Without the reserve, a small disk that is filled by the journal could
+//! wait forever for space that only a flush frees. Startup and a clean shutdown release the reserve
+//! too, for their own writes, and so do erasures and purges that need more than the [last
+//! reserve](super::last_reserve).
 //!
 //! A compaction takes much space for a while and does not free space for others, so it waits (see
 //! [`crate::disk::engine::compaction`]).
@@ -60,7 +61,7 @@ pub(crate) struct DiskSpace {
     pub(crate) reserve_bytes: AtomicU64,
     /// Whether the system does not allow files of the size of the reserve.
     has_no_reserve: AtomicBool,
-    /// Held during a flush, so that a purge can take the place of one that waits for space.
+    /// Held during a flush, so that a purge can replace a flush that waits for space.
     pub(crate) flush_turn: Mutex<()>,
 }
 
@@ -110,7 +111,7 @@ impl Shared {
         Ok(free.is_none_or(|free| free >= bytes))
     }
 
-    /// Where a sorter may take space.
+    /// The scratch space for external sorts.
     pub(crate) fn scratch(&self) -> Scratch {
         Scratch::new(Arc::clone(&self.files), self.options.reserve_bytes())
     }
@@ -167,7 +168,7 @@ impl Shared {
 
     /// Checks whether there is space again. If so, the store is not full any more.
     pub(crate) fn try_recover_space(&self) -> Result<(), StoreError> {
-        // Space that is lent is not free.
+        // Space borrowed from the last reserve does not count as free.
         if !self.fill_last_reserve()? {
             return Ok(());
         }

@@ -1,10 +1,11 @@
-//! Derives the ledger of a store that has none: one of an earlier release, or a salvaged one.
+//! Builds the ledger (each id's earliest quarter-hour, and totals of new ids) for a store that has
+//! none, because it was written by an earlier release or salvaged.
 //!
-//! Invariant: the store is the former one until the manifest with the new run is in place, and a
+//! Invariant: the store is unchanged until the manifest with the new run is in place, and a
 //! derivation that is interrupted begins again. No other file is rewritten.
 //!
-//! The run has only rows, also those of the commits in the journal. The manifest names the last of
-//! these commits, so that no replay adds them again.
+//! The new run has no keys, only ledger rows, including the rows for the commits in the journal.
+//! The manifest names the last of these commits, so that no replay adds their rows again.
 
 use std::cell::Cell;
 use std::io;
@@ -25,13 +26,13 @@ use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::Files;
 use crate::state::key_totals::KeyTotals;
 
-/// The interval between two log lines about its progress.
+/// The interval between progress messages in the log.
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 const ACTION: &str = "derive the totals of events in";
 
-/// The space that it needs for stores that take turns: a row for each id with a fact, and the facts
-/// of one store while they are sorted.
+/// The disk space to convert `stores` one after another: a row for each id with a fact (a sighting
+/// or void), plus scratch space to sort the facts of the largest store.
 pub(super) fn needed_bytes(stores: &[KeyTotals]) -> u64 {
     let facts = |totals: &KeyTotals| totals.sightings + totals.voids;
     let rows = stores
@@ -40,7 +41,7 @@ pub(super) fn needed_bytes(stores: &[KeyTotals]) -> u64 {
     rows.sum::<u64>() + stores.iter().map(facts).max().unwrap_or_default() * RECORD_BYTES as u64
 }
 
-/// The error of a conversion that has no space for an `action`.
+/// The error for a conversion that lacks the disk space for `action`.
 pub(super) fn no_space(
     files: &dyn Files,
     action: &'static str,
@@ -57,7 +58,7 @@ pub(super) fn no_space(
     StoreError::writing(action, files.dir_path())(full)
 }
 
-/// Refuses to begin without space.
+/// Fails if the free disk space is too small to convert `stores`.
 pub(crate) fn check_space(files: &dyn Files, stores: &[KeyTotals]) -> Result<(), StoreError> {
     let needed = needed_bytes(stores);
     match files.free_space()? {
@@ -66,7 +67,7 @@ pub(crate) fn check_space(files: &dyn Files, stores: &[KeyTotals]) -> Result<(),
     }
 }
 
-/// Gives a store its ledger. Its last commit is `commit`, and durable.
+/// Builds the ledger of `store`. `commit` is its last commit, which must be durable.
 pub(crate) fn derive(
     files: &Arc<dyn Files>,
     hold: &Weak<DirLock>,
@@ -80,7 +81,7 @@ pub(crate) fn derive(
         let run = Some(run).filter(Run::has_rows);
         manifest.runs.extend(run.as_ref().map(RunEntry::from));
         (manifest.derived, manifest.next_number) = (Some(commit), manifest.next_number + 1);
-        // It may have taken long.
+        // Writing may have taken long, so check the directory lock again.
         DirLock::look_if_held(hold)?;
         if run.is_none() {
             files.remove_file(&name)?;
@@ -92,7 +93,7 @@ pub(crate) fn derive(
         Err(error) if error.is_full() => {
             files.remove_if_there(&name)?;
             let free = files.free_space()?.unwrap_or_default();
-            // A quota, or many totals.
+            // The estimate missed a quota, or there were more totals than expected.
             let needed = needed_bytes(&[store.committed.totals]);
             return Err(no_space(
                 &**files,

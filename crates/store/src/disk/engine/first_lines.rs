@@ -1,11 +1,12 @@
-//! Converts the readings of a store that has no lines: one of release 0.4, or a salvaged one.
+//! Builds the lines (signed entries of readings, ordered by time) for a store that has none,
+//! because it was written by release 0.4 or salvaged.
 //!
-//! Invariant: the store is the former one until the manifest with the new runs is in place, and a
+//! Invariant: the store is unchanged until the manifest with the new runs is in place, and a
 //! conversion that is interrupted begins again.
 //!
-//! One new run gets all records, also those of the commits in the journal, with their lines. The
-//! manifest names the last of these commits, so that no replay adds their lines again. Each run
-//! that had readings is copied without them.
+//! One new run gets all records (the versions of each id), including those in the journal, with
+//! their lines. The manifest names the last of these commits, so that no replay adds their lines
+//! again. Each run that had readings is copied without them.
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
@@ -31,7 +32,7 @@ use crate::fs::vfs::Files;
 
 const ACTION: &str = "convert the readings in";
 
-/// Whether runs of a store have readings to convert. Those of the journal alone take no time.
+/// Whether any run has readings to convert. Readings in the journal alone convert quickly.
 pub(super) fn is_due(files: &Arc<dyn Files>, manifest: &Manifest) -> bool {
     let has_readings =
         |it: &RunEntry| Run::open(Arc::clone(files), it.number, it.keys)?.has_readings();
@@ -53,8 +54,8 @@ fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
     Ok((has_more || !former.is_empty()).then_some(former))
 }
 
-/// About the free space that it needs: the copies, and records and lines in a spill and then in
-/// their run. Each is at most three quarters as large as the former records.
+/// Estimates the disk space for the conversion: the copied runs, plus records and lines, first in a
+/// spill and then in their run. Each of these four is at most 3/4 the size of the legacy records.
 pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     let of_run = |run: &Arc<Run>| {
         let records = run.rows.blocks_of(run.records_section());
@@ -71,7 +72,7 @@ pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     Ok(former.map_or(0, |runs| runs.iter().map(of_run).sum::<u64>() + in_memory))
 }
 
-/// Refuses to begin without so much space.
+/// Fails if fewer than `needed` bytes of disk space are free.
 pub(super) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreError> {
     match files.free_space()? {
         Some(free) if free < needed => Err(no_space(files, ACTION, needed, free)),
@@ -79,7 +80,8 @@ pub(super) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreErr
     }
 }
 
-/// Gives a store its lines, if it lacks them. Its last commit is `commit`, and durable.
+/// Builds the lines of `store` if it lacks them. `commit` is its last commit, which must be
+/// durable.
 pub(super) fn derive(
     files: &Arc<dyn Files>,
     hold: &Weak<DirLock>,
@@ -104,7 +106,7 @@ pub(super) fn derive(
             runs: runs.iter().map(|it| RunEntry::from(&**it)).collect(),
             ..store.manifest.clone()
         };
-        // It may have taken long.
+        // Writing may have taken long, so check the directory lock again.
         DirLock::look_if_held(hold)?;
         manifest.write(&**files).map(|()| (runs, manifest))
     });
@@ -116,7 +118,7 @@ pub(super) fn derive(
             files.free_space()?.unwrap_or_default(),
             needed_bytes(store)?,
         );
-        // A quota, or dimensions that the former records shared.
+        // The estimate missed a quota, or dimensions that the legacy records shared.
         let needed = needed.max(free.saturating_add(needed / 2));
         return Err(no_space(&**files, ACTION, needed, free));
     }

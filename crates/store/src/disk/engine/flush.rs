@@ -214,7 +214,7 @@ fn retire_segment(shared: &Shared, segment: u64) -> Result<(), StoreError> {
 
 fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>, StoreError> {
     let keys = flush.memtable.read().sorted();
-    // Their marks are in this run or an earlier one.
+    // The erasure marks of these tenants are in this run or an earlier run.
     let erased = flush.image.committed.erased();
     let kept = || keys.groups().filter(|(group, _)| !erased.hides(group));
     let count: usize = kept().map(|(_, hashes)| hashes.len()).sum();

@@ -62,7 +62,7 @@ impl DiskStore {
         done
     }
 
-    /// Keeps those of the keys that arrived that the store does not have.
+    /// Looks up the buffered keys, and keeps only the keys that the store lacks.
     fn look_up_arrived(&mut self, ingest: &mut IngestKeys) -> Result<(), StoreError> {
         let mut arrived = std::mem::take(&mut ingest.arrived);
         self.keep_absent(&mut arrived)?;
@@ -99,8 +99,8 @@ impl DiskStore {
         done
     }
 
-    /// Commits the write batch as an ingest of its own, because its readings displace more than
-    /// fits into memory. That is as atomic as a record of the journal, and no start replays it.
+    /// Commits the write batch as an ingest of its own, because its readings supersede more data
+    /// than fits in memory. That is as atomic as a journal record, and needs no replay.
     #[cold]
     pub(super) fn commit_as_ingest(&mut self) -> Result<(), StoreError> {
         // A reopening already waits for an ingest that is open.
@@ -203,7 +203,7 @@ impl DiskStore {
             }
             self.keep_absent(&mut buffer)?;
             for (tenant, hashes) in buffer.groups() {
-                // Marks come first.
+                // Erasure marks sort first, so the erased tenants are known by now.
                 if committed.erased().hides(tenant) {
                     continue;
                 }
@@ -222,7 +222,8 @@ impl DiskStore {
         self.write_rows(ingest, run, number, committed.erased())
     }
 
-    /// Appends the rows of an ingest to the run `number`, which exists if it has keys.
+    /// Appends the rows of an ingest to the run `number`, which exists already if keys were
+    /// written.
     fn write_rows(
         &self,
         ingest: &mut IngestKeys,

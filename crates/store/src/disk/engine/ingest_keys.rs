@@ -20,7 +20,7 @@ use headcount_model::{GroupName, ItemHash};
 /// Number of runs at which the smaller half is compacted into one. It bounds the memory for reading
 /// all of them at once, about 150 KiB each.
 pub(crate) const RUNS_MAX: usize = 32;
-/// Memory of a tenant in keys: its name, and its index while keys are sorted.
+/// The memory per tenant, in units of one key: its name, and its index while keys are sorted.
 const TENANT_KEYS: usize = 3;
 
 /// Keys with their tenants, in order of arrival. The numbers of the keys are indexes into
@@ -155,7 +155,7 @@ impl IngestKeys {
         MergeIter::union(self.sources())
     }
 
-    /// The same keys, once a [stream](Self::stream) has begun.
+    /// The keys of the ingest as merge sources. Valid once a [stream](Self::stream) has begun.
     pub(crate) fn sources(&self) -> Vec<Source> {
         self.runs.iter().cloned().map(Source::run).collect()
     }
@@ -165,7 +165,7 @@ impl IngestKeys {
         self.runs.iter().map(|run| run.keys).sum()
     }
 
-    /// How many of [these](Self::keys_max) are sightings, at least.
+    /// A lower bound on the sightings among the [ingested keys](Self::keys_max).
     pub(crate) fn sightings_min(&self) -> u64 {
         self.runs.iter().map(|run| run.sightings_min()).sum()
     }
@@ -176,7 +176,7 @@ impl IngestKeys {
         shared.remove_ingest_bytes(bytes);
     }
 
-    /// The same for the open ingest, for whose end a purge may wait.
+    /// Removes the files of the open ingest, and wakes a purge that waits for the ingest to end.
     pub(crate) fn forget(self, shared: &Shared) {
         self.remove_files(shared);
         purge::note_ingest_ended(shared);

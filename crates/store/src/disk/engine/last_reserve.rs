@@ -1,10 +1,10 @@
-//! The last reserve: space for the few bytes that lead out of a full disk.
+//! The last reserve: a small preallocated file, released for the writes that recover a full disk.
 //!
-//! Invariant: it is only lent to an erasure, a purge, a backup or a start, and what they leave of
-//! it is allocated again at once. So neither posts nor other programs get it.
+//! Invariant: its space is lent only to an erasure, a purge, a backup or startup, and the unused
+//! part is reallocated immediately. So neither posts nor other programs can take the space.
 //!
-//! The [reserve](super::disk_space) cannot serve: a flush gives it away before anybody has noticed
-//! the full disk. For the same reason this one outlasts a clean shutdown.
+//! The ordinary [reserve](super::disk_space) is not enough: a flush uses it up before anybody
+//! notices the full disk. For the same reason the last reserve survives a clean shutdown.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,12 +28,12 @@ fn name() -> String {
 pub(crate) struct LastReserve {
     /// Its size in bytes, or the size that it had before it was lent.
     pub(crate) bytes: AtomicU64,
-    /// The number of operations that it is lent to. No other lock is taken while this one is held.
+    /// The number of operations borrowing the space. No other lock is taken while this one is held.
     borrowers: Mutex<usize>,
 }
 
 impl Shared {
-    /// Runs `work`. If that finds no space, runs it again with that of the last reserve.
+    /// Runs `work`. If it runs out of disk space, retries it with the last reserve released.
     pub(crate) fn or_in_last_reserve<T>(
         &self,
         mut work: impl FnMut() -> Result<T, StoreError>,
@@ -63,8 +63,8 @@ impl Shared {
         done
     }
 
-    /// Enlarges the last reserve as far as it is missing and there is space. Returns `false`, and
-    /// does nothing, while it is lent.
+    /// Refills the last reserve as far as free space allows. Returns `false`, and does nothing,
+    /// while the reserve is lent.
     pub(crate) fn fill_last_reserve(&self) -> Result<bool, StoreError> {
         let borrowers = self.last_reserve.borrowers.lock();
         let is_short = self.last_reserve_bytes() < self.options.last_reserve_bytes();
@@ -84,7 +84,7 @@ impl Shared {
     fn allocate_last_reserve(&self) -> Result<(), StoreError> {
         let free = self.files.free_space()?.unwrap_or(u64::MAX);
         let mut bytes = self.options.last_reserve_bytes().min(free);
-        // A quota, or a limit on the size of files, shows only in the attempt.
+        // A quota or a file size limit is detected only by trying to allocate.
         while bytes > 0 {
             match self.allocate(&name(), bytes) {
                 Ok(()) => break,

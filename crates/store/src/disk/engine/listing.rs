@@ -12,8 +12,8 @@ use crate::state::tenants::take_off;
 use crate::{CommittedState, GroupCounts, StoreError, TenantCounts};
 use headcount_model::{ErasedTenants, GroupKind, GroupName, Partitioning, TenantName, TenantRange};
 
-/// The least number of groups that are read at once if some may not be shown. Each time costs a
-/// pass over the names of the memtables.
+/// The minimum number of groups per read if some may be filtered out. Each read costs a pass over
+/// the names in the memtables.
 const GROUPS_AT_ONCE_MIN: usize = 1_024;
 
 /// The groups of one commit.
@@ -27,7 +27,7 @@ pub(crate) struct ListedCommit {
 }
 
 impl ListedCommit {
-    /// The last commit, whose state must be locked.
+    /// Captures the last commit. The committed state must be locked.
     pub(crate) fn of(committed: &CommittedState, version: Arc<Version>) -> Self {
         Self {
             views: version.memtables().map(MemtableView::of).collect(),
@@ -39,7 +39,7 @@ impl ListedCommit {
         }
     }
 
-    /// Whether a page takes too long for a thread that serves others.
+    /// Whether listing a page is too slow for a thread that serves other requests.
     pub(crate) fn is_slow(&self) -> bool {
         !self.version.runs.is_empty() || self.views.iter().any(MemtableView::has_many_tenants)
     }
@@ -50,7 +50,7 @@ impl ListedCommit {
         if self.has_readings {
             let zeros = |tenant| (tenant, self.partitioning.zeros());
             listed.extend(self.with_readings(range)?.into_iter().map(zeros));
-            // It is stable, so the counts of a tenant are kept.
+            // The sort is stable, so deduplication keeps a tenant's counts, not its zeros.
             listed.sort_by(|(one, _), (other, _)| one.cmp(other));
             listed.dedup_by(|(one, _), (other, _)| one == other);
             listed.truncate(range.limit);
@@ -105,7 +105,7 @@ impl ListedCommit {
         Ok(listed)
     }
 
-    /// Takes their voids off the ids of ascending tenants, and drops those that have none left.
+    /// Subtracts voids from the id counts of a sorted page, and drops tenants with no items left.
     fn take_off_voids(&self, page: &mut Vec<GroupCounts>) -> Result<(), StoreError> {
         let voids_of = |(name, _): &GroupCounts| GroupName::of_voids(name.tenant());
         let (Some(mut from), Some(last)) = (page.first().map(voids_of), page.last().map(voids_of))

@@ -1,8 +1,7 @@
 //! Converts a store of the format before names of tenants were in runs.
 //!
-//! Invariant: the store is the former one until the new manifest is in place, and a conversion that
-//! is interrupted begins again. From then on the former files are remains, which every opening
-//! removes.
+//! Invariant: the store is unchanged until the new manifest is in place, and a conversion that is
+//! interrupted begins again. From then on the legacy files are leftovers, which recovery removes.
 //!
 //! That format numbers the tenants, keeps their names and counts in the checkpoint, and orders keys
 //! by these numbers. The conversion sorts the keys by name, as an ingest does. Until it ends, it

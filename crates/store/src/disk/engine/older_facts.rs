@@ -1,4 +1,5 @@
-//! Looks up what the store knew of the ids to which the write batch gives a time or a void.
+//! Looks up the stored ledger value (earliest quarter-hour, or voided) of each id for which the
+//! write batch has a fact: an event time or a void.
 //!
 //! Invariant: it runs after the last freeze before the commit, so "older" means all but the active
 //! memtable. The journal keeps its result, so that a replay looks nothing up.
@@ -9,8 +10,9 @@ use crate::state::earliest::{Earliest, facts};
 use crate::{Key, StoreError, TenantNumber};
 
 impl DiskStore {
-    /// Returns a value for each of the staged [`facts`]; none if all would be [`Earliest::NONE`].
-    /// Where the value is not greater than the fact, it may be any other such value.
+    /// Returns the stored value for each of the staged [`facts`], or an empty list if all are
+    /// [`Earliest::NONE`]. If the stored value is at most the fact, any value at most the fact may
+    /// be returned instead.
     pub(super) fn older_facts(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let version = self.shared.version();
         let memtable = version.memtable.read();
@@ -33,7 +35,7 @@ impl DiskStore {
             let first = indexes.len();
             for key in keys {
                 let (hash, mut stored) = (key.hash(), Earliest::NONE);
-                // A newer memtable has a lesser value than all older ones.
+                // An id's value in a newer memtable is less than all its older values.
                 if of_ids.is_some_and(|of| is_new(key, of))
                     || recent.is_some_and(|of| memtable.ledger.earliest(of, &hash).is_some())
                 {

@@ -1,14 +1,15 @@
-//! Purge: removes the keys of erased tenants from all files now, and reopens names.
+//! Purge: removes the keys of erased tenants from all files now, and reopens their names for reuse.
 //!
-//! Invariant: a mark is dropped only when no file of the store has another key of its tenant, and
-//! by one manifest. So after a crash a tenant is erased, or empty.
+//! Invariant: an erasure mark (a tenant's tombstone) is dropped only when no file has another key
+//! of its tenant, and in a single manifest update. So after a crash a tenant is erased, or empty.
 //!
-//! The writer empties the journal. The thread of compactions then rewrites one run at a time,
-//! between its other jobs, so no compaction that began before the mark can outlast the purge. A
-//! restart forgets the request; what was rewritten stays so.
+//! The writer empties the journal. The compaction thread then rewrites one run at a time, between
+//! its other jobs, so no compaction that began before the mark can outlast the purge. A restart
+//! forgets the request; rewritten runs stay purged.
 //!
-//! The runs of an open ingest may have keys from before the mark, so a purge waits for its end. An
-//! ingest in turn begins after a reopening, or it would drop only some keys of that tenant.
+//! The runs of an open ingest may have keys from before the mark, so a purge waits for its end.
+//! Conversely, a new ingest waits for a reopening to end, or it would drop only some keys of that
+//! tenant.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,15 +36,15 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
     stage: Stage,
-    /// The number of requests so far. A step cannot finish one that came after it began.
+    /// The number of requests so far. A step cannot complete a request made after the step began.
     requests: u64,
-    /// The tenants whose marks go too.
+    /// The tenants whose erasure marks are dropped too.
     reopening: ErasedTenants,
-    /// Whether the ingest that was open at the last request still is.
+    /// Whether the ingest that was open at the last request is still open.
     awaits_ingest: bool,
     /// Whether the next step needs the space of replaced files that readers still use.
     awaits_readers: bool,
-    /// The keys of the runs that are still to be rewritten.
+    /// The number of keys in the runs that are still to be rewritten.
     pub(crate) keys_left: u64,
     problem: Option<String>,
 }
@@ -62,7 +63,7 @@ impl Purge {
     }
 
     pub(crate) fn progress(&self, has_erased: bool) -> PurgeProgress {
-        // One that a restart has interrupted must not look finished.
+        // A purge interrupted by a restart must not look finished.
         if has_erased && self.requests == 0 {
             return PurgeProgress::failed("no purge has run since its start".to_owned());
         }
@@ -128,7 +129,7 @@ impl DiskStore {
     }
 }
 
-/// Lets a purge continue that waited for an ingest, whose files are gone.
+/// Wakes a purge that waits for an ingest. The ingest's files must be removed by now.
 pub(crate) fn note_ingest_ended(shared: &Shared) {
     if std::mem::take(&mut shared.state().purge.awaits_ingest) {
         shared.notify();
@@ -168,8 +169,8 @@ pub(crate) fn step(shared: &Shared) {
     }
 }
 
-/// Rewrites a run with hidden keys or, after the last of them, those with the marks of `reopening`.
-/// Returns whether there was any.
+/// Rewrites one run with hidden keys or, if none is left, the runs with the marks of `reopening`.
+/// Returns whether anything was rewritten.
 fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, StoreError> {
     let runs = shared.version().runs.clone();
     let stale = stale_runs(&runs, &kinds::marked(&runs)?)?;
@@ -194,7 +195,7 @@ fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, Stor
     rewrite(shared, &with_marks, &[cost], reopening)
 }
 
-/// Takes the first of `steps`.
+/// Rewrites `runs`, which is the first of the remaining `steps`.
 fn rewrite(
     shared: &Shared,
     runs: &[Arc<Run>],
@@ -205,15 +206,15 @@ fn rewrite(
     Ok(true)
 }
 
-/// Lets readers and the writer see that these names are open. `replace` takes their marks out of
-/// the runs, which had so many keys.
+/// Publishes the reopened names to readers and the writer. `replace` installs the runs without
+/// their erasure marks; `marks` is the number of mark keys dropped.
 pub(crate) fn show_reopened(
     shared: &Shared,
     reopened: &ErasedTenants,
     marks: u64,
     replace: impl FnOnce(&mut Version),
 ) {
-    // The request ends in the same step, or it would take the mark of a later erasure too.
+    // Clear the request atomically with this, or it would drop the mark of a later erasure too.
     let reopening = &mut shared.state().purge.reopening;
     reopened.iter().for_each(|tenant| reopening.remove(tenant));
     let mut committed = shared.committed.write();

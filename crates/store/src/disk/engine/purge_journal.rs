@@ -1,7 +1,8 @@
 //! The first step of a purge on a disk that has no room for an ordinary flush.
 //!
-//! Invariant: one manifest replaces all segments of the journal by a run without hidden keys. If
-//! there is no space for that, the store keeps its commits where they are.
+//! Invariant: one manifest update replaces all segments of the journal by a run without the hidden
+//! keys of erased tenants. If there is no space for that, the store keeps its commits where they
+//! are.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -83,7 +84,7 @@ impl DiskStore {
         Ok(())
     }
 
-    /// Writes run, checkpoint, segment and the manifest that contains them, and continues there.
+    /// Writes a run, a checkpoint, a segment and their manifest, then switches to the new segment.
     fn install(
         &mut self,
         unflushed: &Unflushed,
@@ -104,7 +105,7 @@ impl DiskStore {
             next.runs.extend(run.as_ref().map(RunEntry::from));
         });
         if changed.as_ref().is_err_and(StoreError::is_full) {
-            // Commits continue in the segment before it, so no opening may find this one.
+            // Commits continue in the old segment, so recovery must not find the new segment.
             shared.discard(&journal::name(segment))?;
             files.sync_names()?;
         }

@@ -1,7 +1,7 @@
-//! The space for the steps of a purge: where it comes from, and how much is lacking.
+//! Disk space for the steps of a purge: where it comes from, and how much is missing.
 //!
 //! Invariant: a step is refused only if it does not fit into the free space and both reserves. The
-//! refusal names the bytes with which all remaining steps fit.
+//! error says how many more bytes all remaining steps need.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const KEY_BYTES_MAX: u64 = 14;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cost {
     pub(crate) keys: u64,
-    /// About the most bytes of all that it writes besides the keys.
+    /// An approximate upper bound on the bytes written besides the keys.
     pub(crate) other_bytes: u64,
     pub(crate) freed_bytes: u64,
 }
@@ -69,7 +69,7 @@ pub(crate) fn stale_runs(
     Ok(stale)
 }
 
-/// The bytes that must be added to `free` ones, so that all `steps` fit one after the other.
+/// The bytes needed beyond `free` to run all `steps` in order.
 fn lacking_bytes(free: u64, steps: &[Cost]) -> u64 {
     let (mut written, mut room, mut lacking) = (0, free, 0);
     for step in steps {
@@ -82,8 +82,8 @@ fn lacking_bytes(free: u64, steps: &[Cost]) -> u64 {
 }
 
 impl Shared {
-    /// Runs `work`, which is the first of `steps`: in the free space, or else in the reserves too.
-    /// The store is full then, so that no commit takes them.
+    /// Runs `work`, the first of `steps`, using the reserves if the free space is too small. The
+    /// store is then marked full, so that no commit takes the released space.
     pub(crate) fn in_purge_space(
         &self,
         steps: &[Cost],
@@ -110,7 +110,7 @@ impl Shared {
         let free = self.files.free_space()?.unwrap_or_default();
         Err(self.lacks(
             match lacking_bytes(free.saturating_add(self.reserves_bytes()), steps) {
-                // A quota is smaller than the free space.
+                // The reported free space suffices, so a quota must be the limit.
                 0 => lacking_bytes(0, steps),
                 bytes => bytes,
             },
@@ -121,7 +121,7 @@ impl Shared {
         self.disk_space.reserve_bytes.load(Ordering::Acquire) + self.last_reserve_bytes()
     }
 
-    /// The error of a purge that needs so many more bytes.
+    /// The error for a purge that needs `bytes` more disk space.
     pub(crate) fn lacks(&self, bytes: u64) -> StoreError {
         let why = format!(
             "it lacks about {bytes} bytes; free that much on its disk, or erase more tenants"

@@ -44,7 +44,7 @@ pub struct DiskReader {
 }
 
 impl DiskReader {
-    /// Records durably what the open store is part of.
+    /// Durably records the origin (service and partition) of the open store.
     ///
     /// # Errors
     /// The file can't be written.
@@ -53,18 +53,19 @@ impl DiskReader {
         self.shared.or_in_last_reserve(write)
     }
 
-    /// Runs `write` with a little space that the store has set aside, for a small file on its disk
-    /// that a backup needs.
+    /// Runs `write` with the last reserve released, so that a small file that a backup needs fits
+    /// on the store's disk.
     ///
     /// # Errors
-    /// That space can't be released, or allocated again.
+    /// The reserve can't be released or reallocated.
     pub fn lend_space<T>(&self, write: impl FnOnce() -> T) -> Result<T, StoreError> {
         self.shared.in_last_reserve(|| Ok(write()))
     }
 
     /// Opens the data directory of a stopped store without changing it.
     ///
-    /// # Errors Any [`StoreError`]: it refuses to open whatever
+    /// # Errors
+    /// Any [`StoreError`]: it refuses to open whatever
     /// [`DiskStore::open`](crate::disk::DiskStore::open) refuses.
     pub fn open(
         dir: &ReadOnlyDir,
@@ -312,8 +313,8 @@ impl StoreReader for DiskReader {
 }
 
 impl DiskReader {
-    /// Begins to add up totals. Those of the memtable are read now, since later commits change
-    /// them.
+    /// Begins to sum the ledger's totals of new ids. The memtable is read now, since later commits
+    /// change it.
     fn new_ids(&self, committed: &CommittedState, asked: UsageOf) -> PendingRead<Vec<Usage>> {
         if self.shared.lacks_ledger {
             return self.lacks_ledger();
@@ -371,7 +372,7 @@ impl DiskReader {
         })
     }
 
-    /// The numbers of such keys in some groups.
+    /// Counts the keys that are not hidden in each of the given groups.
     fn count_keys(
         &self,
         committed: &CommittedState,

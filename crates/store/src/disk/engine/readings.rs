@@ -1,6 +1,6 @@
-//! Readings in the writer and in readers: staging, ingests, and the commit of a question.
+//! Readings (versioned meter values) in the engine: staging, ingesting and querying them.
 //!
-//! Invariant: what a reading changes is decided against all memtables and runs of the store.
+//! Invariant: a reading's effect is computed against all memtables and runs of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,20 +20,21 @@ use crate::{Key, StoreError};
 use headcount_model::{ErasedTenants, GroupName, ItemHash, Metered, TenantItems, TenantName};
 use headcount_telemetry as telemetry;
 
-/// The most rows that a question reads without waiting for a turn: up to a quarter of a second.
+/// The most rows that a query reads without queuing as a long scan: up to a quarter of a second.
 const SHORT_ROWS_MAX: u64 = 2_000_000;
 
-/// The most ingested readings that wait for their look-up.
+/// The most ingested readings that are buffered before they are looked up.
 const ARRIVED_MAX: usize = 4_096;
 
 impl Version {
-    /// All records, as of now. Those in runs include the ones that `erased` hides.
+    /// All current records. Records that `erased` hides are filtered from memtables, but not runs.
     pub(crate) fn records(&self, erased: &ErasedTenants) -> Records {
         let excerpts = self.memtables().map(|it| it.read().meters.excerpt(erased));
         Records::new(self.runs.clone(), excerpts.collect())
     }
 
-    /// Lends its memtables, the newest first. Only the writer may, or it would hold up commits.
+    /// Calls `work` with the read-locked memtables, newest first. Only the writer may call this:
+    /// any other thread would block commits.
     fn with_memtables<T>(&self, work: impl FnOnce(&[&Memtable]) -> T) -> T {
         let guards = Vec::from_iter(self.memtables().map(|it| it.read()));
         work(&Vec::from_iter(guards.iter().map(|it| &**it)))
@@ -91,7 +92,7 @@ impl Shared {
         };
         telemetry::count(telemetry::READINGS_CONFLICTING, count);
         let before = self.conflicts.fetch_add(count, Ordering::Relaxed);
-        // A line whenever their number has doubled.
+        // Log a warning each time the number of conflicts doubles.
         if before.checked_ilog2() < (before + count).checked_ilog2() {
             tracing::warn!(
                 %tenant,
@@ -102,7 +103,7 @@ impl Shared {
         }
     }
 
-    /// Writes what a spill has in memory as a run, if that is too much.
+    /// Flushes the in-memory part of `spill` to a run if it exceeds its limit.
     fn flush_if_full(&self, spill: &mut Spill) -> Result<(), StoreError> {
         spill.flush_if_full(&SpillConfig {
             files: &self.files,
@@ -111,7 +112,7 @@ impl Shared {
         })
     }
 
-    /// Answers a question if that takes few rows; otherwise leaves it to the caller.
+    /// Answers a query that reads few rows; otherwise returns a long scan for the caller to run.
     pub(super) fn answer(
         self: Arc<Self>,
         mut begun: Begun,
@@ -138,9 +139,9 @@ impl Shared {
 #[derive(Default)]
 pub(crate) struct IngestReadings {
     arrived: Vec<(GroupName, ItemHash)>,
-    /// Those that changed something when they arrived. The others need no space on disk.
+    /// The readings that changed a record on arrival. Redundant readings are not spilled.
     kept: Spill,
-    /// Whether any [is extended](GroupName::is_extended).
+    /// Whether any reading [is extended](GroupName::is_extended).
     pub(super) has_extended: bool,
 }
 
@@ -175,7 +176,7 @@ impl IngestReadings {
         Ok(())
     }
 
-    /// The rows that they add to the store as it is now. Its memtables must be flushed.
+    /// The rows that these readings add to the current store, whose memtables must be flushed.
     pub(super) fn changes(
         mut self,
         shared: &Shared,

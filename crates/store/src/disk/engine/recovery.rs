@@ -98,7 +98,7 @@ pub(crate) fn recover(
         migrate::upgrade(files, hold, options, &manifest)?;
     }
     let (mut recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
-    // Damage in it must be found before anything is removed.
+    // A damaged generation file must be detected before anything is removed.
     generation::read(&**files)?;
     let mut needed = SpaceToConvert::default();
     needed.add(&recovered)?;
@@ -115,11 +115,11 @@ pub(crate) fn recover(
     Ok((recovered, journal, commit))
 }
 
-/// What the conversions of some stores need, which share a disk and take turns.
+/// The disk space needed to convert several stores on one disk, one after another.
 #[derive(Default)]
 struct SpaceToConvert {
     lacking_ledger: Vec<KeyTotals>,
-    /// The most that one needs for its lines. It frees more than that when it ends.
+    /// The most that any one store needs to build its lines. It frees more than that afterwards.
     lines_bytes: u64,
 }
 
@@ -144,7 +144,7 @@ impl SpaceToConvert {
     }
 }
 
-/// The files and the manifest of the store in `dir`, if an opening converts it.
+/// The files and the manifest of the store in `dir`, if it needs a format conversion.
 fn to_convert(dir: &Path) -> Option<(Arc<dyn Files>, Manifest)> {
     let files: Arc<dyn Files> = Arc::new(OpenDir::open(dir, Access::ReadOnly).ok()?);
     let manifest = Manifest::read(&*files).ok()?;
@@ -153,7 +153,7 @@ fn to_convert(dir: &Path) -> Option<(Arc<dyn Files>, Manifest)> {
     is_due.then_some((files, manifest))
 }
 
-/// Whether an opening converts the store in `dir`, which takes time in proportion to its size.
+/// Whether opening the store in `dir` converts it, which takes time in proportion to its size.
 #[must_use]
 pub fn is_converted_at_start(dir: &Path) -> bool {
     to_convert(dir).is_some()
@@ -163,7 +163,7 @@ pub fn is_converted_at_start(dir: &Path) -> bool {
 /// the first is changed: an earlier release could start on none of them afterwards.
 ///
 /// # Errors
-/// There is not. Any other fault is left to the opening of its store.
+/// There is not enough space. Any other error is reported when its store is opened.
 pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result<(), StoreError> {
     let (mut needed, mut disk) = (SpaceToConvert::default(), None);
     for (files, Manifest { partitioning, .. }) in dirs.iter().filter_map(|dir| to_convert(dir)) {
@@ -364,7 +364,7 @@ struct Replay<'r> {
     memtable_keys_max: usize,
     first_segment: u64,
     base: u64,
-    /// The last commit whose rows of the ledger are not replayed, and the same for lines.
+    /// The last commits whose ledger rows and lines, respectively, are in runs and need no replay.
     derived: u64,
     lines_derived: u64,
 }
@@ -451,14 +451,14 @@ impl<'r> Replay<'r> {
         Ok(reader)
     }
 
-    /// Decides again what readings change. What they displace may be far longer than they are, so
-    /// the journal lacks it. Only corrections of flushed ids read runs.
+    /// Recomputes the effect of `readings`. The journal omits the versions that they supersede,
+    /// which may be far larger. Only corrections of flushed ids read runs.
     fn apply_readings(
         &mut self,
         readings: &[(GroupName, ItemHash)],
         with_lines: bool,
     ) -> Result<(), StoreError> {
-        // Without lines, a record here need not be compared with older ones.
+        // Older records are needed only to derive lines.
         let mut lookup = RecordLookup::new(if with_lines { self.runs } else { &[] });
         for facts in Facts::new(readings.iter().map(|(group, hash)| (group, *hash))).by_id() {
             let older = self.frozen.iter().filter(|_| with_lines);

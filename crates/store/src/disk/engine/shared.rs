@@ -1,11 +1,11 @@
 //! The state that the writer, the readers and the background threads of one store share.
 //!
-//! Invariant: every committed key that no mark hides is in exactly one part of the version: its
+//! Invariant: every committed key that no erasure hides is in exactly one part of the version: its
 //! memtable, its frozen memtable or one of its runs. A version that is in use stays complete while
 //! the store continues.
 //!
-//! Lock order: the turn to flush, manifest, state, committed state, version, keys of a memtable.
-//! The locks of the filters are taken last, or alone, and so are those of older counts, of the
+//! Lock order: `flush_turn`, manifest, state, committed state, version, keys of a memtable. The
+//! locks of the filters are taken last, or alone, and so are the locks of the count cache, of the
 //! generation and of the growth sample.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -65,7 +65,7 @@ impl Version {
         std::iter::once(&self.memtable).chain(&self.frozen)
     }
 
-    /// The keys of its runs, and those of these views of its memtables.
+    /// Merge sources for this version's runs and for the given `views` of its memtables.
     pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<Source> {
         let in_memory = views.iter().map(|it| Source::memory(it.sorted()));
         in_memory
@@ -89,7 +89,7 @@ pub(crate) struct Flush {
 pub(crate) enum Background {
     /// Threads of the store.
     Threads,
-    /// Whoever waits for them, on its own thread, so that a simulation repeats exactly.
+    /// The thread that waits for the work runs it, so that a simulation is deterministic.
     #[cfg(any(test, feature = "test-util"))]
     Waiters,
 }
@@ -128,7 +128,7 @@ pub(crate) struct Shared {
     pub(crate) hold: Weak<DirLock>,
     pub(crate) options: DiskOptions,
     pub(crate) partitioning: Partitioning,
-    /// Only a store that is opened for reading can lack these.
+    /// Only a read-only store can lack its ledger or its lines.
     pub(crate) lacks_ledger: bool,
     pub(crate) lacks_lines: bool,
     pub(crate) background: Background,
@@ -170,7 +170,7 @@ pub(crate) struct Shared {
     pub(crate) backup_commit: AtomicU64,
     /// The number of keys that compactions have written.
     pub(crate) rewritten_keys: AtomicU64,
-    /// The number of readings since the opening that contradicted a known version.
+    /// The number of readings since startup that contradicted a known version.
     pub(crate) conflicts: AtomicU64,
 }
 

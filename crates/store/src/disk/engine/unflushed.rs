@@ -1,7 +1,7 @@
-//! The commits that only the journal has, as one run and one checkpoint.
+//! Writes the commits that are only in the journal as one run and one checkpoint.
 //!
 //! Invariant: with the runs of their version, these two files are the store at one commit. The run
-//! has no key that a mark of that commit hides.
+//! has no key that is hidden by an erasure as of that commit.
 //!
 //! A flush cannot do this: it writes one memtable as of its freeze, with the keys of tenants that
 //! were erased while it waited for space.
@@ -34,12 +34,12 @@ pub(crate) struct Unflushed {
     meters: Vec<Excerpt>,
     /// The number of keys that no mark hides.
     pub(crate) keys: u64,
-    /// About the most bytes that the names of these keys, their rows and the checkpoint take.
+    /// An approximate upper bound on the bytes of group names, rows and the checkpoint.
     pub(crate) other_bytes: u64,
 }
 
 impl Unflushed {
-    /// Those of the last commit.
+    /// Captures the unflushed data as of the last commit.
     pub(crate) fn of(shared: &Shared) -> Self {
         let committed = shared.committed.read();
         let version = shared.version();

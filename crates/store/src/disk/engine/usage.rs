@@ -1,7 +1,7 @@
-//! Begins scans of the last commit, for distinct ids.
+//! Starts usage scans, which count distinct ids as of the last commit.
 //!
 //! Invariant: a scan reads the runs and the memtables as they were at one commit. An error poisons
-//! the store, as that of any read does.
+//! the store, like any read error.
 
 use std::num::NonZero;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::usage::{Scan, UsageOf};
 use crate::{CommittedState, StoreError};
 use headcount_model::ErasedTenants;
 
-/// The most sightings of a scan that runs at once: about a millisecond.
+/// The most sightings that a scan reads without queuing: about a millisecond.
 const SHORT_SIGHTINGS_MAX: u64 = 1 << 16;
 
 /// The keys of one commit.
@@ -28,7 +28,7 @@ pub(crate) struct ScannedCommit {
 }
 
 impl ScannedCommit {
-    /// The last commit. The committed state must be locked.
+    /// Captures the last commit. The committed state must be locked.
     pub(crate) fn of(shared: &Arc<Shared>, committed: &CommittedState) -> Self {
         let version = shared.version();
         Self {

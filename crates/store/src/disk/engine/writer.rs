@@ -42,21 +42,21 @@ pub struct DiskStore {
     pub(crate) journal: Journal,
     /// The number of the last commit.
     pub(crate) commit: u64,
-    /// The kinds of keys that the manifest is known to allow. A flush may hold its lock.
+    /// The kinds of keys that the manifest is known to allow. Cached, as a flush may hold its lock.
     pub(crate) allowed: Vec<GroupKind>,
     pub(crate) staged: WriteBatch,
     pub(crate) staged_keys: KeySet,
     pub(crate) dated: DatedTenants,
     pub(crate) staged_readings: StagedReadings,
     pub(crate) misses: Vec<(GroupName, ItemHash, Miss)>,
-    /// Whether all that was inserted since the last commit is marks; `None` if nothing was.
+    /// Whether only erasure marks were inserted since the last commit; `None` if nothing was.
     pub(crate) only_erases: Option<bool>,
     /// The erased tenants when the present batch began. A reopening between two of its inserts
     /// must not separate a void or a sighting from its id.
     pub(crate) erased_before: Option<Arc<ErasedTenants>>,
-    /// The epochs of the staged batches, with everything that was applied of them.
+    /// The epochs of the staged batches, with all their applied sequences.
     pub(crate) staged_position: Position,
-    /// Those of them that the last commit has, as it has them. Any may be cold at the next commit.
+    /// The committed state of the staged epochs that have one. Any may be cold at the next commit.
     pub(crate) continued: Vec<(EpochKey, EpochPosition)>,
     /// The number of epochs that became live since the last freeze, or before the opening.
     pub(crate) epochs_added: usize,

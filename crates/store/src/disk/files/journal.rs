@@ -78,7 +78,7 @@ pub(crate) struct Journal {
     position: u64,
     /// The length of the file. All bytes before it were written at least once.
     written: u64,
-    /// The zeros that are written after a record that extends the file.
+    /// The number of zero bytes written after a record that extends the file.
     pub(crate) ahead_bytes: u64,
     record: Vec<u8>,
 }

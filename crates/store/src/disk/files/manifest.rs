@@ -41,7 +41,7 @@ const WITH_DELETIONS: Format = Format {
     version: 5,
     ..FORMAT
 };
-/// Version 6: runs have the ledger, and records what it needs.
+/// Version 6: runs have ledger rows, and journal records have the data to replay them.
 const WITH_LEDGER: Format = Format {
     version: 6,
     ..FORMAT
@@ -84,13 +84,13 @@ pub(crate) struct Manifest {
     pub(crate) is_former: bool,
     /// Whether the store may have sightings. It is set before the first one is written.
     pub(crate) is_dated: bool,
-    /// The same for voids, marks and readings, which may all take something back. It implies the
-    /// former.
+    /// Whether the store may have voids, erasure marks or readings, all of which can delete or
+    /// supersede data. Set before the first is written. Implies `is_dated`.
     pub(crate) has_deletions: bool,
-    /// The last commit whose rows were derived [at once](crate::disk::engine::first_ledger), or 0;
-    /// `None` if the store has no ledger. It implies `is_dated`.
+    /// The last commit whose ledger rows were derived [in bulk](crate::disk::engine::first_ledger),
+    /// or 0; `None` if the store has no ledger. It implies `is_dated`.
     pub(crate) derived: Option<u64>,
-    /// The same for [lines](crate::disk::engine::first_lines); `None` if the store has none.
+    /// Like `derived`, for [lines](crate::disk::engine::first_lines); `None` if the store has none.
     pub(crate) lines_derived: Option<u64>,
     /// Whether readings may be [extended](headcount_model::GroupName::is_extended). It is set
     /// before the first one is written, and needs `lines_derived`.
@@ -143,22 +143,22 @@ impl Manifest {
             .collect()
     }
 
-    /// Whether it must get its ledger before it is changed.
+    /// Whether the ledger must be built before the store is written to.
     pub(crate) fn lacks_ledger(&self) -> bool {
         self.is_dated && self.derived.is_none()
     }
 
-    /// Whether any readings that it has must get their lines before it is changed.
+    /// Whether lines must be built for any readings before the store is written to.
     pub(crate) fn may_lack_lines(&self) -> bool {
         self.has_deletions && self.lines_derived.is_none()
     }
 
-    /// The last commit of which runs may have rows although only the journal has its keys.
+    /// The last commit whose rows may be in runs while its keys are still only in the journal.
     pub(crate) fn last_derived(&self) -> u64 {
         self.derived.max(self.lines_derived).unwrap_or(0)
     }
 
-    /// Raises the version to one that allows keys of this kind.
+    /// Raises the format version so that it allows keys of this kind.
     pub(crate) fn allow(&mut self, kind: GroupKind) {
         if !self.is_dated && kind != GroupKind::Ids {
             self.derived = Some(0);

@@ -10,10 +10,10 @@
 //! tenants that are new in the segment (u32 count; each u16 length in bytes, then UTF-8); applied
 //! batches (u32 count; each partition u16, epoch u128, sequence u64, checksum u32); new keys (u32
 //! count; each 16 bytes, with the index of its tenant among those of the segment). Then, unless
-//! both are empty: what the store knew of the id of each sighting and void among them (u32 count, 0
-//! if it knew nothing; each a u32: 0 if it was voided, its earliest quarter-hour plus 1, or all
-//! ones); readings (u32 count; each the name of its group as above, and its hash). Zeros follow up
-//! to a multiple of [`ALIGN_BYTES`].
+//! both are empty: the prior ledger value for the id of each new sighting and void (u32 count, 0 if
+//! no id had a value; each a u32: 0 if the id was voided, its earliest quarter-hour plus 1, or all
+//! ones for no value); readings (u32 count; each the name of its group as above, and its hash).
+//! Zeros follow up to a multiple of [`ALIGN_BYTES`].
 
 use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::Tenants;

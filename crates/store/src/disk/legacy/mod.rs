@@ -1,4 +1,4 @@
-//! Readers of the format from before names of tenants were in runs.
+//! Readers of the legacy format, whose runs have no tenant names.
 //!
 //! Invariant: nothing here writes; `engine::migrate` converts what it reads.
 

@@ -40,7 +40,7 @@ pub struct Examination {
     /// The number of sightings in damaged blocks.
     pub sightings_lost: u64,
     /// Whether lost keys of all kinds count as lost items, because the checkpoint is damaged too or
-    /// the store has taken something back.
+    /// the store has deletions.
     pub is_loss_mixed: bool,
     /// Whether the store has ever had a void or a mark. A loss may then bring items back.
     pub has_taken_back: bool,
@@ -149,7 +149,7 @@ impl Examination {
     }
 
     /// Examines a segment that must begin with the commit `base`, if that is known. Returns the
-    /// same for the next one.
+    /// next segment's base.
     fn examine_segment(
         &mut self,
         files: &dyn Files,
@@ -297,7 +297,7 @@ fn describe_lost(run: &Run, number: u64) -> String {
         [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => "events",
         [Some(GroupKind::Voids), Some(GroupKind::Voids)] => "voids",
         [Some(GroupKind::ReadingIds), Some(GroupKind::ReadingIds)] => "ids of readings",
-        // The names begin anew with each kind, so they have no range.
+        // Tenant order restarts with each kind of key, so no tenant range can be given.
         [Some(GroupKind::Sightings), _] => return format!("it had {keys} items or events"),
         [Some(GroupKind::ReadingIds | GroupKind::Readings), _] => {
             return format!("it had {keys} items or ids of readings");

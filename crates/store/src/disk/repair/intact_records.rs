@@ -1,6 +1,6 @@
-//! The records of readings in the intact blocks of a damaged run.
+//! Salvages records (the versions of each reading) from the intact blocks of a damaged run.
 //!
-//! Invariant: a record is passed on whole or not at all, and records ascend.
+//! Invariant: a record is copied whole or not at all, and in ascending order.
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl Pieces {
     }
 }
 
-/// Appends them to `output`. A missing run has none.
+/// Appends the intact records of `run` to `output`. A missing run has none.
 pub(super) fn copy(from: &dyn Files, run: u64, output: &mut RunWriter) -> Result<(), StoreError> {
     if !from.has(&run::name(run))? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Compares the ledger of a store with its keys.
+//! Checks a store's ledger (each id's earliest quarter-hour, and their totals) against its keys.
 //!
 //! Invariant: it writes nothing into the store's directory. Both sides are sums of a random hash of
 //! each row, so they depend neither on the order of rows nor on how a total is divided among runs.
@@ -19,7 +19,7 @@ use crate::disk::sorter::{Scratch, Sorter};
 use crate::state::earliest::Earliest;
 use crate::util::hash::{fold, name_hash, random};
 
-/// A sum of rows.
+/// An order-independent checksum of rows.
 #[derive(Clone, Copy)]
 struct Digest {
     seeds: (u64, u64),
@@ -44,8 +44,8 @@ impl Digest {
         self.sum = self.sum.wrapping_add(of_row);
     }
 
-    /// Adds the rows that the ids in `slice` should have. Without space to sort them, it reads
-    /// their halves one after the other.
+    /// Adds the rows that the ids in `slice` should have. Without space to sort them, processes
+    /// each half of `slice` separately.
     fn add_facts(
         &mut self,
         facts: &Facts<'_>,
@@ -72,9 +72,9 @@ impl Digest {
     }
 }
 
-/// Whether ledger and meters of the last commit are what its facts say. A store of an earlier
-/// release has none, and passes. It sorts a tenant's sightings in the system's temporary directory,
-/// 16 bytes each, and is slower without that space.
+/// Whether the ledger and meters of the last commit match its sightings, voids and records. A store
+/// of an earlier release has no ledger, and passes. The check sorts a tenant's sightings in the
+/// system's temporary directory, 16 bytes each, and is slower without that space.
 ///
 /// # Errors
 /// When the disk cannot be read.

@@ -1,6 +1,6 @@
-//! What the damaged blocks of a store had: its totals, less what can be read.
+//! Counts the keys lost in damaged blocks: the store's totals minus the readable keys.
 //!
-//! Invariant: no lost item is taken for a key of another kind.
+//! Invariant: no lost item is reported as a key of another kind.
 
 use crate::disk::files::manifest::Manifest;
 use crate::fs::vfs::Files;
@@ -30,13 +30,14 @@ impl Intact {
         }
     }
 
-    /// What the runs of `manifest` lack. Only the checkpoint knows how many keys were items.
+    /// Counts the keys lost from the runs of `manifest`. Only the checkpoint says how many were
+    /// items.
     pub(super) fn loss(self, files: &dyn Files, manifest: &Manifest) -> Loss {
         let all = manifest.runs.iter().map(|run| run.keys);
         let keys = all.fold(0, u64::saturating_add).saturating_sub(self.keys);
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         let items = match manifest.is_dated && keys > 0 {
-            // Which of the intact ids it counts depends on marks, which may be lost.
+            // Which intact ids the checkpoint counts depends on erasure marks, which may be lost.
             true if manifest.has_deletions => None,
             true => checkpoint::read(files, number, commit, manifest.partitioning)
                 .map(|before| before.items().saturating_sub(self.items).min(keys))

@@ -1,7 +1,8 @@
-//! Compares the lines and shapes of a store with its records, and its summaries with their lines.
+//! Checks the data derived from readings: lines (signed entries by time) and shapes (meter and
+//! dimension names) against the records by id, and summaries against the lines that they sum.
 //!
-//! Invariant: its memory is that of one tenant's summaries. Both sides of each comparison are sums
-//! of a random hash of each row, so they do not depend on how rows are divided among runs.
+//! Invariant: it holds only one tenant's summaries in memory. Both sides of each comparison are
+//! sums of a random hash of each row, so they do not depend on how rows are divided among runs.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, shape_key, tenant_of};
 use headcount_model::{DECIMALS, ErasedTenants, Order, TenantName};
 
-/// A sum that is 0 if all that was added was also taken off.
+/// A checksum that is 0 if everything added was also subtracted.
 #[derive(Default)]
 struct Balance {
     hasher: RandomState,
@@ -48,7 +49,7 @@ impl Balance {
     }
 }
 
-/// Whether all that is derived from the records is what they say.
+/// Whether the shapes, lines and summaries match the records.
 pub(super) fn are_meters_right(
     runs: &[Arc<Run>],
     memory: Vec<Excerpt>,
@@ -131,7 +132,7 @@ fn each_row(
     Ok(())
 }
 
-/// Whether each line of a run is within the times that its index gives, and is in its summary.
+/// Whether each line of a run is within the time range in its index, and counted in its summary.
 fn are_summaries_right(run: &Run) -> Result<bool, StoreError> {
     let [mut lines, mut summaries] = [Kind::Line, Kind::Summary]
         .map(|kind| ChunkReader::new(run, kind, Columns::Numbers, BLOCKS_AHEAD));

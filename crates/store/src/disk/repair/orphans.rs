@@ -1,4 +1,4 @@
-//! Orphans: sightings, voids and readings whose id the store lacks.
+//! Orphans: sightings (event times), voids (id tombstones) and readings whose id key is missing.
 //!
 //! Invariant: it holds about as many keys as a memtable, however many the store has.
 //!
@@ -14,7 +14,7 @@ use crate::disk::{DiskOptions, DiskReader};
 use crate::{Snapshot, StoreError, StoreReader};
 use headcount_model::{GroupName, ItemHash};
 
-/// A batch of ids that other keys need, once for each such key.
+/// A batch of ids that other keys refer to, with one entry per referring key.
 #[derive(Default)]
 pub(super) struct NeededIds(KeyBuffer);
 
@@ -29,7 +29,7 @@ impl NeededIds {
         self.0.weight() >= options.memtable_keys_max()
     }
 
-    /// Empties the batch. Returns those that are neither in `runs` nor in memory.
+    /// Empties the batch. Returns the ids that are neither in `runs` nor in memory.
     pub(super) fn take_missing(
         &mut self,
         runs: &[Arc<Run>],
@@ -54,7 +54,7 @@ impl NeededIds {
     }
 }
 
-/// Counts the keys of the last commit that lack their id. With any, usage can exceed a count.
+/// Counts the keys of the last commit that lack their id. Orphans can make usage exceed a count.
 ///
 /// # Errors
 /// When the disk cannot be read.
@@ -64,7 +64,7 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
     } = reader.snapshot()?;
     // Ids sort after all other kinds.
     let groups = items.take_while(|it| !it.as_ref().is_ok_and(|it| it.tenant.is_ids()));
-    // After the snapshot, so that it has all ids of that commit.
+    // Take the version after the snapshot, so that it has all ids of the snapshot's commit.
     let version = reader.shared.version();
     let is_in_memory = |tenant: &GroupName, hash: &ItemHash| {
         let mut memtables = version.frozen.iter().chain([&version.memtable]);

@@ -1,4 +1,4 @@
-//! Gives the [orphans](super::orphans) of a salvaged store their ids back, in new runs.
+//! Writes new runs with the missing id keys of a salvaged store's [orphans](super::orphans).
 //!
 //! Invariant: no id is written that a run or the journal has. Each new run has more than twice the
 //! keys of the next, so they are few however much was lost.
@@ -32,7 +32,7 @@ pub(super) struct Unfinished<'a> {
 }
 
 impl Unfinished<'_> {
-    /// Adds the ids that other keys need. Returns their number.
+    /// Adds the missing ids that other keys refer to. Returns their number.
     pub(super) fn restore_ids(mut self, options: &DiskOptions) -> Result<u64, StoreError> {
         let (copied, ids) = (self.runs.len(), self.committed.totals.ids);
         let mut erased = ErasedTenants::clone(self.committed.erased());
@@ -65,7 +65,8 @@ impl Unfinished<'_> {
         Ok(self.committed.totals.ids - ids)
     }
 
-    /// Writes the missing ids as a run, merged with smaller ones after the first `copied`.
+    /// Writes the missing ids as a run, merged with smaller runs other than the first `copied`
+    /// runs.
     fn write_missing(&mut self, needed: &mut NeededIds, copied: usize) -> Result<(), StoreError> {
         let missing = needed.take_missing(self.runs, |tenant, hash| {
             let ids = self.journaled.get(tenant);

@@ -5,8 +5,8 @@
 //!
 //! Blocks have checksums of their own, so a damaged index, filter or footer loses nothing. Of the
 //! journal, the commits before its first damage are kept, because later ones build on earlier ones.
-//! Without the checkpoint the store forgets which batches it has applied. That is harmless alone:
-//! no log delivers them again.
+//! Without the checkpoint the store forgets which batches it has applied. That is harmless in a
+//! standalone service: no log delivers them again.
 //!
 //! A wrong filter lets an item in a second time. Of such an item only one key is kept.
 
@@ -47,7 +47,7 @@ pub struct Salvaged {
     /// The number of sightings in damaged blocks.
     pub sightings_lost: u64,
     /// Whether lost keys of all kinds count as lost items, because the checkpoint is damaged too or
-    /// the store has taken something back.
+    /// the store has deletions.
     pub is_loss_mixed: bool,
     /// Whether the store has ever had a void or a mark. A loss may then bring items back.
     pub has_taken_back: bool,
@@ -55,7 +55,7 @@ pub struct Salvaged {
     pub may_lack_readings: bool,
     /// The number of lost items that were restored from their other keys.
     pub items_restored: u64,
-    /// The same for ids of readings, which count as lost items too.
+    /// The number of reading ids restored likewise. They count as lost items too.
     pub reading_ids_restored: u64,
     /// The number of keys that were dropped because the store had their item twice.
     pub items_doubled: u64,
@@ -129,15 +129,15 @@ pub(crate) fn salvage_files(
     let items_restored = unfinished.restore_ids(options)?;
     let reading_ids_restored = committed.reading_ids() - reading_ids;
     committed.totals -= kinds::hidden(&copies.runs, committed.erased())?;
-    // If all their ids are lost, only the manifest's flag for deletions and readings is left.
+    // If all reading ids are lost, only `has_deletions` shows that there may have been readings.
     let may_lack_readings = (committed.reading_ids() > 0
         || manifest.has_deletions && loss.items > 0)
         && !manifest
             .runs
             .iter()
             .all(|it| intact_records::has_all(from, it));
-    // Totals and lines are not copied: with some of them lost, the signed ones would revive or
-    // negate amounts. The first opening derives them from what is left.
+    // Totals and lines are not copied: with some of them lost, the remaining signed rows would
+    // revive or negate amounts. Recovery rebuilds them from what is left.
     (manifest.derived, manifest.lines_derived) = (None, None);
     let has_taken_back = manifest.has_deletions;
     manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
@@ -156,7 +156,7 @@ pub(crate) fn salvage_files(
     })
 }
 
-/// Writes the checkpoint and the manifest. Returns the damage that cost the position.
+/// Writes the checkpoint and the manifest. Returns the error if the position was lost to damage.
 fn finish(
     from: &dyn Files,
     to: &dyn Files,
@@ -258,8 +258,8 @@ impl Copies {
     }
 }
 
-/// Adds the live epochs to `committed`, and copies the file of the cold ones. Returns the damage
-/// that prevents one of them.
+/// Adds the live epochs to `committed`, and copies the file of cold epochs. Returns the damage that
+/// prevents either step.
 fn copy_position(
     from: &dyn Files,
     to: &dyn Files,
@@ -369,7 +369,7 @@ pub(crate) fn read_intact(
     let places = file.len()? / BLOCK_BYTES as u64;
     let (mut bytes, mut keys) = (vec![0; BLOCK_BYTES], DecodedKeys::default());
     let mut last = None;
-    // What follows the blocks never passes for one.
+    // The data after the blocks never validates as a block.
     for number in 0..places.saturating_sub(1) {
         keys.clear();
         let is_read = file.read_at(&mut bytes, block_at(number)).is_ok()
