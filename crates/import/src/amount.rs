@@ -1,18 +1,18 @@
 //! Amounts as exports write them: `1,137`, `1.137,50`, `$5.00` and `(5.00)`.
 //!
-//! Invariant: without `--decimal` only a plain number is read, and with it only one whose
-//! separators stand where they belong. No unit is dropped but a currency.
+//! Invariant: without `--decimal` only plain numbers are accepted; with it, only numbers whose
+//! separators are correctly placed. A currency is the only unit that is stripped.
 
 use headcount_model::{Decimal, DecimalError};
 
-/// What stands between groups of digits, apart from a point or a comma.
+/// Digit group separators other than point and comma.
 const SEPARATORS: [char; 6] = [' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '’'];
 const SYMBOLS: &str = "$€£¥￥₹₩₽₺₪₫₱₴₦฿";
-/// Not any three capitals: `MIO` and `GIB` change what a number means.
+/// Known currencies. Three capitals are not enough: `MIO` and `GIB` change what a number means.
 const CURRENCIES: &str = "USD EUR GBP JPY CNY CHF CAD AUD NZD SEK NOK DKK PLN CZK HUF RON INR BRL \
     MXN SGD HKD KRW ZAR TRY ILS AED US$ CA$ AU$ NZ$ HK$ MX$ A$ C$ R$ S$ kr kr. zł Kč Ft Fr.";
 
-// These continue `value "…"`.
+// These messages follow `value "…"`.
 const NO_NUMBER: &str =
     "is no number; correct it, or leave such values out with --null COLUMN=TEXT";
 const DURATION: &str = "is a duration, whose unit is not guessed; export it as a number, such as \
@@ -22,7 +22,7 @@ const NEEDS_FLAG: &str = "is no plain number, and is not guessed; name the chara
 const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
 pub(crate) const TOO_LARGE: &str = "must be above -10^20 and below 10^20; use a larger unit";
 
-/// Reads a number that its format stores as one.
+/// Parses a value that the file format stores with a numeric type.
 pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {
     Decimal::value(text).map_err(|error| match error {
         DecimalError::Form => NO_NUMBER,
@@ -30,7 +30,7 @@ pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {
     })
 }
 
-/// Reads trimmed text with this `point` before its decimals. Also returns its currency, or `""`.
+/// Parses trimmed text with `point` as decimal separator. Also returns its currency, or `""`.
 pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str), &'static str> {
     let is_plain = |it: u8| it.is_ascii_digit() || b"+-.eE".contains(&it);
     let is_plain = text.bytes().all(is_plain) && !text.ends_with('-');
@@ -45,7 +45,7 @@ pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str)
     }
 }
 
-/// Whether it is like `1-00:00:24`, `2 days, 0:12`, `PT5M` or `1h 30m`.
+/// Whether `text` looks like `1-00:00:24`, `2 days, 0:12`, `PT5M` or `1h 30m`.
 fn is_duration(text: &str) -> bool {
     const UNITS: &str = "d day days h hr hrs hour hours m min mins minute minutes s sec secs \
         second seconds ms";
@@ -57,7 +57,7 @@ fn is_duration(text: &str) -> bool {
     has_digit && (is_iso || has_form && words.all(|it| UNITS.split(' ').any(|unit| unit == it)))
 }
 
-/// Whether a plain number with a point, such as `1.137`, is another one with `--decimal ,`.
+/// Whether a plain number such as `1.137` would have a different value with `--decimal ,`.
 pub(crate) fn is_ambiguous(text: &str) -> bool {
     as_json(text, ',').is_some()
 }
@@ -86,7 +86,7 @@ fn is_digits(text: &str) -> bool {
     text.bytes().all(|it| it.is_ascii_digit())
 }
 
-/// Whether it is digits, in no groups, in groups of three, or in India's: `12,34,567`.
+/// Whether `text` is digits: ungrouped, in groups of three, or grouped as in India (`12,34,567`).
 fn is_whole(text: &str, point: char) -> bool {
     let Some(separator) = text.chars().find(|it| !it.is_ascii_digit()) else {
         return true;
@@ -104,7 +104,7 @@ fn is_whole(text: &str, point: char) -> bool {
         && (are_of(3) || are_of(2))
 }
 
-/// Takes off at most one sign and one currency, in any order: `-$5`, `$ (5)`, `5- EUR`.
+/// Strips at most one sign and one currency, in any order: `-$5`, `$ (5)`, `5- EUR`.
 fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
     let (mut sign, mut currency) = (None, None);
     loop {
@@ -126,7 +126,7 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
     Some((sign == Some(true), text, currency.unwrap_or_default()))
 }
 
-/// In `12,-` and `12.–` the dash stands for no cents, and is no minus.
+/// In `12,-` and `12.–` the dash means zero cents, not a minus sign.
 fn without_dash_for_cents(text: &str) -> Option<&str> {
     let rest = text.trim_end_matches(['-', '\u{2013}', '\u{2014}', '\u{2212}']);
     let whole = rest.trim_end().strip_suffix([',', '.'])?;
@@ -137,7 +137,7 @@ fn without_dash_for_cents(text: &str) -> Option<&str> {
 /// The currency in the number format of a spreadsheet's cell, or `""`.
 #[cfg(feature = "xlsx")]
 pub(crate) fn currency_of_format(code: &str) -> &str {
-    // As in `[$€-407]`. Without a currency, that only names a language.
+    // As in `[$€-407]`. Without a currency, the brackets only name a locale.
     let (plain, named) = code.split_once("[$").unwrap_or((code, ""));
     let (named, rest) = named.split_once(']').unwrap_or_default();
     let named = named.split('-').next().filter(|it| !it.is_empty());
@@ -156,7 +156,7 @@ fn without_sign(text: &str) -> Option<(bool, &str)> {
 
 fn without_currency(text: &str) -> Option<(&str, &str)> {
     let symbols = SYMBOLS.split_inclusive(|_| true);
-    // From the end, so that `kr.` comes before `kr`.
+    // Search in reverse, so that `kr.` is tried before `kr`.
     CURRENCIES.rsplit(' ').chain(symbols).find_map(|name| {
         let rest = text.strip_prefix(name).or(text.strip_suffix(name))?;
         Some((name, rest))

@@ -15,14 +15,14 @@ use crate::quote::shown;
 use crate::seekable::ReadAt;
 use crate::{Event, ReadError, Sink};
 
-/// Members, in lower case, by which an archive is a workbook or another document of an office.
+/// Member names, in lower case, that identify a workbook or another office document.
 const OF_DOCUMENTS: [&str; 4] = [
     "[content_types].xml",
     "_rels/.rels",
     "xl/workbook.xml",
     "meta-inf/manifest.xml",
 ];
-/// Bytes of a member that are checked between two chances to stop.
+/// Bytes of a member that are verified between two cancellation points.
 const CHECKED_BYTES: u64 = 1024 * 1024;
 
 #[derive(Clone)]
@@ -34,11 +34,11 @@ pub(crate) struct Member {
     /// Its folders, then its name.
     pub path: Vec<String>,
     index: usize,
-    /// The name of the log of the table that it belongs to.
+    /// The transaction log folder of the member's table, such as `_delta_log`.
     pub log: Option<&'static str>,
 }
 
-/// Whether a file that begins with `head` is a zip archive, as a workbook is too.
+/// Whether a file that begins with `head` is a zip archive. That includes workbooks.
 pub(crate) fn begins(head: &[u8]) -> bool {
     matches!(head, [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..])
 }
@@ -56,7 +56,7 @@ impl<'f> Archive<'f> {
         })
     }
 
-    /// The files by name, without hidden ones.
+    /// The files sorted by name, except hidden files.
     pub(crate) fn members(&mut self) -> Result<Vec<Member>, ReadError> {
         if self.0.has_overlapping_entries().map_err(unreadable)? {
             let why = "its members overlap, as in a zip bomb; ask for another copy";
@@ -65,7 +65,7 @@ impl<'f> Archive<'f> {
         let (mut members, mut logs) = (Vec::new(), BTreeMap::new());
         for (index, name) in self.0.file_names().enumerate() {
             let name = name.map_err(unreadable)?;
-            // Windows has written both separators.
+            // Windows tools use either separator.
             let path = name.split(['/', '\\']).filter(|it| !["", "."].contains(it));
             let path: Vec<String> = path.map(str::to_owned).collect();
             if let Some(at) = path.iter().position(|it| is_hidden(it.as_bytes())) {

@@ -1,7 +1,7 @@
-//! A read buffer that can look ahead, so that a pipe is detected like a file.
+//! A read buffer with lookahead, so that format detection works on pipes as on files.
 //!
-//! Invariant: it waits for input only when asked for more, so a complete row is never held back.
-//! Its callers bound how far they look.
+//! Invariant: the buffer blocks on input only when asked for more, so a complete row is never held
+//! back. Callers bound the lookahead.
 
 use std::io::{self, BufRead, Read};
 
@@ -9,7 +9,7 @@ use memchr::{memchr2, memchr2_iter};
 
 /// Size of one read in bytes.
 const READ_BYTES: usize = 128 * 1024;
-/// Bytes that tell a compression, a binary format or an encoding.
+/// Bytes needed to detect a compression, a binary format or an encoding.
 const HEAD_BYTES: usize = 8;
 
 pub(crate) struct Buffer<'a> {

@@ -1,18 +1,19 @@
-//! Where a table has the id, the tenant and the time: in a column, in several, or in its path.
+//! Maps each wanted value (id, tenant, time and so on) to its source: one column of a table,
+//! several columns, or a partition column in the file's path.
 //!
-//! Invariant: a column with the whole name wins over the path, and both win over the columns that
-//! the name lists with commas.
+//! Invariant: a name such as `a,b` resolves first to a column with that whole name, then to a path
+//! column, and only then to the columns `a` and `b`.
 
 use crate::names::{Found, find, parts};
 use crate::options::Role;
 use crate::rows::Rows;
 
-/// Where a value, or a part of it, is.
+/// The source of a value, or of one part of a composite value.
 #[derive(Debug, Clone)]
 pub(crate) enum CellSource {
     /// The index in [`ColumnMap::cells`].
     Cell(usize),
-    /// The name of a column of the path.
+    /// The name of a partition column in the file's path.
     Path(String),
 }
 
@@ -23,16 +24,16 @@ pub(crate) struct ColumnMap {
     pub values: Vec<Vec<CellSource>>,
     /// The columns that are read.
     pub cells: Vec<usize>,
-    /// What the flags call them.
+    /// For each of `cells`, the name given in the flags.
     pub names: Vec<String>,
-    /// What they are read for.
+    /// For each of `cells`, what the column is read for.
     pub roles: Vec<Role>,
-    /// Whether a value is anything but the one cell with its index.
+    /// Whether some value does not come from exactly one cell.
     pub is_assembled: bool,
 }
 
-/// The names of the columns that make the wanted value with this index, if `has` tells which ones
-/// the file has.
+/// The names of the columns that make up the wanted value `index`. `has` returns whether the file
+/// has a column.
 pub(crate) fn names_of<'a>(
     index: usize,
     has: impl Fn(&str) -> bool,
@@ -47,7 +48,7 @@ pub(crate) fn names_of<'a>(
     }
 }
 
-/// Whether `names` and the path have the wanted value with this index.
+/// Whether `names` and the path columns together supply the wanted value `index`.
 pub(crate) fn is_among<'n>(
     names: impl Iterator<Item = &'n [u8]> + Clone,
     index: usize,

@@ -10,11 +10,11 @@ use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 use crate::buffer::Buffer;
 use crate::{Encoding, ReadError};
 
-/// A byte that UTF-8 never has.
+/// A byte that never occurs in UTF-8.
 const INVALID: u8 = 0xff;
 
-/// Returns the text without its byte order mark, and its encoding. The mark overrules `named`, so
-/// that a flag for some files of a load does not garble the others.
+/// Returns the text without its byte order mark (BOM), and its encoding. A BOM overrides `named`,
+/// so that a flag meant for some files of a load does not garble the others.
 pub(crate) fn open(
     mut bytes: Buffer<'_>,
     named: Option<Encoding>,
@@ -41,7 +41,7 @@ pub(crate) fn open(
     Ok((Buffer::new(Box::new(Decoded { bytes, decoder })), encoding))
 }
 
-/// Only a [`Buffer`] reads it, which always has room for a character.
+/// Transcodes to UTF-8. Only a [`Buffer`] calls `read`, always with room for a character.
 struct Decoded<'a> {
     bytes: Buffer<'a>,
     /// `None` after the end.

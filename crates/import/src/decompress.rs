@@ -1,7 +1,7 @@
-//! Decompresses gzip and zstd, also several streams that were joined.
+//! Decompresses gzip and zstd, including concatenated streams.
 //!
-//! Invariant: a stream that is cut off, or fails its checksum or its stated size, ends with an
-//! error, never as a file ends.
+//! Invariant: a stream that is truncated, or fails its checksum or size check, ends with an error,
+//! never with a clean EOF.
 
 use std::io::{self, Read};
 
@@ -17,7 +17,7 @@ const WINDOW_TOO_LARGE: &str = "Frame requires too much memory for decoding";
 pub(crate) fn open(mut bytes: Buffer<'_>) -> io::Result<(Buffer<'_>, Option<&'static str>)> {
     let (name, decoder): (_, Box<dyn Read>) = match bytes.head()? {
         [0x1f, 0x8b, ..] => ("gzip", Box::new(MultiGzDecoder::new(bytes))),
-        // The second is a skippable frame, with which pzstd begins.
+        // The second pattern is a skippable frame, which pzstd writes first.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             ("zstd", Box::new(zstd::Decoder::with_buffer(bytes)?))
         }

@@ -13,14 +13,14 @@ use thiserror::Error;
 use crate::quote::{listed, shown};
 use crate::{ROW_BYTES_MAX, ReadingOptions, Survey, TimeFault, Warning};
 
-/// One thing that was read. Lines count from 1; in Parquet and xlsx they are rows.
+/// One output of the reader. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// The following events are of this member of an archive. Its name begins with the archive's.
+    /// The following events belong to this archive member. The name starts with the archive's name.
     Member(&'a str),
-    /// The input is being checked, which yields no rows: a chance to stop.
+    /// A cancellation point during a check of the input, which yields no rows.
     Checking,
-    /// What kind of file it is; before its first row, and again if an array is found later.
+    /// The detected format. Sent before the first row, and again if a nested array is found later.
     Detected(&'a Detected),
     /// A valid item.
     Item {
@@ -42,32 +42,32 @@ pub enum Event<'a> {
     },
     /// A row without a value, which [`crate::Options::nulls`] leaves out.
     Null,
-    /// An amount of the next such row, which lacks its id or its tenant.
+    /// An amount of the row that the next `Null` reports, if that row lacks its id or tenant.
     LeftOut {
         /// Its meter.
         meter: &'a str,
         /// The amount.
         value: Decimal,
     },
-    /// A row that is no item.
+    /// An invalid row.
     Invalid {
         /// Where it begins.
         line: u64,
-        /// Its number in a JSON array, from 1: a line may have many.
+        /// The row's position in a JSON array, from 1: a line may hold many rows.
         element: Option<u64>,
         /// What is wrong.
         problem: &'a Problem,
     },
-    /// The file's first sign of this kind that it may not be read as its owner means it.
+    /// A sign that the file may be misread. Each kind is reported once per file.
     Warning {
-        /// Where.
+        /// The line of the first occurrence.
         line: u64,
         /// The kind.
         kind: Warning,
         /// The text in question, quoted.
         example: &'a str,
     },
-    /// The reading has ended, for whatever reason.
+    /// No more of the file is read, for whatever reason.
     End {
         /// Lines read, including headers and blank lines.
         lines: u64,
@@ -87,12 +87,12 @@ pub struct Reading<'a> {
     pub time_ms: Option<i64>,
     /// Its revision.
     pub revision: u64,
-    /// What names its values and dimensions: the options, or with [`ReadingOptions::as_posted`]
-    /// those of its row.
+    /// The names of the values and dimensions: from the options or, with
+    /// [`ReadingOptions::as_posted`], from the row.
     pub columns: &'a ReadingOptions,
     /// An amount for each of [`ReadingOptions::values`], unless it is left out.
     pub values: &'a [Option<Decimal>],
-    /// A text for each of [`ReadingOptions::dimensions`]; an empty one is absent.
+    /// A text for each of [`ReadingOptions::dimensions`]; empty if the dimension is absent.
     pub dimensions: &'a [Cow<'a, str>],
 }
 
@@ -114,8 +114,7 @@ pub struct Detected {
     pub array: Option<String>,
     /// The line of the header.
     pub header_line: Option<u64>,
-    /// The column of the id, empty if that is made of the row; then that of the tenant unless it is
-    /// given.
+    /// The id column (empty with `--id-from-row`), then the tenant column unless `--tenant` is set.
     pub columns: Vec<String>,
     /// The column of the time.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,31 +157,31 @@ impl fmt::Display for Detected {
     }
 }
 
-/// Why a row is no item. Where a variant has a `&str` first, that is `id`, `tenant` or `time`.
+/// Why a row is invalid. Unless noted, a leading `&str` names the field: `id`, `tenant` or `time`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
     /// The row exceeds [`ROW_BYTES_MAX`].
     #[error("longer than {ROW_BYTES_MAX} bytes")]
     TooLong,
-    /// So does a JSON value.
+    /// A JSON value exceeds the same limit.
     #[error(
         "longer than {ROW_BYTES_MAX} bytes; if the rows are in an array inside it, take that out \
          first, as with jq .data"
     )]
     JsonTooLong,
-    /// A quoted field has no end.
+    /// A quoted field has no closing quote.
     #[error(
         "the quote that opens a field here is never closed within the 1 MiB of a row; close it, or \
          use --quotes none if quotes are text"
     )]
     Unclosed,
-    /// A quoted field continues after its end.
+    /// A quoted field continues after its closing quote.
     #[error(
         "there is text after the closing quote of a field; inside quotes, write each quote twice, \
          or use --quotes backslash or --quotes none"
     )]
     BehindQuote,
-    /// The row has the first number of fields, and the table the second.
+    /// The wrong number of fields: actual, then expected.
     #[error(
         "wrong number of fields: {0} instead of {1}; look for a missing field or line end, an \
          extra delimiter, or one that should be in quotes"
@@ -197,7 +196,7 @@ pub enum Problem {
     /// The bytes are not text in this encoding.
     #[error("it is not {0}; name the file's encoding, such as --encoding windows-1252")]
     Encoding(&'static str),
-    /// There is no value; the second text says in which way.
+    /// The field has no value; the second string says whether it is null, missing or empty.
     #[error("{0} {1}; --null '' leaves such rows out")]
     NoValue(&'static str, &'static str),
     /// No row so far has the field.
@@ -209,7 +208,7 @@ pub enum Problem {
     /// The text breaks a rule of ids and tenants.
     #[error("{0} {1}: {2}")]
     Name(&'static str, NameError, String),
-    /// The value, which is quoted, is not the time of an event.
+    /// An invalid event time: the quoted value, and the reason.
     #[error("time {0} {1}")]
     Time(String, TimeFault),
     /// A `value` or a `dimension`, its text and column, and why it can't be used.
@@ -237,7 +236,7 @@ impl Problem {
 /// Why the rest of a file is not read.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// The caller wants no more.
+    /// The caller has cancelled the read.
     #[error("the reading was stopped")]
     Stopped,
     /// An error of the operating system.
@@ -246,10 +245,11 @@ pub enum ReadError {
     /// The file as a whole can't be used.
     #[error("{0}")]
     File(String),
-    /// It can't be used from this line on.
+    /// The file can't be used from this line on.
     #[error("line {0}: {1}")]
     Line(u64, String),
-    /// Its times need `--time-format`, or another one. The survey says which, and takes more files.
+    /// `--time-format` is missing or wrong. The survey suggests formats, and can be extended with
+    /// more files.
     #[error("{0}")]
     NeedsFormat(Box<Survey>),
 }

@@ -1,7 +1,7 @@
-//! Lists the parts of a folder, as Spark, Hive and DuckDB write them.
+//! Lists the part files of a folder, as Spark, Hive and DuckDB write them.
 //!
-//! Invariant: the order depends on the names alone, and whatever is not hidden is a part or an
-//! error: nothing is skipped.
+//! Invariant: the order depends only on the names. Every file that is not hidden is listed or
+//! causes an error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,11 +22,11 @@ pub struct Part {
     pub(crate) columns: PathColumns,
 }
 
-/// The files in a folder and below it, by name. Names that begin with `_` or `.` are skipped, and
-/// links are followed.
+/// Lists the files of a folder recursively, sorted by name. Names that begin with `_` or `.` are
+/// skipped, and links are followed.
 ///
 /// # Errors
-/// It has no such file, a loop of links, or something that can't be read.
+/// The folder has no such file, a symlink loop, or an unreadable entry.
 pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
     let is_skipped = |path: &Path| {
         path.file_name()
@@ -43,7 +43,7 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
                 continue;
             }
             Ok(entry) => entry,
-            // A link fails before its name is filtered.
+            // A broken link yields an error before the filter sees its name.
             Err(error) if error.depth() > 0 && error.path().is_some_and(is_skipped) => continue,
             Err(error) => return Err(refused(&error)),
         };
@@ -70,7 +70,7 @@ fn log_in(folder: &Path) -> Option<&'static str> {
     LOGS.into_iter().find(|log| folder.join(log).is_dir())
 }
 
-/// The log of the table of which a folder such as `table/day=1` is a partition.
+/// The transaction log of the enclosing table, if `folder` is a partition such as `table/day=1`.
 fn log_above(folder: &str) -> Option<&'static str> {
     let is_partition = |path: &&Path| {
         path.file_name()

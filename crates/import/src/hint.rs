@@ -1,6 +1,6 @@
 //! Says what to try if a column is missing.
 //!
-//! Invariant: a guess is only ever suggested, and as a dry run.
+//! Invariant: a guess is never applied, only suggested as a `--dry-run` command.
 
 use std::fmt::Write;
 
@@ -10,7 +10,7 @@ use crate::quote::{listed, shown};
 use crate::rows::Rows;
 use crate::{Quotes, ReadingOptions, path_columns};
 
-/// The flags of the wanted columns, and parts of likely names, the likeliest first.
+/// For each column flag, substrings of likely column names, the likeliest first.
 const GUESSES: [(&str, &str); 3] = [
     (
         "--id-column",
@@ -23,7 +23,7 @@ const GUESSES: [(&str, &str); 3] = [
     ("--time-column", "timestamp time date created occurred day"),
 ];
 
-/// Finds the wanted columns in a header, or says what to do about one that it lacks.
+/// Finds the wanted columns in a header, or returns advice on a missing or duplicate column.
 pub(crate) fn find_columns(names: &[String], rows: &Rows<'_>) -> Result<ColumnMap, String> {
     let found = ColumnMap::by(|name| find(names.iter().map(String::as_bytes), name), rows);
     found.map_err(|(name, found)| match found {
@@ -98,7 +98,7 @@ fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, 
     flags
 }
 
-/// The columns in the path of an argument, each with the folder that has it below itself.
+/// The partition columns in the path `argument` itself, each with its parent folder.
 fn columns_above(argument: &str, is_folder: bool) -> Vec<(String, &str)> {
     let (mut columns, mut start) = (Vec::new(), 0);
     for folder in argument.split_inclusive('/') {
@@ -112,7 +112,7 @@ fn columns_above(argument: &str, is_folder: bool) -> Vec<(String, &str)> {
     columns
 }
 
-/// The flags of the wanted columns, with likely ones among `names` for those that are missing.
+/// The flags of the wanted columns. For a missing column, guesses a likely name from `names`.
 fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)> {
     let options = rows.options;
     let wanted = options.wanted();
@@ -130,7 +130,7 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
                 _ if is_among(names.iter().map(String::as_bytes), index, rows) => {
                     (flag, wanted[index].to_owned())
                 }
-                // A customer's id would count one row of each customer.
+                // Don't guess: a customer id would count only one reading per customer.
                 _ if index == 0 && options.meters() > 0 => (flag, "COLUMN".to_owned()),
                 Some(at) => (flag, free.remove(at).clone()),
                 None if flag == GUESSES[1].0 && free.is_empty() => ("--tenant", "NAME".to_owned()),
@@ -140,7 +140,7 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
     flags.collect()
 }
 
-/// A command with these flags of columns. It is a dry run, because they are guessed.
+/// Builds a command with these column flags. It is a dry run, because the columns are guessed.
 fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
     let options = rows.options;
     let mut text = format!("headcount load {}", quoted(file));
@@ -185,7 +185,7 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
     text + " --dry-run"
 }
 
-/// A text as one word of a shell, without what a terminal would act on.
+/// Quotes `text` as one shell word, and replaces control characters.
 fn quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-./".contains(letter);
     match !text.is_empty() && text.chars().all(is_plain) {

@@ -1,7 +1,7 @@
 //! Joins several cells into a composite id or a time.
 //!
 //! Invariant: different cells never make the same id. The encoding of a composite id is frozen:
-//! another one would count every id again.
+//! changing it would count every id again.
 
 use std::borrow::Borrow;
 
@@ -12,7 +12,7 @@ use crate::time;
 use crate::value::{Value, stored_text};
 
 impl Rows<'_> {
-    /// Takes a row of a table, which has a `cell` for each index of [`ColumnMap::cells`].
+    /// Processes a table row. `cell` returns the value for an index of [`ColumnMap::cells`].
     #[inline]
     pub(crate) fn table_row<'v, V: Borrow<Value<'v>>>(
         &mut self,
@@ -34,8 +34,8 @@ impl Rows<'_> {
         self.row(line, |index| &values[index])
     }
 
-    /// The wanted value with this index, from its parts. If a part has no value, neither has it.
-    /// An id without parts is the hash of the row.
+    /// Joins `parts` into the wanted value `index`. If a part has no value, returns that part. An
+    /// id without parts is the row hash.
     pub(crate) fn joined<'v>(
         &mut self,
         line: u64,
@@ -63,8 +63,8 @@ impl Rows<'_> {
     }
 }
 
-/// One id of these texts, written as a line of CSV: with commas between them, and in quotes if one
-/// has a comma or a quote, which is then doubled.
+/// Encodes a composite id as a CSV line: the texts are separated by commas, and quoted if they
+/// contain a comma or a quote. Inner quotes are doubled.
 fn joined_id<'t>(texts: impl Iterator<Item = &'t [u8]>) -> Value<'static> {
     let mut id = Vec::new();
     for text in texts {
@@ -81,8 +81,8 @@ fn joined_id<'t>(texts: impl Iterator<Item = &'t [u8]>) -> Value<'static> {
     Value::Joined(id)
 }
 
-/// One time of a date, a time of day and so on: their texts with spaces between them. If a part
-/// has no value, that part.
+/// Joins a date, a time of day and any further parts with spaces. If a part has no value, returns
+/// that part.
 fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
     let is_stored = matches!(parts.first(), Some(Value::Time(_)));
     let mut texts: Vec<String> = Vec::new();
@@ -97,7 +97,7 @@ fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
         });
     }
     if let [date, clock, ..] = &mut texts[..] {
-        // A column of dates that went through a type of timestamps.
+        // Strip the midnight from a date that was exported as a timestamp.
         let ends = [" 00:00:00", "T00:00:00"].into_iter();
         let length = ends
             .filter_map(|end| date.strip_suffix(end))
@@ -106,7 +106,7 @@ fn joined_time(parts: Vec<Value<'_>>) -> Value<'_> {
         date.truncate(length.filter(|_| clock.contains(':')).unwrap_or(date.len()));
     }
     let text = texts.join(" ");
-    // A stored date has no form that --time-format could name.
+    // `--time-format` applies only to text, so parse a typed date here.
     match is_stored.then(|| time::without_format(&text)) {
         Some(Ok(moment)) => Value::Time(moment),
         _ => Value::Text(text.into_bytes().into()),

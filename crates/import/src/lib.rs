@@ -7,6 +7,9 @@
 //!
 //! The layers, from the bottom: values, options and errors (`value`, `options`, `event`); `rows`;
 //! `columns`; `hint`; the formats (`table`, `json`, `binary`); `reader`.
+//!
+//! The *wanted* columns are the columns that the options select: id, tenant, time and so on. A
+//! *reading* is an item with a time, amounts, dimensions and a revision.
 
 mod amount;
 mod archive;
@@ -59,11 +62,11 @@ pub const ROW_BYTES_MAX: usize = 1024 * 1024;
 pub struct Input<'a> {
     /// The name, as it would be typed in a command.
     pub name: &'a str,
-    /// The content. An error that holds a [`ReadError`] is returned as that.
+    /// The content. An I/O error that wraps a [`ReadError`] is unwrapped.
     pub bytes: Box<dyn Read + 'a>,
     /// The same content, if it is a regular file. Formats that need to seek otherwise get a copy.
     pub file: Option<&'a File>,
 }
 
-/// Receives what is read. An error, such as [`ReadError::Stopped`], ends the reading.
+/// Receives the events. An error, such as [`ReadError::Stopped`], aborts the read.
 pub type Sink<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<(), ReadError>;

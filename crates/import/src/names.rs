@@ -1,6 +1,6 @@
-//! Finds a name among others.
+//! Looks up a column or a field by name.
 //!
-//! Invariant: an exact name wins over one in another case.
+//! Invariant: an exact match wins over a case-insensitive match.
 
 use headcount_model::BYTE_ORDER_MARK;
 
@@ -12,7 +12,8 @@ pub(crate) enum Found {
     Twice,
 }
 
-/// Whether a cell is a name, in any case. Joined files have byte order marks in their middle.
+/// Whether `cell` equals `name`, ignoring case and a byte order mark, which concatenated files have
+/// in mid-stream.
 #[inline]
 pub(crate) fn is_named(cell: &[u8], name: &str) -> bool {
     let cell = cell

@@ -65,7 +65,7 @@ pub enum Quotes {
 }
 
 impl Quotes {
-    /// All ways.
+    /// All quoting styles.
     pub const ALL: [Self; 3] = [Self::Doubled, Self::Backslash, Self::None];
 
     /// The value of `--quotes`.
@@ -79,7 +79,7 @@ impl Quotes {
     }
 }
 
-/// How to read. Each field is the flag of `headcount load` with its name.
+/// How to read files. Each field corresponds to the `headcount load` flag of the same name.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The format.
@@ -94,7 +94,7 @@ pub struct Options {
     pub sheet: Option<String>,
     /// Lines to pass over at the start of text or of a sheet.
     pub skip_lines: u64,
-    /// Whether a table begins with data, so that columns are numbers.
+    /// Whether a table begins with data, so that columns are selected by number.
     pub no_header: bool,
     /// The column of the id, or several with commas between them; `id` by default.
     pub id_column: Option<String>,
@@ -102,14 +102,14 @@ pub struct Options {
     pub tenant_column: Option<String>,
     /// The tenant of all rows, in place of a column.
     pub tenant: Option<String>,
-    /// Texts that mean "no value". With any of them, a format's own null does too. One like
+    /// Texts that mean "no value". If any is set, the format's native null does too. An entry
     /// `COLUMN=TEXT` also makes TEXT a null in that column.
     pub nulls: Vec<String>,
-    /// The times of the rows, which make them events.
+    /// How to read times. If set, the rows are events.
     pub time: Option<TimeOptions>,
     /// Whether the load goes on after an invalid row.
     pub skip_invalid: bool,
-    /// What makes the rows readings.
+    /// If set, the rows are readings.
     pub readings: Option<ReadingOptions>,
 }
 
@@ -140,20 +140,20 @@ impl NamedColumn {
     }
 }
 
-/// How to read rows as readings. Without values, they only name readings, as a void does.
+/// How to read rows as readings. Without `values`, the rows only identify readings, as for a void.
 #[derive(Debug, Clone, Default)]
 pub struct ReadingOptions {
     /// The meters.
     pub values: Vec<NamedColumn>,
     /// The dimensions.
     pub dimensions: Vec<NamedColumn>,
-    /// The character before the decimals of amounts that are text.
+    /// The decimal separator of amounts that are text.
     pub decimal: Option<char>,
-    /// Whether the id is the hash of the row, which [`crate::RowIds`] completes.
+    /// Whether the id is the row hash, to which [`crate::RowIds`] appends an occurrence number.
     pub id_from_row: bool,
     /// The revision of all readings, in place of a CloudEvent's own.
     pub revision: Option<u64>,
-    /// Or the column of each one's revision: a whole number, or a time as Unix microseconds.
+    /// Alternatively, the revision column: a whole number, or a time taken as Unix microseconds.
     pub revision_column: Option<String>,
     /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
     pub as_posted: bool,
@@ -163,7 +163,7 @@ impl ReadingOptions {
     /// Checks the number and the names of the columns.
     ///
     /// # Errors
-    /// No reading could have them.
+    /// There are too many columns, or a name is repeated.
     pub fn check(&self) -> Result<(), String> {
         for (flag, columns, most) in [
             ("--value-column", &self.values, VALUES_MAX),
@@ -190,12 +190,12 @@ pub(crate) enum Role {
     Tenant,
     Time,
     Amount,
-    /// Also a revision, which may be any number or time.
+    /// Also used for the revision column, which may hold any number or time.
     Dimension,
 }
 
 impl Role {
-    /// Whether it takes every stored number and boolean, which an id does not.
+    /// Whether the role accepts every typed number and boolean. An id does not.
     #[cfg(any(feature = "xlsx", feature = "parquet"))]
     pub(crate) fn takes_stored(self) -> bool {
         matches!(self, Self::Amount | Self::Dimension)
@@ -203,9 +203,8 @@ impl Role {
 }
 
 impl Options {
-    /// The columns to read: that of the id, that of the tenant unless it is given, then that of
-    /// the time if there is one, then those of values, dimensions and the revision. An id from the
-    /// row has the empty name.
+    /// The columns to read, in order: id, tenant (unless `--tenant` is set), time (if any), values,
+    /// dimensions and revision. With `--id-from-row`, the id's name is empty.
     pub(crate) fn wanted(&self) -> Vec<&str> {
         let id = if self.has_id_from_row() { "" } else { "id" };
         let mut wanted = vec![self.id_column.as_deref().unwrap_or(id)];
@@ -249,7 +248,7 @@ impl Options {
         1 + usize::from(self.tenant.is_none()) + usize::from(self.time.is_some())
     }
 
-    /// The role of the one of [`Self::wanted`] with this index.
+    /// The role of the column at `index` in [`Self::wanted`].
     #[inline]
     pub(crate) fn role(&self, index: usize) -> Role {
         match index {
@@ -286,7 +285,7 @@ impl Options {
 /// Parses the value of `--delimiter`.
 ///
 /// # Errors
-/// It can't separate fields.
+/// The text is not a usable delimiter.
 pub fn parse_delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),

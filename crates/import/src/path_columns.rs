@@ -1,7 +1,7 @@
 //! Hive partition columns in the path of a file, such as `tenant=acme/`.
 //!
-//! Invariant: only folders below the argument are columns, so that where an export is kept does not
-//! change what it counts.
+//! Invariant: only folders below the path given on the command line are columns, so that moving an
+//! export does not change what it counts.
 
 use percent_encoding::percent_decode;
 
@@ -12,16 +12,16 @@ use crate::{ReadError, names};
 /// What Hive, Spark and DuckDB write for a null.
 const NULL: &[u8] = b"__HIVE_DEFAULT_PARTITION__";
 
-/// The folders in which Delta Lake, Hudi and Spark's streams note which files make a table.
+/// The transaction log folders of Delta Lake, Hudi and Spark streaming, which list a table's files.
 pub(crate) const LOGS: [&str; 3] = ["_delta_log", ".hoodie", "_spark_metadata"];
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PathColumns {
-    /// The folder or archive as it was named; `None` for a file that was named itself.
+    /// The folder or archive as given on the command line; `None` if the file itself was given.
     pub argument: Option<String>,
-    /// The name of the log of the table that the file belongs to.
+    /// The transaction log folder of the file's table, such as `_delta_log`.
     pub log: Option<&'static str>,
-    /// Names and values, from the outside in.
+    /// Names and values, the outermost folder first.
     columns: Vec<(String, Option<Vec<u8>>)>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn column(folder: &[u8]) -> Option<(String, Option<Vec<u8>>)> {
 }
 
 impl PathColumns {
-    /// The columns of a file that is in these further `folders` of `argument`.
+    /// Returns these columns plus the columns in `folders`, which lie below `argument`.
     pub(crate) fn below<'f>(
         &self,
         argument: &str,

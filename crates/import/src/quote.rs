@@ -10,14 +10,14 @@ const SHOWN_CHARS_MAX: usize = 60;
 /// Maximum number of names that a message lists.
 const LISTED_MAX: usize = 100;
 
-/// Text of a file for a message.
+/// Quotes, escapes and truncates text from a file for a message.
 pub(crate) fn shown(text: impl AsRef<[u8]>) -> String {
     let text = String::from_utf8_lossy(text.as_ref());
     let mut quoted = String::from('"');
     for (count, letter) in text.chars().take(SHOWN_CHARS_MAX + 1).enumerate() {
         match letter {
             _ if count == SHOWN_CHARS_MAX => quoted.push('…'),
-            // `\N` must be shown as it is to be typed.
+            // Don't escape backslashes: `\N` must appear as the user would type it.
             '\\' | '\'' => quoted.push(letter),
             _ => quoted.extend(letter.escape_debug()),
         }

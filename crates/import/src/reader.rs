@@ -1,7 +1,7 @@
 //! Takes an input through decompression and decoding to the reader of its format.
 //!
-//! Invariant: a part of a folder and a member of an archive are read like a file that is named
-//! itself, apart from the columns of their paths.
+//! Invariant: files in a folder or an archive are read like files given directly, except for the
+//! partition columns in their paths.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -24,7 +24,7 @@ const MEMBER_COPY_BYTES_MAX: u64 = 4 << 30;
 /// Reads an input to its end.
 ///
 /// # Errors
-/// The rest of the input can't be read, or the sink wants no more.
+/// The rest of the input can't be read, or the sink has returned an error.
 pub fn read<'a>(input: Input<'a>, options: &'a Options, sink: Sink<'a>) -> Result<(), ReadError> {
     read_part(input, None, options, sink)
 }
@@ -55,7 +55,7 @@ pub fn survey(
     sink: Sink<'_>,
 ) -> Survey {
     let mut survey = Some(survey);
-    // Whatever ends the reading here ends the load of the file at the same row, and is told then.
+    // The real load meets any error at the same row, and reports it then.
     let _ = read_input(input, part, options, &mut survey, sink);
     survey.unwrap_or_default()
 }
@@ -75,7 +75,7 @@ fn read_input(
         is_member: false,
         earlier: Earlier::Unknown,
     };
-    // Standard input may be a file of which a shell has read a part.
+    // Standard input may be a file that the shell has partly consumed.
     let start = file.and_then(|mut file| Some((file, file.stream_position().ok()?)));
     let again = start.map(|(file, start)| {
         move |sink: Sink<'_>| read_plainly(source, ReadAt::new(file, start), sink)
@@ -86,7 +86,7 @@ fn read_input(
     read_file(Source { earlier, ..source }, bytes, file, survey, sink)
 }
 
-/// Reads a file for [`Earlier::Ask`].
+/// The read-ahead pass of [`Earlier::Ask`], which accepts only plain rows.
 fn read_plainly(source: Source<'_>, bytes: impl Read, sink: Sink<'_>) -> Result<(), ReadError> {
     let source = Source {
         path: &PathColumns::default(),

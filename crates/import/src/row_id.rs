@@ -1,7 +1,7 @@
-//! The ids of `--id-from-row`: the hash of a row's cells, and its number among the equal rows.
+//! The ids of `--id-from-row`: the hash of a row's cells, plus its ordinal among identical rows.
 //!
-//! Invariant: an id depends on no flag but those that split the file into cells. Its encoding,
-//! which docs/loading.md gives, is frozen: another one would count every row again.
+//! Invariant: an id depends only on the flags that split the file into cells. Its encoding (see
+//! docs/loading.md) is frozen: changing it would count every row again.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -12,7 +12,7 @@ use crate::rows::Rows;
 use crate::value::Value;
 use crate::{ROW_BYTES_MAX, ReadError};
 
-/// Maximum number of different rows that a load numbers. Each takes up to 100 bytes.
+/// Maximum number of distinct rows that a load tracks. Each takes up to 100 bytes.
 pub const NUMBERED_ROWS_MAX: usize = 20_000_000;
 /// Maximum size in bytes of a row's names and texts. JSON repeats the outer names in each path.
 const HASHED_BYTES_MAX: usize = 8 * ROW_BYTES_MAX;
@@ -46,7 +46,7 @@ impl Cells {
         }
     }
 
-    /// Counts bytes, and returns whether the row may have them.
+    /// Adds `bytes` to the row's size, and returns whether the row can still be hashed.
     pub(crate) fn has_room(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         if self.bytes > HASHED_BYTES_MAX {
@@ -72,9 +72,9 @@ impl Cells {
 }
 
 impl Rows<'_> {
-    /// Notes the cells of the next row. Those of the path are added, unless it has their names.
+    /// Hashes the cells of the next row, plus the path columns whose names the row lacks.
     pub(crate) fn hash_row(&mut self, line: u64, mut cells: Cells) -> Result<(), ReadError> {
-        // No id is missing in a row of subtotals here, so only its label can tell.
+        // Every row gets an id here, so a subtotal row can be recognised only by its label.
         for (_, text) in &cells.cells {
             self.warn_of_label(line, text)?;
         }
@@ -92,17 +92,17 @@ impl Rows<'_> {
 /// How often a row has occurred.
 #[derive(Default)]
 struct Seen {
-    /// The last argument that had it.
+    /// The last command-line argument in which the row occurred.
     argument: u32,
-    /// How often that did.
+    /// The occurrences in that argument.
     times: u32,
-    /// How often any argument did, at most.
+    /// The most occurrences in any one argument.
     most: u32,
-    /// The first file of the last argument that had it.
+    /// The first file of `argument` in which the row occurred.
     file: u32,
 }
 
-/// Numbers the equal rows of each argument of a load.
+/// Numbers identical rows within each argument (file, folder or archive) of a load.
 #[derive(Default)]
 pub struct RowIds {
     seen: HashMap<[u8; HASH_DIGITS / 2], Seen>,
@@ -112,18 +112,18 @@ pub struct RowIds {
 }
 
 impl RowIds {
-    /// The following rows are those of another file.
+    /// Starts the next file.
     pub fn begin_file(&mut self) {
         self.file += 1;
     }
 
-    /// The rows so far that an earlier file of their argument had too. They count again.
+    /// How many rows repeat a row from an earlier file of the same argument. They count again.
     #[must_use]
     pub fn in_other_files(&self) -> u64 {
         self.in_other_files
     }
 
-    /// The following rows are those of another export.
+    /// Ends an argument. The next argument is a separate export, whose numbering restarts.
     pub fn end_argument(&mut self) {
         self.argument += 1;
     }

@@ -11,7 +11,7 @@ use memchr::memmem::{find, find_iter};
 use crate::ReadError;
 use crate::buffer::Buffer;
 
-/// Returns `file`, or else a copy of `bytes`, of which there may be `bytes_max`.
+/// Returns `file`, or else a temporary copy of `bytes`, limited to `bytes_max`.
 pub(crate) fn open(
     bytes: Buffer<'_>,
     file: Option<&File>,
@@ -31,7 +31,7 @@ pub(crate) fn no_copy(error: io::Error) -> ReadError {
     ))
 }
 
-/// Copies one file. Of several that were joined, the libraries would read only one.
+/// Copies the input. Rejects concatenated files, of which the libraries would read only one.
 fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
     /// Size of the record that ends a zip archive.
     const ZIP_END_BYTES: usize = 22;
@@ -41,14 +41,14 @@ fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
         let part = bytes.buffered();
         let mut after_zips =
             find_iter(part, b"PK\x05\x06").filter_map(|at| part.get(at + ZIP_END_BYTES..));
-        // An uncompressed member that is an archive itself is too rare in a workbook to allow for.
+        // An uncompressed nested archive would match too, but is very rare in a workbook.
         if find(part, b"\0PAR1PAR1\x15").is_some()
             || after_zips.any(|it| it.starts_with(b"PK\x03\x04"))
         {
             let why = "Parquet, xlsx and zip can't be joined; give the files as separate arguments";
             return Err(ReadError::File(why.to_owned()));
         }
-        // A seam may lie between two reads.
+        // Hold back a tail: the boundary between two files may straddle two reads.
         let done = part
             .len()
             .saturating_sub(usize::from(has_more) * 2 * ZIP_END_BYTES);

@@ -5,25 +5,26 @@
 use crate::path_columns::PathColumns;
 use crate::{Options, ReadError, Sink};
 
-/// How to learn whether a file has a plain row: one that is valid by its own columns. If so, no
-/// other row is read as a CloudEvent or for its array, and a rerun of an old load counts the same.
+/// How to read ahead for a plain row, which is a row that is valid by its own columns. If a file
+/// has one, no row is read as a CloudEvent or as a wrapper around an array, so that rerunning an
+/// old load counts the same ids.
 #[derive(Clone, Copy)]
 pub(crate) enum Earlier<'a> {
     /// A pipe can't be read ahead.
     Unknown,
-    /// This reads the file from its start, as [`Self::Asked`].
+    /// The function reads the file again from its start, in the mode [`Self::Asked`].
     Ask(&'a dyn Fn(Sink<'_>) -> Result<(), ReadError>),
-    /// This is that reading, which takes plain rows only.
+    /// This is the read-ahead pass, which accepts only plain rows.
     Asked,
 }
 
-/// A file, apart from its bytes.
+/// Everything about an input file except its bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
     pub name: &'a str,
     pub options: &'a Options,
     pub path: &'a PathColumns,
-    /// Whether it is in an archive.
+    /// Whether the file is in an archive.
     pub is_member: bool,
     pub earlier: Earlier<'a>,
 }

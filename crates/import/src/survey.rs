@@ -1,7 +1,7 @@
 //! Finds the time formats that parse all rows of some files, not only the first.
 //!
-//! Invariant: a time rules a format out only if another one parses it, so a row that is simply
-//! invalid decides nothing. The memory does not grow with the files.
+//! Invariant: a time rules a format out only if another format parses it, so a row that is simply
+//! invalid decides nothing. Memory does not grow with the files.
 
 use std::fmt;
 
@@ -12,32 +12,33 @@ use crate::Options;
 use crate::quote::shown;
 use crate::time::{Candidate, as_flags, fitting, simplest};
 
-/// A time, and where it is.
+/// A time value and its location, kept as evidence for a message.
 #[derive(Debug, Clone, Default)]
 struct Witness {
     file: String,
     line: u64,
-    /// In quotes.
+    /// The quoted value.
     time: String,
 }
 
 #[derive(Debug, Clone)]
 struct Tried {
     candidate: Candidate,
-    /// The first time that it can't read.
+    /// The first time value that this format can't parse.
     misfit: Option<Witness>,
-    /// The first that it puts before 1980 or into the future. That may be the row's own fault, so
-    /// it only chooses among formats that read everything.
+    /// The first value that this format dates before 1980 or in the future. The row itself may be
+    /// wrong, so outliers only break ties among formats that parse every value.
     outlier: Option<Witness>,
 }
 
-/// The formats that the times so far allow. [`crate::survey()`] adds the times of a file.
+/// Tracks which formats fit the times seen so far. [`crate::survey()`] adds the times of a file.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
     tried: Vec<Tried>,
-    /// The time that needs a format. Without one, `tried` is `--time-format` and its swap.
+    /// The value that started the search for a format. If `None`, `tried` holds `--time-format` and
+    /// its variant with day and month swapped.
     first: Option<Witness>,
-    /// What shows that only the swap fits a file.
+    /// The value that proves that only the swapped format fits a file.
     refusal: Option<Witness>,
     now: i64,
 }
@@ -57,7 +58,7 @@ impl Survey {
     /// A search for the format of a file whose first time is `text`.
     pub(crate) fn of_formats(file: &str, line: u64, text: &str) -> Self {
         let mut candidates = fitting(text);
-        // Those that the text rules out, to notice a file that has both orders.
+        // Also try the swapped formats that `text` rules out, to detect a file with both orders.
         for swap in Vec::from_iter(candidates.iter().filter_map(Candidate::swapped)) {
             if candidates.iter().all(|it| it.format != swap.format) {
                 candidates.push(swap);
@@ -88,7 +89,7 @@ impl Survey {
         let read = formats.map(|it| Some(is_likely(it.read(text).ok()?.roughly())));
         let mut fits: Vec<Option<bool>> = read.collect();
         if fits.iter().all(Option::is_none) {
-            // Its time of day has another form, but its date still shows the order.
+            // No format fits the time of day, but the date still shows the day/month order.
             let dates = self
                 .tried
                 .iter()
@@ -114,7 +115,7 @@ impl Survey {
         }
     }
 
-    /// The order is judged for each file: one that is right must not excuse another.
+    /// Judges the day/month order per file, so that a correct file can't mask a swapped one.
     pub(crate) fn end_file(&mut self) {
         if self.first.is_some() {
             return;

@@ -1,6 +1,7 @@
 //! Warns of a time column that a load without `--time-column` ignores.
 //!
-//! Invariant: a number is taken for a time only under a name that says so: most are ids or amounts.
+//! Invariant: a number is taken for a time only if its column's name suggests a time: most numbers
+//! are ids or amounts.
 
 use headcount_calendar::event_quarter;
 use jiff::Timestamp;
@@ -12,13 +13,13 @@ use crate::{ReadError, Warning};
 
 /// Maximum size in bytes of a text that could be a time.
 const TIME_BYTES_MAX: usize = 100;
-/// The last words of names of times.
+/// The words with which the names of time columns end.
 const LAST_WORDS: &str = "time timestamp datetime date day ts dt at epoch created";
-/// Parts of names of times at which nothing was used.
+/// Substrings of column names whose times are not event times.
 const NO_EVENTS: [&str; 3] = ["birth", "dob", "expir"];
 
 impl Rows<'_> {
-    /// Warns of a column of times among the `others` of a row, each with its name.
+    /// Warns of a time column among `others`, the unused cells of a row with their names.
     pub(crate) fn search_times<'v>(
         &mut self,
         line: u64,
@@ -49,13 +50,13 @@ pub(crate) fn is_named_like_times(name: &str) -> bool {
     LAST_WORDS.split(' ').any(|word| Some(word) == last)
 }
 
-/// Whether the times in a column of this name could be those of events.
+/// Whether a column with this name could hold event times.
 pub(crate) fn may_be_of_events(name: &str) -> bool {
     let name = name.to_lowercase();
     !NO_EVENTS.iter().any(|it| name.contains(it))
 }
 
-/// Whether a value could be the time of its row, when the clock shows `now`.
+/// Whether a value could be the event time of its row. `now` is in Unix seconds.
 fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
     let text = match value {
         _ if !may_be_of_events(name) => return false,
@@ -68,7 +69,7 @@ fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
     if is_number && !is_named || text.bytes().filter(u8::is_ascii_digit).count() < 4 {
         return false;
     }
-    // With a year of two digits, a version such as 1.10.12 is a date.
+    // With a two-digit year, a version such as 1.10.12 would parse as a date.
     let is_clear = |date: &str| is_named || text.contains(':') || date.contains("%Y");
     without_format(text).is_ok_and(|it| event_quarter(it.roughly(), now).is_ok())
         || is_serial(text, now)

@@ -1,6 +1,6 @@
 //! The value of a cell or a field, in any format.
 //!
-//! Invariant: text is bytes until a row needs it, so that a column that is not read may have any.
+//! Invariant: text stays raw bytes until needed, so an unused column may hold invalid UTF-8.
 
 use std::borrow::Cow;
 
@@ -8,22 +8,22 @@ use jiff::civil::Time;
 
 use crate::time::{Epoch, Moment};
 
-/// Why a cell is no id and no tenant.
+/// The error for a typed cell that can't be an id or a tenant.
 pub(crate) const NOT_TEXT: &str = "is a date, a time or a boolean; format the column as text";
 
-/// A wanted cell of a row, as its format has it.
+/// A wanted cell of a row, typed as in the file format.
 #[derive(Debug, Clone)]
 pub(crate) enum Value<'a> {
     Text(Cow<'a, [u8]>),
-    /// An id of several cells. Its commas are no sign of a number.
+    /// An id made from several cells. Its commas must not be taken for thousands separators.
     Joined(Vec<u8>),
-    /// What the format itself stores as a number, if it is read for a value or a dimension.
+    /// A natively typed number that is read for an amount or a dimension.
     Number(Cow<'a, str>),
-    /// What the format itself stores as a date or a time.
+    /// A natively typed date or time.
     Time(Moment),
     Null,
     Missing,
-    /// Why, as the end of a sentence that begins with what it is read for, such as `id`.
+    /// Why the cell can't be used. The message follows the name of its role, such as `id`.
     Unusable(&'static str),
 }
 
@@ -41,7 +41,7 @@ impl Value<'_> {
         }
     }
 
-    /// Its text as a dimension and in the hash of a row, or why it has none. A null is empty.
+    /// The text for a dimension or the row hash, or why there is none. A null is empty.
     pub(crate) fn spelt(&self) -> Result<Cow<'_, [u8]>, &'static str> {
         Ok(match self {
             Self::Text(text) => Cow::Borrowed(text),
@@ -63,7 +63,7 @@ impl Value<'_> {
     }
 }
 
-/// The text of a stored time. The hash of a row has it, so it is frozen too.
+/// The text of a typed time. It feeds the row hash, so the format is frozen.
 pub(crate) fn stored_text(moment: Moment) -> String {
     // A spreadsheet keeps a time of day as a time on its day 0.
     let days_0 = [Epoch::OF_1900.day_0, Epoch::OF_1904.day_0];

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a warning never changes a value: a changed id would count a second time.
 
-/// What exporters write for a missing value, in any case.
+/// What exporters write for a missing value, matched case-insensitively.
 const NULLS: [&str; 19] = [
     "NULL",
     "\\N",
@@ -25,7 +25,7 @@ const NULLS: [&str; 19] = [
     "#NULL!",
 ];
 
-/// What spreadsheets write into their rows of subtotals, in any case.
+/// The labels of subtotal rows in spreadsheets, matched case-insensitively.
 const TOTALS: [&str; 11] = [
     "total",
     "totals",
@@ -131,17 +131,17 @@ pub enum Warning {
     Float,
     /// A local time that its zone skips.
     SkippedTime,
-    /// A local time that its zone has twice.
+    /// A local time that occurs twice in its zone.
     RepeatedTime,
     /// A sheet with both dates and text in its column of times.
     MixedTimes,
-    /// Parquet's old type of times, which is read in another zone than UTC.
+    /// A column of Parquet's legacy INT96 timestamps that is read in a zone other than UTC.
     Int96,
     /// `#SPILL!`, or an error in another language.
     ErrorCell,
     /// A formula with a placeholder for its result.
     Uncalculated,
-    /// A value of Parquet that earlier releases spelt otherwise.
+    /// A Parquet JSON or decimal value whose text differs from what an older release counted.
     Respelt,
     /// A CloudEvent that is read by its columns.
     CloudEvent,
@@ -151,19 +151,19 @@ pub enum Warning {
     SwappedTime,
     /// A Unix time that is likely .NET's ticks.
     Ticks,
-    /// A column of times, although none is named.
+    /// A time column in a load without `--time-column`.
     UnusedTimes,
-    /// A zone that no time of the file needs. It is told at the file's end.
+    /// A `--tz` that no time in the file needs. Reported at the end of the file.
     UnusedZone,
     /// A tenant that differs from the one in the file's path.
     OtherInPath,
-    /// A tenant in the file's path that differs from the given one.
+    /// A tenant in the file's path that differs from `--tenant`.
     MergedTenant,
-    /// The log of a table, which tells which of its files are current.
+    /// A table's transaction log, which lists its current files but is not read.
     TableLog,
     /// A second object whose array is read for rows.
     SeveralArrays,
-    /// Amounts like `1.137` without `--decimal`. It is told at the file's end.
+    /// Amounts like `1.137` without `--decimal`. Reported at the end of the file.
     Point,
     /// A second currency in a column.
     Currencies,
@@ -171,13 +171,13 @@ pub enum Warning {
     RoundedAmount,
     /// A column of amounts whose formulas all have a placeholder for their result.
     UncalculatedAmounts,
-    /// A value or a dimension that no row of JSON has. It is told at the file's end.
+    /// A value or a dimension that no JSON row has. Reported at the end of the file.
     NoField,
-    /// A header that is known only by its looks.
+    /// A header that is guessed, because no flag names a column.
     GuessedHeader,
     /// A file without rows.
     Empty,
-    /// A first row with the form of a reading, in a file that is not read for readings.
+    /// A first row that looks like a posted reading, in a load of items or events.
     UnusedValues,
 }
 
@@ -190,7 +190,7 @@ impl Warning {
         if let Some(rest) = after_digits(value.strip_prefix('-').unwrap_or(value)) {
             return Self::of_number(rest);
         }
-        // Most ids end here.
+        // Most ids return here.
         if value.as_bytes().last()?.is_ascii_digit() {
             // LibreOffice's errors.
             return value.starts_with("Err:5").then_some(Self::ErrorCell);
@@ -205,7 +205,7 @@ impl Warning {
                 .then_some(Self::Total))
     }
 
-    /// The warning about a cell of a reading that is no amount, if there is one.
+    /// The warning if a reading's cell looks like the label of a subtotal row.
     pub(crate) fn of_label(text: &str) -> Option<Self> {
         let text = text.trim().trim_end_matches(':');
         let is_one = |word: &str| TOTALS.iter().any(|it| it.eq_ignore_ascii_case(word));
@@ -222,7 +222,7 @@ impl Warning {
         (is_ended || is_introduced || is_one(first) && is_qualified).then_some(Self::Subtotal)
     }
 
-    /// The warning about a value of which `rest` follows the first digits.
+    /// The warning about a value that begins with digits. `rest` is what follows them.
     fn of_number(rest: &str) -> Option<Self> {
         let is_digits = |text| after_digits(text) == Some("");
         let Some(fraction) = rest.strip_prefix(['.', ',']) else {

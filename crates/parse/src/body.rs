@@ -1,6 +1,7 @@
-//! Reads a whole body, JSON or NDJSON: with the scanner while it is plain, then with `serde_json`.
+//! Parses a whole JSON or NDJSON body: with the fast scanner as long as the JSON is plain (simple
+//! objects without escapes), then with `serde_json`.
 //!
-//! Invariant: a body has the same items and errors, whichever of the two reads it.
+//! Invariant: both parsers yield the same items and errors.
 
 use serde::de::DeserializeSeed;
 use serde_json::value::RawValue;
@@ -12,7 +13,7 @@ use crate::plain::Scanner;
 use crate::seeds::{BodySeed, ItemSeed, read_unpaired, unpaired_item};
 use headcount_model::BYTE_ORDER_MARK;
 
-/// Reads a whole body. Each shape has its own copy of the code, so items do not pay for events.
+/// Parses a whole body. Monomorphized per shape, so items do not pay for the fields of events.
 pub(crate) fn read<S: Shape>(
     format: Format,
     body: &[u8],
@@ -53,7 +54,7 @@ pub(crate) fn read<S: Shape>(
     collector.finish()
 }
 
-/// How much of a body was plain.
+/// How much of a body the fast scanner has consumed.
 #[derive(Debug, PartialEq, Eq)]
 enum Taken {
     /// The body needs no more reading.
@@ -99,7 +100,7 @@ fn read_plain_item<'a, S: Shape>(shape: &S, text: &'a str) -> Option<S::Fields<'
         .filter(|_| scanner.is_at_end())
 }
 
-/// Reads a JSON body, after the first `skipped` bytes of it.
+/// Parses a JSON body. `text` lacks the first `skipped` bytes, which are a byte order mark.
 fn read_json<S: Shape>(
     text: &str,
     skipped: usize,
@@ -172,8 +173,7 @@ fn read_line<S: Shape>(
     })
 }
 
-/// Returns the item of a line in which a string has half of a surrogate pair, if the line is
-/// otherwise JSON.
+/// Parses a line that is valid JSON except for an unpaired surrogate in a string.
 pub(crate) fn unpaired_line<'a, S: Shape>(shape: &S, line: &'a str) -> Option<Raw<'a, S>> {
     let json: Option<&RawValue> = may_be_unpaired(line)
         .then(|| serde_json::from_str(line).ok())
@@ -181,7 +181,7 @@ pub(crate) fn unpaired_line<'a, S: Shape>(shape: &S, line: &'a str) -> Option<Ra
     json.and_then(|json| unpaired_item(shape, json).ok())
 }
 
-/// Whether half of a surrogate pair may be the only reason why `json` could not be read.
+/// Whether an unpaired surrogate may be the only reason why `json` failed to parse.
 fn may_be_unpaired(json: &str) -> bool {
     json.contains("\\u")
 }

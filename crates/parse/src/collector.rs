@@ -19,12 +19,13 @@ pub(crate) enum RawItem<Fields> {
 /// An element that was read as the shape `S`.
 pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
 
-/// What the elements of a body are: which fields they have, and where the valid ones are kept.
+/// A kind of body element, such as item, event or reading: parses its fields, and collects the
+/// valid elements.
 pub(crate) trait Shape {
     /// The fields of an element, before they are validated.
     type Fields<'a>;
 
-    /// What an element must be, for the error of one that is no object.
+    /// Describes a valid element, for the error about an element that is not an object.
     const EXPECTED: &'static str;
 
     /// Reads the fields of an object. For `UNPAIRED`, see [`crate::seeds::ItemSeed`].
@@ -44,18 +45,18 @@ pub(crate) trait Shape {
     /// The tenant that an element names, valid or not.
     fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str>;
 
-    /// Whether it has no room for another element, although the body may have more.
+    /// Whether the shape's own size limit is reached, even if the item limit is not.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// Notes what only the whole body shows.
+    /// Records the warnings that depend on the whole body.
     fn end(&self, _: &mut Faults<'_>) {}
 
-    /// Discards what was kept.
+    /// Discards the collected elements.
     fn clear(&mut self);
 
-    /// What was kept.
+    /// Returns the collected elements.
     fn into_groups(self) -> GroupedItems;
 }
 
@@ -84,7 +85,7 @@ impl<'r, S: Shape> Collector<'r, S> {
         &self.shape
     }
 
-    /// Makes errors call the fields by their paths.
+    /// Makes errors name fields by their paths in `layout`.
     pub(crate) fn naming(mut self, layout: &Layout) -> Self {
         self.faults.layout = Some(Box::new(layout.clone()));
         self

@@ -1,6 +1,6 @@
-//! The shape of an event: an item that may have a time.
+//! Parses events: items that may have a time.
 //!
-//! Invariant: only an event without `time` gets the clock's. A time that cannot be read, also
+//! Invariant: only an event without `time` gets the current time. An unparsable time, including
 //! `null`, is an error: the event would count in a period in which it did not happen.
 
 use std::borrow::Cow;
@@ -30,7 +30,7 @@ pub(crate) const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-T
                           application/cloudevents+json, or an array with \
                           application/cloudevents-batch+json";
 
-/// Reads events, and keeps them.
+/// Parses and collects events.
 pub(crate) struct EventShape {
     clock: Clock<'static>,
     sightings: Grouper,
@@ -66,7 +66,7 @@ impl FieldName for Name {
     }
 }
 
-/// Why a field is not a time. The messages continue "time …".
+/// Why a field is not a time. The messages follow "time …".
 #[derive(Debug, Error)]
 enum TimeFault {
     #[error(transparent)]
@@ -82,13 +82,13 @@ enum TimeFault {
 pub(crate) struct Clock<'z> {
     /// The present Unix time, in seconds.
     pub(crate) now: i64,
-    /// The zone of times without an offset. Without one they are invalid.
+    /// The zone of times without an offset. If `None`, such times are invalid.
     pub(crate) zone: Option<&'z TimeZone>,
 }
 
 impl Clock<'_> {
-    /// Adds a field of the time. A shipper may put its own copy beside that of the record, in
-    /// another form and precision; only copies that differ by whole seconds are an error.
+    /// Records an occurrence of the time field. A log shipper may add a duplicate in another format
+    /// or precision, so duplicates are an error only if their whole seconds differ.
     #[inline]
     pub(crate) fn set<'a>(self, time: &mut Written<'a>, json: &'a str) {
         match *time {
@@ -168,13 +168,13 @@ impl EventShape {
 }
 
 impl<'a> EventFields<'a> {
-    /// Adds a field whose value is `json`. `text` converts that, if it is an id or a tenant.
+    /// Adds a field whose value is `json`. `text` converts the value for an id or a tenant.
     #[inline]
     fn set(&mut self, name: Cow<'a, str>, json: &'a str, text: impl FnOnce() -> Field<'a>) {
         match Name::of(&name) {
             Some(Name::Id) => self.item.id.set(text()),
             Some(Name::Tenant) => self.item.tenant.set(text()),
-            // Whether two times are the same does not depend on the present.
+            // Comparing two times does not depend on `now`.
             Some(Name::Time) => Clock { now: 0, zone: None }.set(&mut self.time, json),
             Some(Name::Value) => self.has_value = true,
             Some(Name::Specversion) => self.has_specversion = true,

@@ -1,6 +1,6 @@
 //! The errors of the items of a body, each with its location.
 //!
-//! Invariant: their number is limited, or memory is reserved for each before it is kept.
+//! Invariant: the number of errors is limited, or memory is reserved for each before it is kept.
 
 use std::fmt::Display;
 
@@ -12,8 +12,8 @@ use crate::{
 use headcount_calendar::looks_like_ticks;
 use headcount_model::{CheckedTenant, ErasedTenants, NameError};
 
-/// Size of an error without its texts, in bytes: an estimate that is rather too large. The texts
-/// count twice, because they are kept once and written once.
+/// A generous estimate of an error's size in bytes, without its strings. The strings count twice:
+/// once stored, and once in the response.
 const FAULT_BYTES: usize = size_of::<ItemError>() + 64;
 
 /// What is wrong with a [`Field::Missing`].
@@ -34,12 +34,12 @@ const INEXACT: &str = "must not be a number with a fraction or an exponent: writ
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ItemLocation {
     pub(crate) index: usize,
-    /// Its place in the array, if the body is one.
+    /// The item's position in the array, if the body is an array.
     pub(crate) position: Option<usize>,
 }
 
 impl ItemLocation {
-    /// The place of an item that is in no array.
+    /// The location of an item outside an array.
     pub(crate) fn alone(index: usize) -> Self {
         let position = None;
         Self { index, position }
@@ -50,15 +50,15 @@ impl ItemLocation {
 pub(crate) struct Faults<'r> {
     errors: Vec<ItemError>,
     invalid_items: usize,
-    /// The index of the last of them.
+    /// The index of the last invalid item.
     last_invalid: Option<usize>,
     invalid: Invalid<'r>,
     erased: Option<&'r ErasedTenants>,
     lack_room: bool,
-    /// What the fields are called.
+    /// The custom field paths, by which errors name the fields.
     pub(crate) layout: Option<Box<Layout>>,
     findings: Option<&'r mut Findings>,
-    /// Why the present item is invalid.
+    /// Why the current item is invalid.
     reason: Option<Reason>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Faults<'r> {
 pub(crate) enum When<'a> {
     Never,
     Now,
-    /// That of this text, when the clock shows so many Unix seconds.
+    /// The item's own time as text, and the current Unix time in seconds.
     Own(&'a str, i64),
 }
 
@@ -84,7 +84,7 @@ impl<'r> Faults<'r> {
             findings: rules.findings,
             reason: None,
         };
-        // The findings may be those of an earlier reading of the body.
+        // The findings may be left over from an earlier parse of the body.
         faults.clear();
         faults
     }
@@ -99,7 +99,7 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Whether there was no room for an error.
+    /// Whether reserving memory for an error has failed.
     pub(crate) fn lack_room(&self) -> bool {
         self.lack_room
     }
@@ -162,7 +162,7 @@ impl<'r> Faults<'r> {
         Some(tenant)
     }
 
-    /// Adds the error of a field. `why` continues its name.
+    /// Adds the error of a field. In the message, `why` follows the field's name.
     #[cold]
     pub(crate) fn of_field(&mut self, place: ItemLocation, name: &str, why: &dyn Display) {
         self.because(Reason::of_field(name));
@@ -174,14 +174,14 @@ impl<'r> Faults<'r> {
         self.of_path(place, &Vec::from_iter(path.split('.')), why);
     }
 
-    /// Adds an error at the end of these names of fields.
+    /// Adds an error for the nested field at `path`.
     pub(crate) fn of_path(&mut self, place: ItemLocation, path: &[&str], why: &dyn Display) {
         let escaped = |name: &&str| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
         let pointer = String::from_iter(path.iter().map(escaped));
         self.add(place, &pointer, format!("{} {why}", path.join(".")));
     }
 
-    /// Adds the error of an element that is no object.
+    /// Adds the error of an element that is not an object.
     #[cold]
     pub(crate) fn of_item(&mut self, place: ItemLocation, detail: String) {
         self.because(Reason::NO_OBJECT);
@@ -189,12 +189,12 @@ impl<'r> Faults<'r> {
         self.end_item(place, || None);
     }
 
-    /// Sets the reason of the present item's next error, unless it has had one.
+    /// Sets why the current item is invalid. The first reason wins.
     pub(crate) fn because(&mut self, reason: Reason) {
         self.reason.get_or_insert(reason);
     }
 
-    /// Counts the present item if it is invalid.
+    /// Adds the current item to the findings if it is invalid.
     #[inline]
     pub(crate) fn end_item<'f>(
         &mut self,
@@ -207,7 +207,7 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Notes what is doubtful about a valid item.
+    /// Records warnings about a valid item: a time in .NET ticks, or an ignored time or amount.
     #[inline]
     pub(crate) fn doubt(
         &mut self,
@@ -228,7 +228,7 @@ impl<'r> Faults<'r> {
             return;
         };
         let time = suspects.time.as_ref().filter(|it| match when {
-            // Whoever only counts has no use for most times.
+            // Senders of undated items rarely mean a time to count, so require a name like `time`.
             When::Never => it.sign == Sign::Name,
             When::Now => true,
             When::Own(..) => false,
@@ -285,7 +285,7 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Returns the number of items that were left out of those `read`, and their errors.
+    /// Returns how many of the `read` items were left out, and their errors.
     pub(crate) fn finish(mut self, read: usize) -> Result<(usize, Vec<ItemError>), ParseError> {
         if self.lack_room {
             return Err(ParseError::NoRoom);

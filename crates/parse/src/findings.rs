@@ -1,19 +1,19 @@
-//! What is wrong or doubtful in the items of a body, counted by reason and tenant, for senders that
-//! never read a response.
+//! Findings: the errors and warnings of a body's items, counted by reason and tenant, for senders
+//! that never read a response.
 //!
-//! Invariant: it has no id and no value of an item, and its size does not grow with the body. An
-//! invalid item has one reason, that of its first error.
+//! Invariant: findings contain no item's id or values, and their size does not grow with the body.
+//! An invalid item counts under the reason of its first error only.
 
 use std::collections::BTreeMap;
 
 use crate::ignored::{Sign, Suspect};
 
-/// Maximum number of tenants that a finding tells apart.
+/// Maximum number of tenants that a finding counts separately.
 const TENANTS_MAX: usize = 32;
 
 /// Maximum number of characters of a field's name that are kept.
 const FIELD_CHARS_MAX: usize = 64;
-/// The same for the paths of a URL, which its sender has chosen.
+/// Maximum number of characters that are kept of the field paths that the sender put in the URL.
 const PATHS_CHARS_MAX: usize = 1_024;
 
 /// Why items are invalid or doubtful.
@@ -68,7 +68,7 @@ reasons! {
 }
 
 impl Reason {
-    /// The reason of an error in the field of an item, or in the attribute of a CloudEvent.
+    /// The reason for an error in the item field or CloudEvent attribute `name`.
     pub(crate) fn of_field(name: &str) -> Self {
         match name {
             "id" => Self::ID,
@@ -83,18 +83,18 @@ impl Reason {
 /// The items of a body that share a reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Finding {
-    /// The index of the first.
+    /// The index of the first such item.
     pub index: usize,
-    /// The ignored field of the first. Its name may be anything, so only its sender may see it.
+    /// The first item's ignored field. Its name is arbitrary data, so only the sender may see it.
     pub field: Option<String>,
-    /// By tenant: their number, and an ignored field whose name is that of a time or an amount.
+    /// By tenant: the item count, and the ignored field if it is named like a time or an amount.
     pub tenants: BTreeMap<String, (u64, Option<String>)>,
-    /// The number of those without a valid tenant, or beyond the limit of tenants.
+    /// The number of items without a valid tenant, or whose tenant is beyond the limit.
     pub others: u64,
 }
 
 impl Finding {
-    /// The number of all its items.
+    /// The total number of items.
     #[must_use]
     pub fn items(&self) -> u64 {
         self.others + self.tenants.values().map(|(items, _)| items).sum::<u64>()
@@ -167,7 +167,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// A sentence for each reason of doubt.
+    /// One warning for each reason in `doubtful`.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let sentence = |(reason, finding): (Reason, &Finding)| {

@@ -1,6 +1,6 @@
 //! Recognises ignored fields that their sender probably means as the time or as an amount.
 //!
-//! Invariant: it only leads to warnings. What counts, and when, never depends on it.
+//! Invariant: these heuristics only cause warnings. They never affect what counts, or when.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -25,26 +25,26 @@ const TIME_WORDS: [&str; 10] = [
     "t",
 ];
 
-/// How words begin in names of times that are not those of events.
+/// Substrings of field names whose times are not event times.
 const OTHER_TIMES: [&str; 3] = ["birth", "dob", "expir"];
 
-/// How names of amounts end, as in `quantity` and `input_tokens`.
+/// The last words of the names of amount fields, as in `quantity` and `input_tokens`.
 const AMOUNT_WORDS: [&str; 12] = [
     "quantity", "qty", "amount", "value", "count", "units", "usage", "used", "total", "cost",
     "credits", "tokens",
 ];
 
-/// The same for amounts that nearly every line of a log has, whatever is counted.
+/// More such words, for amounts that nearly every log line has, whatever is counted.
 const MEASURE_WORDS: [&str; 2] = ["bytes", "seconds"];
 
-/// The numbers that pass for a time, in Unix seconds: from 2001 to 2100. Less are durations.
+/// Plausible times in Unix seconds: from 2001 to 2100. Smaller numbers are taken for durations.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
 
-/// The digits of the shortest text that passes for a time, such as `May 1 9:30`.
+/// Minimum number of digits in a plausible textual time, such as `May 1 9:30`.
 const TIME_DIGITS_MIN: usize = 4;
 
-/// The suspicious fields among those that an item's shape ignores. Boxed, because items are moved
-/// several times, and most have none.
+/// An item's ignored fields that look like a time or an amount. Boxed, because items are moved
+/// several times, and most have no such field.
 #[derive(Default)]
 pub(crate) struct Ignored<'a>(Option<Box<Suspects<'a>>>);
 
@@ -72,21 +72,21 @@ pub(crate) enum Sign {
 }
 
 impl<'a> Ignored<'a> {
-    /// Looks at a field whose value is this valid JSON, and at the fields directly in it.
+    /// Inspects a field whose value is the valid JSON `json`, and its direct children.
     // Out of line, so that the code for items without other fields stays small.
     #[inline(never)]
     pub(crate) fn note(&mut self, name: Cow<'a, str>, json: &str) {
         self.note_with(name, json, &MEASURE_WORDS);
     }
 
-    /// The same in JSON that is taken as it is.
+    /// Like `note`, for arbitrary JSON such as log lines: bytes and seconds are not suspicious.
     pub(crate) fn note_of_log(&mut self, name: Cow<'a, str>, json: &str) {
         self.note_with(name, json, &[]);
     }
 
     fn note_with(&mut self, name: Cow<'a, str>, json: &str, measures: &[&str]) {
         each_member(json, |inner, json| {
-            // The outer name may be anything.
+            // The outer name is arbitrary, so a nested field never matches by its whole name.
             let kind =
                 kind(&inner, json, measures).map(|(is_time, sign)| (is_time, sign.min(Sign::Word)));
             self.keep(kind, || format!("{name}.{inner}").into());
@@ -109,7 +109,7 @@ impl<'a> Ignored<'a> {
     }
 }
 
-/// If a field is suspicious: whether as a time and not as an amount, and why.
+/// Classifies a suspicious field: `true` for a time or `false` for an amount, and the evidence.
 fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
     let text = match field_of_json(json) {
         Field::Text(text) => text,
@@ -127,7 +127,7 @@ fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
     (is_named && text.parse().is_ok_and(differs)).then_some((false, Sign::Word))
 }
 
-/// A date in RFC 3339 is a time under any name. Other texts and numbers need the name of one.
+/// An RFC 3339 date is a time under any field name. Other values need a time-like name.
 fn time_sign(name: &str, text: &str) -> Option<Sign> {
     let is_time_word = |word| is_among(word, &TIME_NAMES) || is_among(word, &TIME_WORDS);
     let sign = match is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {

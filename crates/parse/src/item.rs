@@ -1,4 +1,4 @@
-//! The shape of an item: an id and a tenant.
+//! Parses items: an id and a tenant.
 //!
 //! Invariant: all other fields are ignored, whatever they are called.
 
@@ -12,7 +12,7 @@ use crate::json::{Field, FieldName, field, next_name};
 use crate::plain::Scanner;
 use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, check_item_id};
 
-/// Reads items, and keeps them by tenant.
+/// Parses items, and collects them by tenant.
 pub(crate) struct ItemShape {
     items: Grouper,
     /// The quarter-hour of all items, if they are dated.

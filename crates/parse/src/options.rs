@@ -19,7 +19,7 @@ pub enum Format {
     Ndjson,
 }
 
-/// What a body has whose items get a time.
+/// The kind of a body whose items get a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dated {
     /// Items. All get the present time; a field `time` is ignored.
@@ -43,7 +43,7 @@ pub enum Invalid<'r> {
 
 /// What the caller decides about invalid items.
 pub struct Rules<'r> {
-    /// How they are handled.
+    /// How invalid items are handled.
     pub invalid: Invalid<'r>,
     /// Tenants whose items are invalid. That costs a search for each item.
     pub erased: Option<&'r ErasedTenants>,
@@ -61,8 +61,8 @@ impl<'r> From<Invalid<'r>> for Rules<'r> {
     }
 }
 
-/// Where items have their fields. A path is the name of a field, or names with dots between them
-/// that lead into objects. The match that needs the fewest objects wins.
+/// Where items have their fields. A path is a field name, or dot-separated names of nested fields.
+/// The least nested match wins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layout {
     /// The path of the id; by default `id`.
@@ -71,7 +71,7 @@ pub struct Layout {
     pub tenant_field: Option<String>,
     /// The path of the time; by default `time`, which may then be absent.
     pub time_field: Option<String>,
-    /// The tenant of all items. One that names another is invalid.
+    /// The tenant of all items. An item that names another tenant is invalid.
     pub tenant: Option<TenantName>,
     /// The zone of times without an offset.
     pub zone: Option<TimeZone>,
@@ -93,10 +93,10 @@ impl Layout {
 /// Which time items get. The number is the present Unix time, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Timing {
-    /// None.
+    /// No time.
     Undated,
-    /// The present.
+    /// The current time.
     Now(i64),
-    /// Their own, as events.
+    /// Each item's own time, as for events.
     Own(i64),
 }

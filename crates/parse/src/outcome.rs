@@ -1,6 +1,6 @@
 //! What parsing returns: the items of a body, or its errors.
 //!
-//! Invariant: an error says where in the whole body it is.
+//! Invariant: error locations are relative to the whole body.
 
 use serde::Serialize;
 use thiserror::Error;
@@ -10,7 +10,7 @@ use headcount_model::GroupedItems;
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
 
-/// What is wrong with an erased tenant. It continues the name of the field.
+/// The error for an erased tenant. The message follows the field's name.
 pub const ERASED: &str = "is erased, and takes no items, events or voids";
 
 /// An error of one item.
@@ -42,7 +42,7 @@ pub enum ParseError {
     /// There are more items than allowed.
     #[error("the body has more than {0} items")]
     TooMany(usize),
-    /// There is no room for the errors of the invalid items.
+    /// Memory for the errors of the invalid items could not be reserved.
     #[error("no room for the errors of the invalid items")]
     NoRoom,
 }

@@ -1,8 +1,8 @@
-//! Reads the JSON that clients usually write: flat objects of integers and strings without escapes.
-//! A reading may also have decimals, and such objects as fields.
+//! A fast scanner for the plain JSON that clients usually write: flat objects of integers and
+//! strings without escapes. A reading may also have decimals, and flat objects as field values.
 //!
-//! Invariant: it accepts only valid JSON, and finds the same fields in it as [`crate::seeds`]. It
-//! reports no errors: whatever it does not accept is left to that module.
+//! Invariant: the scanner accepts only valid JSON, and finds the same fields as [`crate::seeds`].
+//! It reports no errors: any other input falls back to that module.
 
 /// A position in a text.
 pub(crate) struct Scanner<'a> {
@@ -13,7 +13,7 @@ pub(crate) struct Scanner<'a> {
 /// A string without escapes, or an integer without a sign.
 #[derive(Clone, Copy)]
 pub(crate) struct Plain<'a> {
-    /// As it is written, with the quotes of a string.
+    /// The source text, including the quotes of a string.
     pub(crate) json: &'a str,
     pub(crate) text: &'a str,
 }
@@ -69,7 +69,7 @@ impl<'a> Scanner<'a> {
             let name = self.skip(b'"').then(|| self.rest_of_string())??;
             self.skip(b':').then_some(())?;
             let (json, has_more) = (value(self)?, self.skip(b','));
-            // Only what follows a number shows that it is whole.
+            // Only the following delimiter proves that a number was scanned to its end.
             (has_more || self.skip(b'}')).then_some(())?;
             take(name, json)?;
             if !has_more {
@@ -78,7 +78,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The JSON of a string, or of a number without a sign and an exponent.
+    /// Scans a string, or a number with neither sign nor exponent. Returns its source text.
     #[inline]
     fn scalar(&mut self) -> Option<&'a str> {
         let Plain { json, text } = self.value()?;
@@ -108,7 +108,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// What follows an integer is not checked here: a fraction is no comma and no brace.
+    /// Scans a string or an integer. A fraction is left to the caller, whose check for `,` or `}`
+    /// catches it.
     #[inline]
     fn value(&mut self) -> Option<Plain<'a>> {
         if self.skip(b'"') {

@@ -1,7 +1,7 @@
-//! The shape of a reading: an event with amounts, dimensions and a revision.
+//! Parses readings: events with amounts, dimensions and a revision.
 //!
-//! Invariant: an amount is read from its text. Unless the URL names fields, one that is not known
-//! is an error: it may be a mistyped one that should have counted.
+//! Invariant: an amount is parsed from its source text, not through a float. Unless the URL names
+//! fields, an unknown field is an error: it may be a typo for a field that should have counted.
 
 use std::borrow::Cow;
 
@@ -41,9 +41,9 @@ const NO_REVISION: &str = "must be a whole number from 0 to 2^63 - 1, or a time 
 /// Where readings have their amounts, if not in the usual fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mapping {
-    /// Meters with their paths; without any, those of the object `values`.
+    /// Meters with their paths. If empty, the members of the object `values` are used.
     pub values: Vec<(String, String)>,
-    /// Dimensions with their paths; without these and `values`, those of the object `dimensions`.
+    /// Dimensions with their paths. Without these and `values`, the object `dimensions` is used.
     pub dimensions: Vec<(String, String)>,
     /// The path of the revision; by default `revision`, which may then be absent.
     pub revision_field: Option<String>,
@@ -52,25 +52,25 @@ pub struct Mapping {
 /// How the readings of a body are read.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadingRules<'r> {
-    /// Where id, tenant and time are. CloudEvents have theirs in their attributes.
+    /// The paths of id, tenant and time. CloudEvents use their attributes instead.
     pub layout: &'r Layout,
-    /// Where the rest is.
+    /// The paths of values, dimensions and revision.
     pub mapping: &'r Mapping,
     /// The present Unix time, in milliseconds.
     pub now_ms: u64,
 }
 
-/// Reads readings, and keeps them.
+/// Parses and collects readings.
 pub(crate) struct ReadingShape<'r> {
     rules: ReadingRules<'r>,
     /// Checks the attributes, if the elements are CloudEvents.
     cloud_events: Option<CloudEventShape>,
     /// Whether all fields are in their usual places.
     is_usual: bool,
-    /// Their ids are hashed together at the end.
+    /// The valid readings. Their ids are hashed in one batch at the end.
     kept: Vec<TenantItems>,
     weight: usize,
-    /// For each path of the mapping, whether a kept reading has it. A null is there too.
+    /// For each path of the mapping, whether a kept reading has it, even as a null.
     is_found: Vec<bool>,
     /// The index of the first kept reading.
     first: usize,
@@ -84,11 +84,11 @@ pub(crate) struct ReadingFields<'a> {
     revision: Written<'a>,
     values: Written<'a>,
     dimensions: Written<'a>,
-    /// What the paths of the mapping lead to: its values, then its dimensions.
+    /// The JSON at each path of the mapping: the values, then the dimensions.
     mapped: Vec<Written<'a>>,
     attributes: Option<Box<Attributes<'a>>>,
     has_specversion: bool,
-    /// The first field that has no meaning.
+    /// The first unknown field.
     unknown: Option<Cow<'a, str>>,
 }
 
@@ -204,7 +204,7 @@ impl ReadingRules<'_> {
             .ok()
     }
 
-    /// The version of an element with this time, if it is valid.
+    /// Builds an element's version (revision, time, values and dimensions), if it is valid.
     fn version(
         &self,
         fields: &ReadingFields<'_>,
@@ -271,7 +271,7 @@ fn present(field: Written<'_>) -> Option<Result<&str, &'static str>> {
     }
 }
 
-/// Reads JSON that is not null. `None` if it stands for nothing; otherwise why it is not valid.
+/// Parses non-null JSON. `Ok(None)` if the value counts as absent; `Err` says why it is invalid.
 type Read<'a, T> = fn(&'a str) -> Result<Option<T>, String>;
 
 fn amount(json: &str) -> Result<Option<Decimal>, String> {
@@ -309,7 +309,8 @@ impl Members<'_, '_> {
         self.faults.of_reading(self.place, path, &why);
     }
 
-    /// Those of an object: one more than `most` if it has too many. Only its first error is added.
+    /// Reads the members of an object, at most `most + 1` so that an excess shows. Only the first
+    /// error is added.
     fn of_object<'a, T>(
         &mut self,
         field: &str,
@@ -434,7 +435,7 @@ impl Shape for ReadingShape<'_> {
                 std::mem::replace(field, Written::Once(json)),
                 Written::Missing
             );
-            // An object where a text belongs is left to the general reader, which explains it.
+            // Leave a duplicate or a wrong type to the general parser, which reports the error.
             let is_object = matches!(name, "values" | "dimensions");
             (is_first && is_object == json.starts_with('{')).then_some(())
         })?;

@@ -130,9 +130,9 @@ impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, S, UNPAI
     other_values!(|_, found| Ok(RawItem::Other(found)));
 }
 
-/// Reads a body again that has half of a surrogate pair where [`BodySeed`] requires Unicode text:
-/// in the name of a field, or in place of an item. Each element is read twice, the first time only
-/// to check its syntax.
+/// Reparses a body with an unpaired surrogate where [`BodySeed`] requires valid Unicode: in a field
+/// name, or in place of an item. Each element is read twice, the first time only to check its
+/// syntax.
 pub(crate) fn read_unpaired<S: Shape>(
     text: &str,
     collector: &mut Collector<'_, S>,

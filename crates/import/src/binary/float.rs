@@ -1,11 +1,10 @@
-//! The floating-point numbers of Parquet and xlsx as values.
+//! Converts the floating-point numbers of Parquet and xlsx to cell values.
 //!
 //! Invariant: an id is never a number whose last digits may be lost.
 
 use crate::value::Value;
 
-/// A floating-point number for a value or a dimension: the shortest decimal that is read back as
-/// the same number of its type.
+/// Converts a float for an amount or a dimension: the shortest decimal that round-trips.
 pub(super) fn shortest(value: impl Into<f64> + ToString + Copy) -> Value<'static> {
     match value.into().is_nan() {
         true => Value::Null,
@@ -13,7 +12,7 @@ pub(super) fn shortest(value: impl Into<f64> + ToString + Copy) -> Value<'static
     }
 }
 
-/// A floating-point number of a type that has all integers below `exact_below`, as text.
+/// Converts a float to text. Its type represents every integer below `exact_below` exactly.
 pub(super) fn number(value: impl Into<f64> + ToString + Copy, exact_below: f64) -> Value<'static> {
     match value.into().abs() {
         size if size.is_nan() => Value::Null,

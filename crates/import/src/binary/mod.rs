@@ -16,7 +16,7 @@ use std::fs::File;
 use crate::rows::Rows;
 use crate::{Format, ReadError};
 
-/// The first bytes of formats that are not read, and what to do.
+/// The magic bytes of unsupported formats, each with advice for the user.
 const OTHERS: [(&[u8], &str); 10] = [
     (b"\x1f\x8b", "compressed twice; decompress it first"),
     (

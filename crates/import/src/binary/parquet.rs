@@ -27,7 +27,7 @@ use crate::{Format, ReadError, Warning, unused};
 struct Wanted {
     column: usize,
     meaning: Meaning,
-    /// `None` if it is read for the hash of the row.
+    /// `None` if the column is read for the row hash.
     role: Option<Role>,
     detail: Detail,
     /// Values below this definition level are null.
@@ -150,8 +150,8 @@ fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>
     all.collect()
 }
 
-/// Gives JSON and decimals the text that the same value has in other types. Earlier releases did
-/// not, so an id or a tenant that changes gets a warning.
+/// Normalizes JSON and decimals to the text that the same value has in other types. Warns if that
+/// changes an id or a tenant, which a load by an older release counted unchanged.
 fn respell(
     value: &mut Value<'static>,
     wanted: &Wanted,
@@ -167,7 +167,7 @@ fn respell(
     let read = match wanted.meaning {
         Meaning::Json => match serde_json::from_str::<&RawValue>(text) {
             Ok(json) => object::of_role(json.get(), role),
-            // Writers don't check the type, and text that is no JSON has no quotes to lose.
+            // Writers don't validate the type, and invalid JSON needs no unquoting.
             Err(_) => return Ok(()),
         },
         _ => Value::Text(without_zeros(text).as_bytes().into()),
@@ -179,7 +179,7 @@ fn respell(
     Ok(())
 }
 
-/// Whether a column has times by its type or, as its values are not read, by its name.
+/// Whether a column holds times, judged by its type or name. Its values are not read.
 fn has_times(column: &ColumnDescriptor, name: &str) -> bool {
     let may_be_time = matches!(column.physical_type(), Type::BYTE_ARRAY | Type::INT64);
     let is_named = may_be_time && meaning(column).is_some() && unused::is_named_like_times(name);

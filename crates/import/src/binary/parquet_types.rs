@@ -1,4 +1,4 @@
-//! What the types of Parquet mean, and their values as text or times.
+//! Interprets Parquet types, and converts their values to text or times.
 //!
 //! Invariant: an integer, a decimal and a UUID have the text that a database would export for them.
 
@@ -34,27 +34,27 @@ pub(super) enum Meaning {
     Decimal(u8),
     /// Days since 1970.
     Date,
-    /// Parts of a second since 1970, in UTC or on a clock in an unknown zone.
+    /// Units of `1 / per_second` seconds since 1970, in UTC or in an unknown zone's local time.
     Time {
         per_second: i64,
         is_utc: bool,
     },
-    /// Parts of a second since midnight.
+    /// Time since midnight, with this many units per second.
     Clock(i64),
 }
 
 /// How much of the stored values is kept.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Detail {
-    /// Times in seconds, and numbers as ids have them.
+    /// Times in whole seconds, and numbers as the text of an id.
     Item,
-    /// Also the parts of a second.
+    /// Like `Item`, but keeps fractions of a second.
     Reading,
-    /// Also every number, as one.
+    /// Like `Reading`, but keeps numbers of any size as `Value::Number`.
     Stored,
 }
 
-/// The meaning of a column of dimensions, or of one that is hashed.
+/// The meaning of a column that is read for a dimension or for the row hash.
 pub(super) fn any_meaning(column: &ColumnDescriptor) -> Option<Meaning> {
     let is_boolean = column.physical_type() == Type::BOOLEAN && column.max_rep_level() == 0;
     let found = stored_times(column).or_else(|| clock(column));
@@ -84,7 +84,7 @@ fn per_second(unit: &TimeUnit) -> i64 {
     }
 }
 
-/// The meaning of a column whose type is one of dates or timestamps.
+/// The meaning of a column with a date or timestamp type.
 pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
     let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
     match (column.converted_type(), column.logical_type_ref()) {
@@ -95,7 +95,7 @@ pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
         (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
         (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
         (ConvertedType::DATE, _) => Some(Meaning::Date),
-        // Spark writes UTC into it, Impala and pandas what the clock showed.
+        // Spark writes INT96 in UTC; Impala and pandas write local time.
         _ if column.physical_type() == Type::INT96 => time(1, false),
         _ => None,
     }
@@ -105,12 +105,12 @@ pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
 fn time((seconds, nanoseconds): (i64, i32), is_utc: bool) -> Value<'static> {
     const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
     let civil = (!is_utc).then(|| EPOCH.checked_add(SignedDuration::new(seconds, nanoseconds)));
-    // Beyond the calendar, it is too early or too late in any zone.
+    // A time outside the calendar's range is too early or too late in any zone.
     let local = civil.and_then(Result::ok).map(Moment::Local);
     Value::Time(local.unwrap_or(Moment::Instant(seconds, nanoseconds)))
 }
 
-/// `None` for lists, times and other values without one agreed text.
+/// `None` for lists, times and other values without a canonical text form.
 pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
     use ConvertedType::{
         DATE, DECIMAL, INTERVAL, TIME_MICROS, TIME_MILLIS, TIMESTAMP_MICROS, TIMESTAMP_MILLIS,
@@ -141,7 +141,7 @@ pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
     )
 }
 
-/// The next values of a column. Those below the definition level `level` are null.
+/// Decodes the next values of a column. Values below the definition level `level` are null.
 pub(super) fn chunk(
     reader: &mut ColumnReader,
     meaning: Meaning,
@@ -188,7 +188,7 @@ pub(super) fn chunk(
         }
         ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
         ColumnReader::Int96ColumnReader(it) => values(it, level, |n| {
-            // Its first eight bytes are the nanoseconds of its day.
+            // The first eight bytes of an INT96 are the nanoseconds since midnight.
             let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
             time((n.to_seconds(), split(of_day, SECOND_NANOS).1), false)
         }),

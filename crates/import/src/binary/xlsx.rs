@@ -1,6 +1,6 @@
-//! Reads one sheet of an Excel workbook, a row at a time. Its distinct texts are in memory.
+//! Reads one sheet of an Excel workbook, a row at a time. The shared strings are held in memory.
 //!
-//! Invariant: of several sheets that could be meant, none is chosen.
+//! Invariant: if several sheets match, that is an error; the reader never picks one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -30,21 +30,22 @@ const COLUMNS_MAX: usize = 16_384;
 
 type Workbook = Xlsx<BufReader<File>>;
 
-/// What the text of a row does not tell, each with its column.
+/// Cell data that the text of a row does not capture, by column index.
 #[derive(Default)]
 struct Extras {
     /// The cells that are not text.
     others: Vec<(usize, Value<'static>)>,
-    /// The numbers, booleans and durations, as a reading has them.
+    /// The numbers, booleans and durations, converted for use as amounts or dimensions.
     stored: Vec<(usize, Value<'static>)>,
     /// The formulas, and whether their stored result is 0.
     formulas: Vec<(usize, bool)>,
 }
 
-/// The formulas of a wanted column. A 0 may be a true result, but hardly twice or as the only one.
+/// Tracks the formula results of a wanted column. A single 0 may be real; two zeros, or only zeros,
+/// suggest that the formulas were never calculated.
 #[derive(Clone, Default)]
 struct Formulas {
-    /// The line of the first whose result is 0.
+    /// The line of the first formula whose result is 0.
     zero: Option<u64>,
     has_two_zeros: bool,
     has_result: bool,
@@ -57,11 +58,11 @@ impl Formulas {
         self.zero = self.zero.or(is_zero.then_some(line));
     }
 
-    /// The line of the first that seems never to have been calculated.
+    /// The line of the first formula that seems never to have been calculated, and the warning.
     fn uncalculated(&self, role: Role, is_at_end: bool) -> Option<(u64, Warning)> {
         let are_all_zero = is_at_end && !self.has_result;
         let kind = match role {
-            // Many amounts are 0.
+            // Amounts are often 0, so warn only if all results are.
             Role::Amount => are_all_zero.then_some(Warning::UncalculatedAmounts),
             _ => (self.has_two_zeros || are_all_zero).then_some(Warning::Uncalculated),
         };
@@ -120,7 +121,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     check_currencies(&mut book, &sheet, &header.places, skipped, rows)
 }
 
-/// Warns of a column of amounts whose number formats have several currencies, below a line.
+/// Warns if the number formats of an amount column have several currencies after line `skipped`.
 fn check_currencies(
     book: &mut Workbook,
     sheet: &str,
@@ -135,7 +136,7 @@ fn check_currencies(
     let formats = cells.styles().iter().map(|it| it.number_format.as_ref());
     let codes = formats.map(|it| it.map_or("", |it| currency_of_format(&it.format_code)));
     let currencies = Vec::from_iter(codes.map(str::to_owned));
-    // The reader has no formulas together with styles, so this takes a second pass.
+    // The library can't return formulas and styles together, so this takes a second pass.
     let different = BTreeSet::from_iter(currencies.iter().filter(|it| !it.is_empty()));
     if firsts.is_empty() || different.len() < 2 {
         return Ok(());
@@ -155,11 +156,11 @@ fn check_currencies(
 }
 
 impl Extras {
-    /// A cell as a role has it, unless that is its text.
+    /// The typed value of a cell for `role`; `None` if the record's text applies.
     fn value(&self, column: usize, role: Role) -> Option<Value<'static>> {
         let is_computed = || self.formulas.iter().any(|(at, _)| *at == column);
         match in_column(&self.stored, column).filter(|_| role.takes_stored()) {
-            // Digits beyond those that the sheet shows are the noise of binary arithmetic.
+            // Digits beyond the 15 that the sheet shows are floating-point noise.
             Some(Value::Number(text)) if role == Role::Amount && is_computed() => {
                 let shown = text.parse().map(|it: f64| format!("{it:.14e}").into());
                 Some(Value::Number(shown.unwrap_or(text)))
@@ -189,7 +190,7 @@ fn damaged(error: XlsxError) -> ReadError {
     ))
 }
 
-/// The one sheet that has the columns, its header or first row, and the records above that.
+/// The only sheet with the wanted columns, its header or first row, and the preceding records.
 fn choose(
     book: &mut Workbook,
     rows: &Rows<'_>,
@@ -252,7 +253,7 @@ fn top(
     Ok((first, above))
 }
 
-/// Calls `take` with each row after the first `skipped` that is not blank, while it returns true.
+/// Calls `take` with each non-blank row after the first `skipped`, until it returns false.
 fn each_row(
     book: &mut Workbook,
     sheet: &str,
@@ -336,13 +337,14 @@ fn value<'a>(cell: &'a DataRef<'_>, is_formula: bool, epoch: Epoch) -> Value<'a>
     }
 }
 
-/// A cell that a reading has otherwise than an id.
+/// Converts a number, boolean or duration for an amount or a dimension. Ids use `value` instead.
 fn stored(cell: &DataRef<'_>) -> Option<Value<'static>> {
     let text = match cell {
         DataRef::Int(integer) => return Some(Value::Number(integer.to_string().into())),
         DataRef::Float(float) => return Some(shortest(*float)),
         DataRef::Bool(boolean) => boolean.to_string(),
-        // With its unit, so that it is no amount: the sheet shows hours.
+        // Append the unit, so that a duration is rejected as an amount: it is stored in days, but
+        // the sheet shows hours.
         DataRef::DateTime(date) if !date.is_datetime() => format!("{} days", date.as_f64()),
         DataRef::DurationIso(text) => text.clone(),
         _ => return None,
@@ -350,7 +352,7 @@ fn stored(cell: &DataRef<'_>) -> Option<Value<'static>> {
     Some(Value::Text(text.into_bytes().into()))
 }
 
-/// A date cell of a strict workbook, which is rounded like the others.
+/// Parses an ISO 8601 date cell of a Strict OOXML workbook, and rounds it like a serial date.
 fn iso(text: &str, epoch: Epoch) -> Option<Moment> {
     match standard(text) {
         Ok(Moment::Local(civil)) if !epoch.is_fine => {

@@ -1,7 +1,7 @@
-//! CloudEvents among the rows of JSON.
+//! Reads JSON rows that are CloudEvents.
 //!
-//! Invariant: the rule is that of `POST /events` itself, and a reading has the id of `POST
-//! /readings`, so an event that is both posted and loaded counts once.
+//! Invariant: events go through the parser of `POST /events`, and readings get the same id as in
+//! `POST /readings`, so an event that is both posted and loaded counts once.
 
 use headcount_model::REVISION_MAX;
 use headcount_parse::parse_cloud_event;
@@ -18,7 +18,7 @@ pub(super) fn is_one(object: &Members<'_>) -> bool {
     object.iter().any(|(name, _)| **name == *b"specversion")
 }
 
-/// Whether the flags ask for nothing but what the route reads.
+/// Whether the flags select only the attributes that `POST /events` reads.
 pub(super) fn is_allowed(options: &Options) -> bool {
     let time = options.time.as_ref();
     options.id_column.as_deref().is_none_or(|name| name == "id")
@@ -27,7 +27,7 @@ pub(super) fn is_allowed(options: &Options) -> bool {
         && time.is_none_or(|it| it.column == "time" && it.format.is_none())
 }
 
-/// The id or the tenant of a CloudEvent that is a reading, unless a flag names another.
+/// The id or the tenant of a CloudEvent that is a reading; `None` if a flag names another field.
 pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Option<Value<'j>> {
     let attribute = |name| find(object, name, role);
     match role {

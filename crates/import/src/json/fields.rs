@@ -1,8 +1,8 @@
-//! Takes the id, the tenant and the time from a row of JSON.
+//! Extracts the id, the tenant and the time from a JSON row.
 //!
-//! Invariant: an object with the wanted fields is a row. Only a file without such objects falls
-//! back to CloudEvents or to a nested array of rows. Even an invalid or skipped row rules out the
-//! array.
+//! Invariant: an object with the wanted fields is a plain row. Only a file without plain rows falls
+//! back to CloudEvents, or to an array of rows inside a wrapper object. Even an invalid or skipped
+//! row rules out the array.
 
 use super::cloud_event;
 use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
@@ -19,34 +19,34 @@ use crate::{Problem, ReadError, Warning};
 /// Maximum number of fields that every row needs: id, tenant and time.
 const WANTED_MAX: usize = 3;
 
-/// Whether a file has a row that is valid by its own fields.
+/// Whether a file has a plain row: an object that itself has valid wanted fields.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Plain {
     #[default]
     NotAsked,
     Some,
     None,
-    /// A pipe had none when another kind of row came.
+    /// A pipe, which can't be read ahead, had no plain row before its first CloudEvent or wrapper.
     NoneYet,
 }
 
 /// The wanted fields of a file's rows.
 #[derive(Default)]
 pub(super) struct Fields {
-    /// For each, whether a row had it.
+    /// For each field, whether any row had it.
     seen: [bool; WANTED_MAX],
-    /// The error if no row has it: with `--null`, a mistyped name would leave out every row.
+    /// Per field, the error if no row has it: with `--null`, a mistyped name would skip every row.
     unseen: [Option<ReadError>; WANTED_MAX],
     more: More,
     plain: Plain,
-    /// Whether an object outside of such an array was a row itself, valid or not.
+    /// Whether an object outside a wrapper's array was itself a row, valid or not.
     has_own_row: bool,
-    /// Whether the rows are those in the array of an object.
+    /// Whether the current rows come from the array of a wrapper object.
     pub is_inside: bool,
 }
 
 impl Fields {
-    /// Takes a row, or returns the array that has the rows in its place.
+    /// Processes a row or, if the object is a wrapper, returns its array of rows.
     pub(super) fn take<'j>(
         &mut self,
         line: u64,
@@ -68,7 +68,7 @@ impl Fields {
         if !self.has_own_row && !self.is_inside && !is_cloud_event {
             self.has_own_row = is_own_row(&object, rows);
         }
-        // No release has read a CloudEvent by its columns for a reading.
+        // Readings always follow the CloudEvent rules: no older load has counted them by columns.
         rows.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
         rows.own_revision = Ok(None);
         if rows.is_cloud_event {
@@ -111,12 +111,12 @@ impl Fields {
         } else if !rows.has_any && rows.options.readings.is_none() && posted::has_values(object) {
             rows.warn(line, Warning::UnusedValues, b"values")?;
         }
-        // The messages are slow to make, and nobody reads those of a file that is only asked.
+        // The messages are expensive to build, and the read-ahead pass discards them.
         let is_told = !matches!(rows.earlier, Earlier::Asked);
         for at in 0..keys {
             if !self.seen[at] && self.unseen[at].is_none() && is_told {
                 let why = missing(rows.wanted[at], object, rows);
-                // The lack of a time leaves no row out.
+                // `--null` does not skip a row for a missing time.
                 let needs_time =
                     time == Some(at) && !(0..at).any(|key| rows.is_null(key, &values[key]));
                 if rows.options.nulls.is_empty() || needs_time {
@@ -143,7 +143,7 @@ impl Fields {
         })
     }
 
-    /// Whether the file is read for other rows than plain ones.
+    /// Whether the file has no known plain row, so that CloudEvents and wrappers are recognised.
     fn lacks_plain_rows(&mut self, rows: &mut Rows<'_>) -> Result<bool, ReadError> {
         if self.plain == Plain::NotAsked {
             self.plain = match rows.has_plain_rows()? {
@@ -170,7 +170,7 @@ impl Fields {
         )
     }
 
-    /// Whether the next object could be one around the rows.
+    /// Whether the next object could be a wrapper around the rows.
     #[inline]
     pub(super) fn may_have_array(&self, rows: &Rows<'_>) -> bool {
         let is_open = match self.plain {
@@ -183,14 +183,16 @@ impl Fields {
 
     fn array_of_rows<'j>(&self, object: &Members<'j>, rows: &Rows<'_>) -> Option<&'j str> {
         let array = only_array(object)?;
-        // An empty list of tags must not hide a row that lacks its id; an empty page may follow.
+        // An empty array, such as a tag list, must not hide a row that lacks its id. It is an empty
+        // page of an export only as the sole member, or after other pages.
         let is_empty_page =
             array[1..].trim_start() == "]" && (object.len() == 1 || self.plain != Plain::NotAsked);
         let has_row = || objects(array).any(|it| is_row(&it, rows) || cloud_event::is_one(&it));
         (is_empty_page || has_row()).then_some(array)
     }
 
-    /// Whether to read the array of an object that is too long for a row, and is `around` it.
+    /// Whether to read rows from the array of an oversized object. `around` is the object with its
+    /// array emptied.
     pub(super) fn takes_array(
         &mut self,
         line: u64,
@@ -243,8 +245,8 @@ fn key<'v, 'r: 'v>(
     rows.joined(line, at, parts.collect())
 }
 
-/// Whether an object is a row, if only one without a value. One that is around the rows may have an
-/// id too, but then lacks another field altogether.
+/// Whether an object is itself a row, possibly with null or empty values. A wrapper may have an id
+/// too, but then lacks another wanted field altogether.
 fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
     let values = |index: usize| {
         let field = |name: &str| field(object, name, rows.options.role(index));
@@ -257,7 +259,7 @@ fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
     is_row(object, rows) || !values(0).is_empty() && (0..rows.options.keys()).any(is_lacking)
 }
 
-/// The value at a path, if the object has it. That of `user.id` is null if `user` is.
+/// The value at `path`, if the object has it. `user.id` is null if `user` is null.
 fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> {
     match find(object, path, role) {
         Value::Missing => {
@@ -269,7 +271,8 @@ fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> 
     }
 }
 
-/// Tells that the rows are in the array of this object. Several such objects may be rows instead.
+/// Records that the rows are in this object's array. Warns at the second wrapper, because the
+/// wrappers may be the real rows.
 fn name_array(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let array = object.iter().find(|(_, json)| json.starts_with('['));
     let name = array.map_or(&[][..], |(name, _)| &**name);

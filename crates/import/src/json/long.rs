@@ -1,7 +1,7 @@
 //! Reads the nested array of rows from an object that exceeds the size limit of a row.
 //!
-//! Invariant: the array is in a temporary file, not in memory. None of its rows is read before the
-//! end of the object has shown that it is the only one.
+//! Invariant: the array is spilled to a temporary file. No row is read until the end of the object
+//! has shown that there is no second array.
 
 use std::fs::File;
 use std::io::{BufRead, Seek, Write};
@@ -14,19 +14,19 @@ use crate::seekable::no_copy;
 use crate::{ROW_BYTES_MAX, ReadError};
 
 pub(super) struct Long {
-    /// Whether the object has its end.
+    /// Whether the object's closing brace was found.
     pub is_complete: bool,
-    /// Line ends within it.
+    /// Line ends within the object.
     pub line_ends: u64,
     pub array: Option<Array>,
 }
 
-/// The only array among the members of an object, if it begins with an object.
+/// An object's only array member, if its first element is an object.
 pub(super) struct Array {
     pub json: File,
-    /// The object, with `[]` in its place.
+    /// The enclosing object, with `[]` in place of the array.
     pub around: Vec<u8>,
-    /// Line ends before it.
+    /// Line ends before the array.
     pub line_ends: u64,
 }
 
@@ -40,7 +40,7 @@ struct Splitter {
     first: Option<u8>,
     line_ends_before: u64,
     around: Vec<u8>,
-    /// What is not yet in the temporary file.
+    /// The bytes of the array that are not yet in the temporary file.
     array: Vec<u8>,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn read(text: &mut Buffer<'_>, is_line: bool) -> Result<Long, ReadErr
             };
             file.write_all(&splitter.array).map_err(no_copy)?;
         }
-        // Up to here it is a bracket and white space, of which only the bracket is needed.
+        // Before its first element the array is `[` and white space; keep only the `[`.
         let is_undecided = splitter.first.is_none();
         splitter.array.truncate(usize::from(is_undecided));
         if end.is_some() || line_end.is_some() || !text.extend()? {

@@ -1,7 +1,7 @@
-//! Splits JSON into rows: the lines of NDJSON, or the elements of arrays, also in an object.
+//! Splits JSON into rows: NDJSON lines, or the elements of arrays, possibly in a wrapper object.
 //!
-//! Invariant: only one row is in memory. An array without its end is an error, because the file may
-//! have been cut off.
+//! Invariant: only one row is in memory. An unclosed array is an error, because the file may be
+//! truncated.
 
 mod cloud_event;
 mod fields;
@@ -42,7 +42,7 @@ pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), Rea
         Some(Format::Ndjson) => Format::Ndjson,
         named => detect(text, named == Some(Format::Json))?,
     };
-    // The first row shows whether they are in an array.
+    // Defer `Event::Detected`: the first object shows whether the rows are in a nested array.
     (rows.detected.format, rows.is_detected_untold) = (format.name(), true);
     let mut fields = Fields::default();
     match format {
@@ -52,7 +52,7 @@ pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), Rea
     fields.finish(rows)
 }
 
-/// NDJSON unless the first line shows otherwise: only there can any bad row be skipped.
+/// Assumes NDJSON unless the first line shows otherwise: only NDJSON can resume after any bad row.
 fn detect(text: &mut Buffer<'_>, is_named_json: bool) -> io::Result<Format> {
     if text.head()?.trim_ascii_start().starts_with(b"[") && begins_at(text, 0)? {
         return Ok(Format::Json);
@@ -72,7 +72,7 @@ fn detect(text: &mut Buffer<'_>, is_named_json: bool) -> io::Result<Format> {
     })
 }
 
-/// The length of the next line without its LF, or of more of it than a row may have.
+/// The length of the next line without its LF. Stops reading once the line exceeds the row limit.
 fn line_length(text: &mut Buffer<'_>) -> io::Result<usize> {
     let mut seen = 0;
     loop {
@@ -96,7 +96,7 @@ fn read_lines(
         rows.lines += 1;
         if length > ROW_BYTES_MAX && may_be_around(text, fields, rows) {
             match read_long(text, true, fields, rows)? {
-                // Joined files may have no line end between their objects.
+                // Concatenated files may have no line end between their objects.
                 true => rows.lines -= u64::from(text.has_more()?),
                 false => drop(text.skip_until(b'\n')?),
             }
@@ -187,7 +187,7 @@ fn read_value(
     Ok(())
 }
 
-/// Takes a row, or the rows in its array.
+/// Processes a row, or the rows in a wrapper's array.
 #[inline]
 fn take(line: u64, json: &[u8], fields: &mut Fields, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let Some(array) = fields.take(line, json, rows)? else {
@@ -201,7 +201,7 @@ fn may_be_around(text: &Buffer<'_>, fields: &Fields, rows: &Rows<'_>) -> bool {
     fields.may_have_array(rows) && text.buffered().trim_ascii_start().starts_with(b"{")
 }
 
-/// Reads an object that is too long for a row. Returns whether it had the rows in its array.
+/// Reads an object that exceeds the row limit. Returns whether it was a wrapper around rows.
 fn read_long(
     text: &mut Buffer<'_>,
     is_line: bool,

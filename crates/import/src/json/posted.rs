@@ -1,7 +1,7 @@
-//! Rows that have the form of a post to `/readings`, as `headcount readings` writes them.
+//! Reads rows in the body format of `POST /readings`, as `headcount readings` writes them.
 //!
-//! Invariant: nothing of a row is dropped or guessed. An unknown field makes it invalid, and so
-//! does the lack of an id or a time.
+//! Invariant: no part of a row is dropped or guessed. An unknown field, a missing id or a missing
+//! time makes the row invalid.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ use crate::{NamedColumn, Problem, ReadError};
 
 const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
 
-/// Why a file of another format is not read.
+/// The error for a file that is not JSON.
 pub(crate) const NOT_JSON: &str = "--readings takes JSON, as headcount readings --format ndjson \
     writes it; for a table, name its amounts with --value-column instead";
 const UNKNOWN: &str = "is unknown: a reading has tenant, id, time, values, dimensions and \
@@ -32,12 +32,12 @@ const NO_NAME: &str = "needs a name of 1 to 64 bytes, without control characters
 const NO_NUMBER: &str = "must be a number like 820, \"-0.0125\" or 1.5e3";
 const TWICE: &str = "occurs more than once";
 
-/// Whether a row looks like one.
+/// Whether a row looks like a posted reading: it has a `values` object.
 pub(super) fn has_values(object: &Members<'_>) -> bool {
     (object.iter()).any(|(name, json)| **name == *b"values" && json.starts_with('{'))
 }
 
-/// Takes a row with these `keys`: its id, its tenant unless that is given, and its time.
+/// Processes a row. `keys` are its id, its tenant unless `--tenant` is set, and its time.
 pub(super) fn take(
     line: u64,
     object: &Members<'_>,
@@ -122,7 +122,7 @@ impl Posted {
     }
 }
 
-/// The members of a field's object that are not null. A field that is null has none.
+/// The non-null members of a field's object. A null field counts as an empty object.
 fn present<'j>(
     field: &'static str,
     json: &'j str,

@@ -15,10 +15,10 @@ use crate::{Problem, ReadError, Warning};
 /// Maximum depth of a row that is hashed.
 const DEPTH_MAX: usize = 32;
 
-/// The fields of values and dimensions in a file's rows.
+/// Tracks which value and dimension fields occur in a file's rows.
 #[derive(Default)]
 pub(super) struct More {
-    /// For each, whether a row had it.
+    /// For each field, whether any row had it.
     seen: Vec<bool>,
     /// The error if no row has any value: with `--null`, every row would be left out.
     no_value: Option<ReadError>,
@@ -44,7 +44,7 @@ impl More {
         values.collect()
     }
 
-    /// The problem of a row that needs a value which no row so far has had.
+    /// Returns a problem if the row needs a value field that no row so far has had.
     pub(super) fn check(
         &mut self,
         line: u64,
@@ -76,7 +76,7 @@ impl More {
     }
 }
 
-/// Notes the cells of a row for `--id-from-row`.
+/// Hashes the flattened fields of a row for `--id-from-row`.
 pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let may_be_around = rows.options.time.is_none() && rows.element.is_none();
     let array = only_array(object).filter(|_| may_be_around && !rows.is_cloud_event);

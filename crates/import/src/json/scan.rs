@@ -1,7 +1,7 @@
 //! Finds the end of a JSON value whose bytes arrive in pieces.
 //!
-//! Invariant: the end of a valid value is exact, and any value has at least one byte. Whether it is
-//! valid is for the parser to say.
+//! Invariant: the end of a valid value is exact, and any value has at least one byte. Validation is
+//! left to the parser.
 
 #[derive(Default)]
 pub(super) struct Scanner {
@@ -24,7 +24,7 @@ impl Scanner {
                 b'\n' | b'\r' if is_scalar => return Some(at),
                 b'\n' | b'\r' => {
                     self.line_ends += u64::from((before, byte) != (Some(b'\r'), b'\n'));
-                    // No string has a line end, so a stray quote does not reach beyond its line.
+                    // JSON strings can't span lines, so a stray quote affects only its own line.
                     (self.in_string, self.is_escaped) = (false, false);
                 }
                 _ if self.is_escaped => self.is_escaped = false,

@@ -1,6 +1,6 @@
 //! Whether a JSON object has the wanted fields, and what to say if it lacks one.
 //!
-//! Invariant: a column of the file's path stands in for a field.
+//! Invariant: a partition column in the file's path can replace a missing field.
 
 use super::object::{Members, find, objects, only_array, paths};
 use crate::columns::names_of;
@@ -8,7 +8,7 @@ use crate::hint;
 use crate::quote::shown;
 use crate::rows::Rows;
 
-/// Whether an object, with the path of its file, has the wanted value with this index.
+/// Whether the object or the file's path supplies the wanted value `index`.
 fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
     let role = rows.options.role(index);
     let is_filled = |name: &str| find(object, name, role).filled().is_some();

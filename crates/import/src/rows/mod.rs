@@ -1,6 +1,7 @@
 //! Turns the values of a row into an event, in the same way for every format.
 //!
-//! Invariant: an item has the bytes of its values, joined at most, and the service would accept it.
+//! Invariant: ids and tenants keep the bytes of their cells, except that composite ids are joined,
+//! and the service would accept every item.
 
 mod reading;
 
@@ -20,10 +21,10 @@ use crate::{
     Warning,
 };
 
-/// Rows of a file in which times are looked for; the first ones may have none.
+/// How many rows are searched for an unused time column, which may be empty in the first rows.
 const SEARCHED_ROWS_MAX: u8 = 10;
 
-/// What a row in the form of a post has besides its id, tenant, time and revision.
+/// The amounts and dimensions of a `--readings` row, with their names.
 #[derive(Default)]
 pub(crate) struct Posted {
     pub columns: ReadingOptions,
@@ -31,17 +32,17 @@ pub(crate) struct Posted {
     pub dimensions: Vec<Cow<'static, str>>,
 }
 
-/// What the amounts of one column have shown so far.
+/// The number notation seen so far in one amount column.
 #[derive(Clone, Default)]
 struct Spelling {
     currency: String,
-    /// The first like `1.137`, with its line.
+    /// The first ambiguous amount, such as `1.137`, with its line.
     ambiguous: Option<(u64, String)>,
-    /// Whether one like `2.55` has shown that a point stands before decimals.
+    /// Whether an amount such as `2.55` has proved that the point is the decimal separator.
     has_point: bool,
 }
 
-/// The rows of one file on their way to the sink.
+/// Validates the rows of one file, and sends the resulting events to the sink.
 pub(crate) struct Rows<'a> {
     pub name: &'a str,
     pub options: &'a Options,
@@ -52,7 +53,7 @@ pub(crate) struct Rows<'a> {
     pub path: &'a PathColumns,
     pub earlier: Earlier<'a>,
     pub detected: Detected,
-    /// Whether that is to be told before the next row.
+    /// Whether `detected` must still be sent before the next row.
     pub is_detected_untold: bool,
     /// Lines that were read to their end.
     pub lines: u64,
@@ -61,22 +62,22 @@ pub(crate) struct Rows<'a> {
     pub element: Option<u64>,
     /// Whether there was a row, valid or not.
     pub has_any: bool,
-    /// Whether there was a valid one.
+    /// Whether there was a valid row.
     pub has_items: bool,
     pub times: Option<Times<'a>>,
-    /// Rows that are still searched for an unused column of times.
+    /// How many more rows to search for an unused time column.
     pub searches_left: u8,
     /// One for each meter.
     spellings: Vec<Spelling>,
-    /// With `--id-from-row`, that of the current row.
+    /// With `--id-from-row`, the hash of the current row.
     pub row_hash: Value<'static>,
     /// Whether the current row is a CloudEvent that is read as a reading.
     pub is_cloud_event: bool,
-    /// The revision that such a row has itself, or why it is none.
+    /// The `revision` field of the current CloudEvent or `--readings` row, or why it is invalid.
     pub own_revision: Result<Option<u64>, &'static str>,
     /// With `--readings`, the amounts and dimensions of the current row.
     pub posted: Posted,
-    /// While there is one, it gets the times, and the sink gets no rows.
+    /// While a survey of time formats runs, it gets the times, and the sink gets no rows.
     survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
     sink: Sink<'a>,
@@ -141,12 +142,12 @@ impl<'a> Rows<'a> {
         all.any(|wanted| is_named(name.as_bytes(), wanted))
     }
 
-    /// Whether no flag names a column by which the header could be known, as in a void of rows.
+    /// Whether no flag names a column that would identify the header, as in `void --id-from-row`.
     pub(crate) fn names_nothing(&self) -> bool {
         self.options.has_id_from_row() && self.wanted[1..].iter().all(|it| self.path.has(it))
     }
 
-    /// Warns if a table with these names is one of CloudEvents.
+    /// Warns if the column names show that the table holds CloudEvents.
     pub(crate) fn check_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
         match names.iter().any(|name| name == "specversion") {
             true => self.warn(line, Warning::CloudEvent, b"specversion"),
@@ -172,12 +173,12 @@ impl<'a> Rows<'a> {
         });
         match read {
             Err(ReadError::Stopped) if !has_one => Err(ReadError::Stopped),
-            // Any other error has ended the earlier load at the same row.
+            // Any other error would have ended a load of plain rows at the same row.
             _ => Ok(Some(has_one)),
         }
     }
 
-    /// Tells what was detected.
+    /// Sets the format, and sends `Event::Detected`.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
         self.tell_detected()
@@ -190,7 +191,7 @@ impl<'a> Rows<'a> {
         self.tell(Event::Detected(&detected))
     }
 
-    /// Takes a row, which has a `value` for each index of the wanted columns.
+    /// Processes a row. `value` returns the value for an index of the wanted columns.
     #[inline]
     pub(crate) fn row<'v, V: Borrow<Value<'v>>>(
         &mut self,
@@ -255,7 +256,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Takes an item that is checked.
+    /// Sends a validated item to the sink.
     #[inline]
     pub(crate) fn valid(
         &mut self,
@@ -303,7 +304,7 @@ impl<'a> Rows<'a> {
     #[inline]
     pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
         match Warning::of(value).or_else(|| self.garbled(value)) {
-            // The names of an export are those that the service has.
+            // An export from the service has ids and tenants exactly as they were counted.
             Some(kind) if kind != Warning::Garbled && self.options.as_posted() => Ok(()),
             Some(kind) => self.warn(line, kind, value.as_bytes()),
             None => Ok(()),
@@ -322,8 +323,9 @@ impl<'a> Rows<'a> {
         self.tell(Event::Checking)
     }
 
-    /// The Unix milliseconds of a row. A flag that the file's first time lacks ends the reading,
-    /// even if invalid rows are skipped, unless its form is rare: all would be.
+    /// The time of a row in Unix milliseconds. If the file's first time needs a missing flag, the
+    /// read fails even with `--skip-invalid`, since every row would be skipped. A time in a rare
+    /// format is only an invalid row.
     fn time(&mut self, line: u64, value: &Value<'_>) -> Result<Result<i64, Problem>, ReadError> {
         let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
@@ -380,7 +382,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Text in a single-byte encoding is hardly ever valid UTF-8 by chance.
+    /// Detects UTF-8 that was decoded as a single-byte encoding. Real text in such an encoding is
+    /// hardly ever valid UTF-8 by chance.
     pub(crate) fn garbled(&self, value: &str) -> Option<Warning> {
         let encoding = self
             .options
@@ -457,7 +460,7 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// Tells the totals, however the reading ended.
+    /// Sends the end-of-file warnings and, even after an error, the totals.
     pub(crate) fn finish(mut self, mut read: Result<(), ReadError>) -> Result<(), ReadError> {
         if let Some(survey) = self.survey {
             let is_settled = survey.is_settled();

@@ -1,4 +1,4 @@
-//! Makes a reading of a row: its amounts and its dimensions.
+//! Turns a row into a reading: an item with a time, amounts, dimensions and a revision.
 //!
 //! Invariant: the service would accept the reading. If `--null` omits one value, the row's other
 //! values still count.
@@ -23,7 +23,7 @@ const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one wit
 pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
 
 impl Rows<'_> {
-    /// Takes a row whose id, tenant and time are checked. `more` has its values, then its
+    /// Processes a row whose id, tenant and time are validated. `more` has its values, then its
     /// dimensions, then its revision.
     pub(crate) fn reading<'v>(
         &mut self,
@@ -108,7 +108,7 @@ impl Rows<'_> {
         }
     }
 
-    /// Tells the amounts of a row that is left out. `more` is as for [`Self::reading`].
+    /// Reports the amounts of a row that `--null` skips. `more` is as for [`Self::reading`].
     pub(crate) fn tell_left_out<'v>(
         &mut self,
         line: u64,
@@ -187,7 +187,7 @@ impl Rows<'_> {
         Ok(text)
     }
 
-    /// Warns of a column whose points may all stand between thousands.
+    /// Warns of an amount column in which every point could be a thousands separator.
     pub(crate) fn check_points(&mut self) -> Result<(), ReadError> {
         let doubtful = self.spellings.iter().filter(|it| !it.has_point);
         match doubtful.filter_map(|it| it.ambiguous.clone()).min() {

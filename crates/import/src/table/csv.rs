@@ -1,7 +1,7 @@
 //! Splits one record of delimited text (RFC 4180) off the input.
 //!
-//! Invariant: a record is read as it was written or rejected, and after a rejected one the reading
-//! can go on with the next line. No fault makes one record swallow others.
+//! Invariant: a record is parsed as written or rejected, and parsing can resume at the line after
+//! an error. No error makes one record swallow others.
 //!
 //! The crate `csv` is not strict: "this reader will never return an error and will always find *a*
 //! parse" (csv-core). With an unclosed quote it reads all rows up to the next quote as one field.
@@ -74,7 +74,7 @@ pub(super) fn peek(
 }
 
 enum Stop {
-    /// The record goes on after the text. This is its fault if no more may be read.
+    /// The record continues past the buffered text. The fault applies if no more may be read.
     Short(Fault),
     Bad(Fault),
 }

@@ -1,7 +1,7 @@
 //! Reads the rows of delimited text.
 //!
-//! Invariant: a row with another number of fields than its header is no item: its values may have
-//! shifted.
+//! Invariant: a row whose number of fields differs from the header's is invalid: its values may
+//! have shifted.
 
 use std::io::BufRead;
 
@@ -70,7 +70,7 @@ fn reject(
 }
 
 impl Layout {
-    /// Takes a record that was written as `raw`.
+    /// Processes a record whose source text is `raw`.
     fn take(&mut self, record: &Record, raw: &[u8], rows: &mut Rows<'_>) -> Result<(), ReadError> {
         if self.header.absorbs(record, rows)? {
             return Ok(());
@@ -109,7 +109,7 @@ impl Layout {
         self.header.row(record, cell, rows)
     }
 
-    /// Consumes a directive. A server names its fields again when it restarts, maybe other ones.
+    /// Consumes a directive. A restarted server writes `#Fields:` again, maybe with other fields.
     fn take_directive(
         &mut self,
         text: &mut Buffer<'_>,
@@ -123,7 +123,7 @@ impl Layout {
         Ok(text.skip_line()?)
     }
 
-    /// Consumes the next record if it is the header of a joined file with another delimiter.
+    /// Consumes the next record if it is the header of a concatenated file with another delimiter.
     fn takes_other_header(
         &mut self,
         text: &mut Buffer<'_>,
@@ -154,8 +154,8 @@ impl Layout {
         Ok(false)
     }
 
-    /// Whether a record of several lines is rows between a stray quote and, say, an inch mark. If
-    /// it is also a valid row, nothing can tell, and that gets a warning.
+    /// Whether a multi-line record is really several rows between a stray quote and, say, an inch
+    /// mark. If the record is also a valid row, that is undecidable and only causes a warning.
     fn has_stray_quote(
         &self,
         record: &Record,
@@ -180,7 +180,7 @@ impl Layout {
                 .cells
                 .iter()
                 .any(|&at| is_broken(&record.cell(at)));
-        // Two lines are as likely one value, whose second half must not become an item.
+        // Two lines may well be one value, whose second half must not become an item.
         if is_invalid && like_rows > 2 {
             return Ok(true);
         }

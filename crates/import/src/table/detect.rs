@@ -1,7 +1,7 @@
 //! Finds the delimiter and the header of text, or finds that it is JSON.
 //!
-//! Invariant: a delimiter is chosen only if it yields the wanted names or, without a header, if no
-//! other fits. It waits for no input beyond the line that decides.
+//! Invariant: a delimiter is chosen only if it yields the wanted column names or, without a header,
+//! if no other delimiter fits. Detection never waits for input beyond the deciding line.
 
 use std::io::{self, BufRead};
 
@@ -25,12 +25,12 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 pub(crate) struct Layout {
     pub(super) dialect: Dialect,
     pub(super) header: Header,
-    /// What was above the header; a joined file may have it again.
+    /// The records above the header, which a concatenated file may repeat.
     pub(super) titles: Vec<Record>,
-    /// Whether lines that begin with `#` are no rows.
+    /// Whether lines that begin with `#` are directives instead of rows.
     pub(super) has_directives: bool,
-    /// Whether the whole header is the name of the id, such as `a,b`. A column of that name wins,
-    /// so a line is an id as it stands. Plain cells are spelt the same way when they are joined.
+    /// Whether the whole header line equals the id column's name, such as `a,b`. A column with the
+    /// whole name wins, so each line is an id verbatim. Joining plain cells gives the same id.
     pub(super) is_one_name: bool,
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn layout(
     }
     let is_csv = !may_be_json || rows.name.to_ascii_lowercase().ends_with(".csv");
     let could_be_json = matches!(text.buffered().trim_ascii_start(), [] | [b'{' | b'[', ..]);
-    // Spark writes a part without rows as a file without a header.
+    // Spark writes an empty part file without a header.
     let is_empty_part = searched == 0 && rows.path.argument.is_some();
     if options.no_header || is_empty_part || (could_be_json && !is_csv) {
         return Ok(None);
@@ -125,7 +125,7 @@ pub(crate) fn layout(
     })
 }
 
-/// The error for text without a header, whose records these are by each delimiter.
+/// The error if no header is found. `candidates` has the records as split by each delimiter.
 fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError {
     // The true delimiter splits most lines; another one may split a single line more often.
     let split = |records: &[Record]| records.iter().filter(|record| record.len() > 1).count();
@@ -137,7 +137,7 @@ fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError
     header::not_found(likeliest.iter().flat_map(|(_, records)| records), rows)
 }
 
-/// The layout of a log, if the directive that ends at `end` has the wanted `names`.
+/// The layout of a W3C log, if the directive that ends at `end` has the wanted `names`.
 fn try_fields(
     text: &mut Buffer<'_>,
     end: usize,
@@ -179,7 +179,7 @@ fn try_fields(
     }))
 }
 
-/// The offset after the line at `offset`, or after as much of it as a row may have.
+/// The offset after the line at `offset`. Stops reading once the line exceeds the row limit.
 pub(super) fn line_end(text: &mut Buffer<'_>, offset: usize) -> io::Result<usize> {
     loop {
         if let Some(length) = memchr2(b'\n', b'\r', &text.buffered()[offset..]) {
@@ -290,7 +290,7 @@ fn without_header(
         return Err(ReadError::Line(line, why));
     }
     let widest = readings.iter().rev().max_by_key(|(_, record)| record.len());
-    // The delimiter with which the line is invalid may be the true one.
+    // A delimiter with which the line fails to parse may still be the right one.
     let widest = widest.filter(|(_, record)| record.len() > 1 || fault.is_empty());
     let (dialect, first) = widest.ok_or(ReadError::Line(line, fault))?;
     Ok(Layout::new(*dialect, Header::numbered(first, rows)?))

@@ -24,7 +24,7 @@ pub(super) fn fields(line: &[u8], number: u64) -> Option<(Record, u8)> {
     Some((record, separator))
 }
 
-/// The delimiter of a log with this first row. CloudFront has spaces only between the names.
+/// The delimiter of a log with this first row. CloudFront has spaces in `#Fields:`, tabs in rows.
 pub(super) fn delimiter(between_names: u8, row: &[u8]) -> u8 {
     match between_names {
         b' ' if row.trim_ascii().contains(&b'\t') => b'\t',

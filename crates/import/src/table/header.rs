@@ -19,16 +19,16 @@ use crate::rows::Rows;
 use crate::value::Value;
 use crate::{ReadError, Warning};
 
-/// Maximum number of records, without blank ones, in which the header is looked for.
+/// Maximum number of non-blank records that are searched for the header.
 pub(crate) const SEARCHED_MAX: usize = 100;
-/// Maximum number of lines directly above the header that fit its columns and are still a title.
+/// Maximum number of row-like lines directly above the header that are still taken for titles.
 const ROW_LIKE_TITLES_MAX: usize = 3;
 
-/// The columns of a table, as its latest header has them.
+/// The columns of a table, according to its latest header.
 pub(crate) struct Header {
     pub places: ColumnMap,
     pub width: usize,
-    /// Empty if the table has no header.
+    /// The names that identify a repeated header. Empty if the table has no header.
     wanted: Vec<String>,
     record: Record,
 }
@@ -105,7 +105,7 @@ impl Header {
         let attached = upwards
             .take_while(|(it, line)| it.line == *line && is_row(it))
             .count();
-        // One name alone may be a value, such as the country code ID.
+        // A single matching name may be a value, such as the country code ID.
         let may_be_value = header.wanted.len() == 1
             && above.last().is_some_and(|it| it.filled().count() > 1)
             && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
@@ -172,8 +172,8 @@ impl Header {
         })
     }
 
-    /// Takes a record, which has a `cell` in each column: as an id has it or, with `true`, with
-    /// the numbers and booleans that its format stores.
+    /// Processes a data record. `cell` returns the value of a column for a role: amounts and
+    /// dimensions get the format's typed numbers and booleans.
     #[inline]
     pub(crate) fn row<'v>(
         &self,
@@ -205,8 +205,8 @@ impl Header {
         })
     }
 
-    /// Whether a record below the header is no row: blank, a console's decoration, or the header of
-    /// a joined file, whose columns then apply.
+    /// Whether to skip a record below the header: a blank line, an SQL console's rule or footer, or
+    /// the header of a concatenated file, whose columns then apply.
     #[inline]
     pub(crate) fn absorbs(
         &mut self,
@@ -262,7 +262,7 @@ impl Header {
         values.any(|value| self.wanted.iter().any(|name| name.as_bytes() == value))
     }
 
-    /// What a record is that has the wanted names, which may also be values.
+    /// Classifies a record that contains all wanted names, which may be a header or data.
     fn judge(&self, record: &Record, is_after_rows: bool) -> Kind {
         let plain = |cell| {
             String::from_utf8_lossy(cell)
@@ -282,7 +282,7 @@ impl Header {
         match (known.intersection(&found).count(), names.count()) {
             (shared, _) if known == found && (shared > 1 || is_in_place) => Kind::SameHeader,
             (_, names) if names >= 2 || is_in_place || known == found => Kind::OtherHeader,
-            // The first header was a title that is the name of the column.
+            // The supposed first header was a title that equals the column's name.
             _ if known.len() == 1 && !is_after_rows => Kind::OtherHeader,
             _ if has_numbers(record) && !has_numbers(&self.record) => Kind::Row,
             (2.., _) if record.len() != self.width => Kind::OtherHeader,

@@ -1,14 +1,14 @@
-//! Times with an epoch other than Unix: a spreadsheet's days, and .NET's ticks.
+//! Times counted from a non-Unix epoch: spreadsheet serial dates (days) and .NET ticks.
 //!
-//! Invariant: they are local times, and their magnitude never distinguishes them from a Unix time.
+//! Invariant: both are local times, and are never told from a Unix time by their magnitude.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, date};
 
 const DAY_SECONDS: f64 = 86_400.0;
-/// How far a number of days with 15 digits may be from the millisecond that it stands for.
+/// Maximum rounding error, in milliseconds, of a serial date with 15 digits.
 const ERROR_MS_MAX: f64 = 0.01;
-/// How far a series that was filled in by adding fractions of a day may be behind its second.
+/// Maximum drift below a whole second of a series that was filled by adding fractions of a day.
 const DRIFT_MS_MAX: f64 = 10.0;
 const TICKS_PER_MS: i64 = 10_000;
 
@@ -16,12 +16,12 @@ const TICKS_PER_MS: i64 = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Epoch {
     pub day_0: Date,
-    /// Whether times keep their milliseconds, as those of readings do.
+    /// Whether times keep their milliseconds, as readings need.
     pub is_fine: bool,
 }
 
 impl Epoch {
-    /// Right from March 1900 on: Excel takes 1900 for a leap year.
+    /// Correct from March 1900 on: Excel treats 1900 as a leap year.
     pub(crate) const OF_1900: Self = Self::of(date(1899, 12, 30));
     pub(crate) const OF_1904: Self = Self::of(date(1904, 1, 1));
 
@@ -32,14 +32,14 @@ impl Epoch {
         }
     }
 
-    /// The time after these days, rounded to the second as a spreadsheet shows it: its midnight
-    /// may be 45777.9999999757.
+    /// The time `days` after day 0. Unless `is_fine`, it is rounded to the second as a spreadsheet
+    /// shows it: a midnight may be stored as 45777.9999999757.
     pub(crate) fn after(self, days: f64) -> Option<DateTime> {
         if self.is_fine {
             return self.exactly_after(days);
         }
         let seconds = match (days * DAY_SECONDS).round() {
-            // A time of day must not become the midnight at the start of its day.
+            // A bare time of day must not round up and wrap to 00:00.
             seconds if days < 1.0 => seconds.min(DAY_SECONDS - 1.0),
             seconds => seconds,
         };
@@ -47,7 +47,8 @@ impl Epoch {
         DateTime::from(self.day_0).checked_add(duration).ok()
     }
 
-    /// The same to the millisecond. A true 23:59:59.999 stays in its day, and a drifted one not.
+    /// Like `after`, to the millisecond. A true 23:59:59.999 stays in its day; a drifted midnight
+    /// rounds up.
     fn exactly_after(self, days: f64) -> Option<DateTime> {
         let ms = Some(days * DAY_SECONDS * 1e3).filter(|it| it.is_finite())?;
         let next_second = (ms / 1e3).ceil() * 1e3;

@@ -1,6 +1,6 @@
 //! The value of `--time-format`.
 //!
-//! Invariant: a format reads back the day and the hour that it writes.
+//! Invariant: a pattern round-trips the day and the hour: it parses back what it formats.
 
 use std::ops::Range;
 
@@ -17,14 +17,14 @@ use super::{Moment, TimeFault};
 const SAMPLE: Timestamp = Timestamp::constant(1_763_919_956, 0);
 /// The directives that set the month.
 const MONTHS: [char; 6] = ['m', 'b', 'B', 'h', 'F', 'D'];
-/// Those that set the year.
+/// The directives that set the year.
 const YEARS: [char; 4] = ['Y', 'y', 'F', 'D'];
-/// The words of a time among which its date is looked for.
+/// Maximum number of word boundaries in a time at which its date is searched for.
 const WORDS_MAX: usize = 8;
-/// The years of which a suggestion is made: `%Y` also reads `25`.
+/// The years for which a format is suggested. Needed because `%Y` also accepts `25`.
 const LIKELY_YEARS: Range<i16> = 1980..2200;
 
-/// A format of `strptime` that gives a whole date, or the name of a count of days or ticks.
+/// A `strptime` pattern with a whole date, or one of `excel`, `excel1904` and `ticks`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeFormat {
     text: String,
@@ -34,9 +34,9 @@ pub struct TimeFormat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Form {
     Pattern {
-        /// With plain spaces.
+        /// The pattern, with Unicode spaces normalized.
         pattern: String,
-        /// Where it has `%Z`, which the library does not read.
+        /// The position of `%Z`, which `jiff` can't parse.
         zone: Option<Range<usize>>,
         /// Whether its literal text says that the times are in UTC.
         is_utc: bool,
@@ -49,7 +49,7 @@ impl TimeFormat {
     /// Parses the value of `--time-format`.
     ///
     /// # Errors
-    /// It can't be used for reading, or would lose or confuse a part of the time.
+    /// The format can't be used for parsing, or would lose or confuse a part of the time.
     pub fn new(text: &str) -> Result<Self, String> {
         let form = match text {
             "excel" => Form::Days(Epoch::OF_1900),
@@ -82,7 +82,7 @@ impl TimeFormat {
             )
         };
         let months = directives(&self.text).filter(|(_, letter)| MONTHS.contains(letter));
-        // The later one would win, so that minutes become months.
+        // The later directive would win, so that minutes become months.
         if months.count() > 1 {
             return Err("it has the month twice; minutes are %M".to_owned());
         }
@@ -102,12 +102,12 @@ impl TimeFormat {
         &self.text
     }
 
-    /// The same with day and month in each other's place, see [`swapped`].
+    /// This format with day and month swapped, see [`swapped`].
     pub(crate) fn swapped(&self) -> Option<Self> {
         Some(Self::of_pattern(&swapped(&self.text)?))
     }
 
-    /// Whether a text has a date in this format's form, whatever its time of day is like.
+    /// Whether `text` contains a date in this format, regardless of its time of day.
     pub(crate) fn has_date(&self, text: &str) -> bool {
         let Form::Pattern { pattern, .. } = &self.form else {
             return false;
@@ -125,7 +125,7 @@ impl TimeFormat {
         starts.any(|start| begins_with(&pattern[date.clone()], &text[start..]))
     }
 
-    /// The same for a workbook whose days count from `epoch`.
+    /// Adapts the format `excel` to a workbook whose days count from `epoch`.
     pub(super) fn in_workbook(mut self, epoch: Epoch) -> Self {
         if matches!(self.form, Form::Days(own) if own.day_0 == Epoch::OF_1900.day_0) {
             self.form = Form::Days(epoch);
@@ -133,7 +133,7 @@ impl TimeFormat {
         self
     }
 
-    /// The same, to the millisecond if it counts days and `is_fine`.
+    /// Gives a serial date format millisecond precision if `is_fine`.
     pub(super) fn fine_if(mut self, is_fine: bool) -> Self {
         if let Form::Days(epoch) = &mut self.form {
             epoch.is_fine = is_fine;
@@ -156,7 +156,7 @@ impl TimeFormat {
         }
     }
 
-    /// What the library reads, and what the text or the format says about the zone besides.
+    /// The fields that `jiff` parses, plus the zone from `%Z` or from a literal such as `UTC`.
     fn parts(&self, text: &str) -> Result<(BrokenDownTime, Option<Zone>), String> {
         let Form::Pattern {
             pattern,
@@ -181,7 +181,7 @@ impl TimeFormat {
     }
 }
 
-/// The places and the letters of the directives, such as `%-d`.
+/// The byte ranges and the letters of the directives, such as `%-d`.
 fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
     let mut letters = format.char_indices();
     std::iter::from_fn(move || {
@@ -191,8 +191,8 @@ fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
     })
 }
 
-/// A format with its day and its month in each other's place, if both are numbers. Year, month,
-/// day has none: nobody writes the day between them, so `2025-13-01` is a typo.
+/// Swaps day and month in a format, if both are numeric. `None` for year-month-day: nobody writes
+/// year-day-month, so `2025-13-01` is a typo.
 pub(super) fn swapped(format: &str) -> Option<String> {
     let letters = directives(format).map(|(_, letter)| letter);
     let order = Vec::from_iter(letters.filter(|it| YEARS.contains(it) || "mde".contains(*it)));
@@ -214,10 +214,10 @@ pub(super) fn swapped(format: &str) -> Option<String> {
     (found == (true, true)).then(|| text + &format[done..])
 }
 
-/// What `%Z` stands for at the start of `text`, if the format goes on with `after`.
+/// The prefix of `text` that `%Z` matches, if the format continues with `after`.
 fn zone_word<'t>(text: &'t str, after: &str) -> &'t str {
     let is_end: fn(char) -> bool = match after.as_bytes() {
-        // JavaScript spells the name out there.
+        // JavaScript writes the zone's full name in parentheses.
         [b')', ..] => |it| it == ')',
         [b'%', b'z' | b':', ..] => |it| !it.is_ascii_alphabetic(),
         _ => |it| !it.is_ascii_alphanumeric() && !"/_+-:".contains(it),
@@ -260,7 +260,7 @@ fn moment(parts: &BrokenDownTime, zone: Option<Zone>) -> Result<Moment, jiff::Er
     Ok(Moment::at(instant))
 }
 
-/// The text of an error, which may repeat any part of the file's.
+/// The message of an error, truncated and sanitized because it may quote the file.
 fn cause(error: &jiff::Error) -> String {
     const CHARS_MAX: usize = 200;
     let text = error.to_string();
@@ -271,7 +271,7 @@ fn cause(error: &jiff::Error) -> String {
         .collect()
 }
 
-/// Whether a text begins with a date of this form, whatever follows.
+/// Whether `text` begins with a date in the format `date`, whatever follows.
 pub(super) fn begins_with(date: &str, text: &str) -> bool {
     let parts = BrokenDownTime::parse_prefix(date, text).ok();
     let date = parts.and_then(|(parts, _)| parts.to_date().ok());

@@ -1,7 +1,7 @@
-//! The time of a row, from what its file has to Unix milliseconds.
+//! Converts the time of a row to Unix milliseconds.
 //!
-//! Invariant: neither a zone nor the order of day and month is guessed, and no row is dated by the
-//! clock. The clock only tells which times the service would refuse.
+//! Invariant: neither a zone nor the order of day and month is guessed, and no row defaults to the
+//! current time. The system clock only determines which times the service would reject.
 
 mod counted;
 mod format;
@@ -28,22 +28,22 @@ use crate::Warning;
 /// How to read the times of rows.
 #[derive(Debug, Clone)]
 pub struct TimeOptions {
-    /// Their column, or several with commas between them.
+    /// The time column, or several columns separated by commas.
     pub column: String,
-    /// The zone of those without an offset.
+    /// The zone of times without an offset.
     pub zone: Option<TimeZone>,
-    /// The form of those that are text, in place of RFC 3339 and Unix numbers.
+    /// The format of textual times, in place of RFC 3339 and Unix numbers.
     pub format: Option<TimeFormat>,
 }
 
-/// Unix milliseconds, and what is doubtful about them.
+/// Unix milliseconds with an optional warning, or why the time is invalid.
 pub(crate) type Dated = Result<(i64, Option<Warning>), TimeFault>;
 
-/// The times of one file.
+/// Parses the times of one file.
 pub(crate) struct Times<'a> {
     zone: Option<&'a TimeZone>,
     format: Option<TimeFormat>,
-    /// That with day and month swapped.
+    /// `format` with day and month swapped.
     swapped: Option<TimeFormat>,
     /// Whether a time needed the zone.
     has_local: bool,
@@ -74,15 +74,15 @@ impl<'a> Times<'a> {
         self.has_text || self.has_stored
     }
 
-    /// Whether the other rows most likely lack the flag that this first time lacks. A rare form may
-    /// be a stray row. The text of a stored time is empty.
+    /// Whether the other rows probably need the same missing flag as `text`, the file's first time.
+    /// A rare format may be a stray row. `text` is empty for a typed date.
     pub(crate) fn speaks_for_all(&self, text: &str) -> bool {
         let is_iso = matches!(standard(text), Ok(Moment::Local(_)));
         text.is_empty() || self.format.is_some() || is_iso || is_common(text)
     }
 
-    /// Whether a sheet has both dates and text that needs a format. A spreadsheet leaves that when
-    /// it takes days for months, and keeps as text what has no such month.
+    /// Whether a sheet has both typed dates and text that needs a format. That happens when a
+    /// spreadsheet mistakes days for months, and leaves the dates after the 12th as text.
     pub(crate) fn is_mixed(&self) -> bool {
         self.has_text && self.has_stored && self.format.is_some()
     }
@@ -93,7 +93,8 @@ impl<'a> Times<'a> {
         self.format = self.format.take().map(|it| it.in_workbook(epoch));
     }
 
-    /// The name of the zone, if no time needed it. UTC is what such times are shown in anyway.
+    /// The name of the zone, if no time needed it. An unused UTC is not reported: it is how such
+    /// times are shown anyway.
     pub(crate) fn unused_zone(&self) -> Option<&'a str> {
         let name = self.zone.filter(|_| !self.has_local)?.iana_name();
         name.filter(|name| !["UTC", "Etc/UTC"].contains(name))
@@ -125,10 +126,10 @@ impl<'a> Times<'a> {
         dated
     }
 
-    /// Names the formats that fit a text, if any do. `20250501` is also a Unix time, but too early.
+    /// Suggests the formats that fit `text`, if any. `20250501` is also a Unix time, but too early.
     fn with_formats(&self, fault: TimeFault, text: &str) -> TimeFault {
         let is_number = text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
-        // No format would fit the texts before this one too.
+        // After a valid time without a format, no single format would fit all rows.
         if self.has_text || fault != TimeFault::Form && !is_number {
             return fault;
         }
@@ -165,7 +166,7 @@ impl<'a> Times<'a> {
     }
 }
 
-/// Reads every spelling that needs no format.
+/// Parses every notation that needs no `--time-format`.
 #[inline]
 pub(crate) fn without_format(text: &str) -> Result<Moment, TimeFault> {
     match standard(text) {
@@ -174,13 +175,13 @@ pub(crate) fn without_format(text: &str) -> Result<Moment, TimeFault> {
     }
 }
 
-/// Whether a text is the time of an event as a spreadsheet's number of days.
+/// Whether `text`, as a spreadsheet's serial date, is a valid event time.
 pub(crate) fn is_serial(text: &str, now: i64) -> bool {
     let civil = Epoch::OF_1900.read(text);
     civil.is_some_and(|it| event_quarter(Moment::Local(it).roughly(), now).is_ok())
 }
 
-/// Reads what `POST /events` reads, and the same without an offset or without a time of day.
+/// Parses the times that `POST /events` accepts, also without an offset or a time of day.
 pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
     match parse_instant_ms(text, Numbers::Json, None) {
         Ok(ms) => Ok(Moment::at_ms(ms)),
@@ -189,10 +190,10 @@ pub(crate) fn standard(text: &str) -> Result<Moment, TimeFault> {
     }
 }
 
-/// Whether a Unix time is like `1.74869E+12`, with fewer digits than its seconds have. Spreadsheets
-/// write `E+`. Writers of JSON mostly write `e` or no sign, and leave out only zeros.
+/// Whether a Unix time such as `1.74869E+12` has too few digits to give the second. Spreadsheets
+/// write `E+`. JSON writers mostly use `e` or no sign, and omit only zeros.
 fn is_rounded(text: &str) -> bool {
-    // This spares nearly every row the search for two characters.
+    // A single-character search is cheaper, and rules out nearly every row.
     if !text.contains('E') {
         return false;
     }

@@ -1,4 +1,4 @@
-//! A time as a file has it, with or without its zone, and why a value is not one.
+//! A parsed time, with or without a zone, and the errors of parsing times.
 //!
 //! Invariant: a local time becomes an instant only with a zone.
 
@@ -13,14 +13,14 @@ use thiserror::Error;
 use super::zone::{Abbreviation, Zone};
 use crate::Warning;
 
-/// A time as its file has it.
+/// A time as written in a file, before `--tz` is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     /// In Unix seconds, and nanoseconds after them.
     Instant(i64, i32),
-    /// On a clock in an unknown zone. A date alone is its midnight.
+    /// A local time in an unknown zone. A date alone means its midnight.
     Local(DateTime),
-    /// The same, with what that zone called itself.
+    /// A local time with a zone abbreviation, such as `PDT`.
     Abbreviated(DateTime, Abbreviation),
 }
 
@@ -90,52 +90,52 @@ impl fmt::Display for Moment {
     }
 }
 
-/// Why a value is not the time of an event. The messages continue "time …".
+/// Why a value is not a valid event time. The messages follow "time …".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TimeFault {
-    /// It is local, and no zone is given.
+    /// The time is local, and no zone is given.
     #[error("has no offset; name its zone with --tz, such as --tz UTC or --tz Europe/Berlin")]
     NoZone,
-    /// It has the abbreviation of a zone, and no zone is given.
+    /// The time has a zone abbreviation, and no zone is given.
     #[error(
         "has an abbreviation, which may mean several zones; name its zone with --tz, such as --tz \
          America/New_York"
     )]
     Abbreviated,
-    /// It has an abbreviation that the given zone does not have then.
+    /// The given zone does not use the abbreviation at that time.
     #[error("has an abbreviation that the zone of --tz does not have at that time")]
     OtherZone,
-    /// It is too early as a Unix time, but not as a number of days.
+    /// The number is too early as a Unix time, but valid as a spreadsheet's serial date.
     #[error(
         "is no Unix time since 1980; if it is a spreadsheet's number of days, use --time-format \
          'excel'"
     )]
     Serial,
-    /// It needs a format, and these fit it.
+    /// The text needs `--time-format`, and these formats fit.
     #[error("is not guessed; name its form with {}", as_flags(.0))]
     NeedsFormat(Vec<String>),
-    /// It needs a format that is none of the usual ones.
+    /// The text needs `--time-format`, and no common format fits.
     #[error(
         "is neither like 2025-05-01T12:00:00Z nor a Unix time; name its form with --time-format, \
          such as '%d.%m.%Y %H:%M'"
     )]
     Form,
-    /// It does not fit the given format, for this reason.
+    /// The text does not fit the given format, for this reason.
     #[error("does not fit --time-format: {0}")]
     Misfit(String),
-    /// It has a spreadsheet's exponent, and its digits end before the seconds.
+    /// A spreadsheet's scientific notation has rounded away the seconds.
     #[error(
         "has no digits for its seconds, as when a spreadsheet has rounded it; load the original \
          file, or format the column as a number without decimals and export it again"
     )]
     Rounded,
-    /// It is not in the calendar.
+    /// The date, the time of day or the offset does not exist.
     #[error("names a day, a time of day or an offset that does not exist")]
     Impossible,
-    /// It is before 1980.
+    /// The time is before 1980.
     #[error("is before 1980; a number is a Unix time, and a year of two digits is %y")]
     Early,
-    /// It is more than a day ahead.
+    /// The time is more than a day ahead.
     #[error("is more than a day ahead of this machine's clock")]
     Late,
 }
@@ -171,9 +171,8 @@ impl From<TimeError> for TimeFault {
     }
 }
 
-/// A time that the zone skips or repeats has the offset from before the change, as the boundaries
-/// of buckets have. So a day without a midnight begins with its first instant.
-/// Returns Unix seconds.
+/// Converts a local time to Unix seconds. In a DST gap or fold, the offset before the transition
+/// applies, as for bucket boundaries. So a day without a midnight begins with its first instant.
 pub(super) fn in_zone(
     civil: DateTime,
     zone: &TimeZone,

@@ -15,8 +15,8 @@ const MONTHS: &str =
     "january february march april may june july august september october november december";
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
-/// A text with plain spaces for those of typography, which ICU puts before `PM`, and without marks
-/// of direction.
+/// Normalizes Unicode spaces (ICU puts one before `PM`) and minus signs to ASCII, and removes
+/// directional marks.
 pub(super) fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return text.into();
@@ -48,7 +48,7 @@ pub(super) fn read(text: &str) -> Result<Moment, TimeFault> {
     written.ok_or(TimeFault::Form)?.moment()
 }
 
-/// `20250501T1200Z`, or LDAP's `20250501120000Z`, with colons. Digits alone are a Unix time.
+/// Adds colons to `20250501T1200Z` or LDAP's `20250501120000Z`. Digits alone are a Unix time.
 fn extended(text: &str) -> Option<String> {
     let (date, rest) = digits(text);
     let (date, (time, rest)) = match date.len() {
@@ -218,7 +218,7 @@ fn clock_at(text: &str) -> Option<usize> {
     })
 }
 
-/// The number, from 1, of the one of `names` that a word is or abbreviates.
+/// The 1-based position in `names` of the name that `word` equals or abbreviates.
 fn named(names: &str, word: &str) -> Option<i8> {
     let begins = |name: &str| {
         name.get(..word.len())

@@ -8,7 +8,7 @@ use super::Moment;
 use super::format::{TimeFormat, begins_with, swapped};
 use super::spelled::plain;
 
-/// Usual dates. A slash also stands for a dot and a hyphen.
+/// Common date formats. A slash also stands for a dot or a hyphen.
 const DATES: [&str; 21] = [
     "%d/%m/%Y",
     "%m/%d/%Y",
@@ -32,7 +32,7 @@ const DATES: [&str; 21] = [
     "%a, %d %b %y",
     "%A, %d/%b/%y",
 ];
-/// What usually follows a date. A space also matches none.
+/// Common time-of-day formats after a date. A space also matches the empty string.
 const TIMES: [&str; 26] = [
     "",
     " %H:%M",
@@ -66,23 +66,23 @@ const HOURS: [&str; 3] = ["%H", " %H", "T%H"];
 /// What usually follows a time of day.
 const ZONES: [&str; 4] = ["", " %z", " %:z", " %Z"];
 
-/// The forms that end a load as a file's first time, even if invalid rows are skipped. These lists
-/// are frozen: another entry would end loads that now skip such a row.
+/// If a file's first time has one of these formats, a missing flag fails the load even with
+/// `--skip-invalid`. The lists are frozen: a new entry would fail loads that now skip such a row.
 const COMMON_DATES: &str = "%d/%m/%Y|%m/%d/%Y|%Y/%m/%d|%d/%m/%y|%m/%d/%y|%y/%m/%d|%d/%b/%Y|\
     %d/%b/%y|%Y%m%d|%d %b %Y|%d %B %Y|%b %d, %Y|%B %d, %Y|%a, %d %b %Y|%A, %B %d, %Y|%d/%b/%Y:";
 const COMMON_TIMES: &str = "| %H:%M| %H:%M:%S| %H:%M:%S%.f| %I:%M %p| %I:%M:%S %p|, %H:%M:%S|\
     , %I:%M:%S %p| %H:%M:%S %z| %H:%M:%S %:z|%H%M%S|T%H%M%S";
 
-/// A format that may be that of a file.
+/// A candidate for a file's time format.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
     pub format: TimeFormat,
-    /// Its beginning, up to the end of the date.
+    /// The format's prefix, up to the end of the date.
     pub date: String,
 }
 
 impl Candidate {
-    /// The same with day and month swapped.
+    /// This candidate with day and month swapped.
     pub(crate) fn swapped(&self) -> Option<Self> {
         let date = swapped(&self.date)?;
         let format = self.format.swapped()?;
@@ -90,7 +90,7 @@ impl Candidate {
     }
 }
 
-/// A date with the separator of a text in place of its slashes.
+/// Replaces the slashes in the format `date` with the separator that `text` uses.
 fn separated_like(text: &str, date: &str) -> String {
     let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
     date.replace('/', separator.encode_utf8(&mut [0; 4]))
@@ -109,7 +109,7 @@ pub(super) fn is_common(text: &str) -> bool {
     })
 }
 
-/// The usual formats that read a text, the simplest first.
+/// The common formats that parse `text`, the simplest first.
 pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
     let text = &*plain(text);
     let dates = DATES.map(|date| separated_like(text, date));
@@ -135,8 +135,8 @@ pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
     all
 }
 
-/// Whether a format that reads a text does so by chance. The library lets a space match none, and
-/// takes `130` for 13:00, the rest of a year for an hour, and half a day, `0.5`, for 00:05.
+/// Whether `format` parses `text` only by accident. `jiff` lets a space match nothing, and reads
+/// `130` as 13:00, a year's last digits as an hour, and the day fraction `0.5` as 00:05.
 fn is_chance(format: &TimeFormat, read: Moment, text: &str) -> bool {
     const JOINED: [&str; 6] = ["%H%M", "%m%d", "%d%m", "%d%H", "%Y%H", "%y%H"];
     let (format, Moment::Local(civil)) = (format.as_str(), read) else {

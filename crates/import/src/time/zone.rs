@@ -1,6 +1,6 @@
 //! What a time says about its own zone: an offset, a name, or an abbreviation.
 //!
-//! Invariant: an abbreviation means only what the zone of `--tz` calls itself at that time. `CST`
+//! Invariant: an abbreviation is accepted only if the zone of `--tz` uses it at that time. `CST`
 //! and `IST` each have three meanings.
 
 use std::fmt;
@@ -13,7 +13,7 @@ const LETTERS_MIN: usize = 3;
 const LETTERS_MAX: usize = 6;
 const UTC_NAMES: [&str; 4] = ["Z", "UT", "UTC", "GMT"];
 
-/// Such as `PDT`, filled up with spaces.
+/// A zone abbreviation such as `PDT`, padded with spaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Abbreviation([u8; LETTERS_MAX]);
 
@@ -25,8 +25,8 @@ impl Abbreviation {
         (letters.len() >= LETTERS_MIN).then_some(Self(bytes))
     }
 
-    /// The Unix seconds at which the clocks of `zone` show `civil` under this abbreviation. That
-    /// settles the hour which they repeat.
+    /// The Unix seconds of `civil` in `zone`, if the zone uses this abbreviation then. The
+    /// abbreviation disambiguates the repeated hour at the end of DST.
     pub(super) fn instant(self, civil: DateTime, zone: &TimeZone) -> Option<i64> {
         let offsets = match zone.to_ambiguous_timestamp(civil).offset() {
             AmbiguousOffset::Unambiguous { offset } => [offset; 2],
@@ -49,7 +49,7 @@ impl fmt::Display for Abbreviation {
     }
 }
 
-/// One word about the zone.
+/// A zone designator in a time.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Zone {
     Offset(Offset),
@@ -61,7 +61,7 @@ pub(super) enum Zone {
 impl Zone {
     /// Reads `+02`, `+0200`, `GMT+2`, `UTC`, `Europe/Berlin` or `CEST`.
     pub(super) fn read(word: &str) -> Option<Self> {
-        // `EST` and `CET` are names in the database too, but not what their writers mean.
+        // `EST` and `CET` are also IANA zone names, but writers mean them as abbreviations.
         if word.contains('/') {
             return headcount_calendar::zone(word).ok().map(Self::Named);
         }
@@ -79,7 +79,7 @@ impl Zone {
         }
     }
 
-    /// Of two words beside each other, the one that tells more. `None` if they contradict.
+    /// The more specific of two adjacent designators. `None` if they are of one kind and differ.
     pub(super) fn beside(self, other: Self) -> Option<Self> {
         let rank = |zone: &Self| match zone {
             Self::Offset(_) => 3,

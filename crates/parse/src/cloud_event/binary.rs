@@ -1,7 +1,7 @@
 //! A CloudEvent in binary mode: its attributes are the headers `ce-*` (HTTP binding, §3.1.3).
 //!
-//! Invariant: a value is unquoted, and then percent-decoded once. One whose meaning is not certain
-//! is an error, since another reading would be another id or tenant.
+//! Invariant: a value is unquoted, and then percent-decoded once. An ambiguous value is an error,
+//! since a different decoding would give a different id or tenant.
 
 use std::borrow::Cow;
 
@@ -58,11 +58,11 @@ pub fn parse_binary_by(
     collector.finish()
 }
 
-/// Writes a CloudEvent in its JSON format: its headers `ce-*`, and its body as `data` unless that
-/// is empty.
+/// Converts a binary-mode CloudEvent to the JSON format: the `ce-*` headers become attributes, and
+/// a non-empty body becomes `data`.
 ///
 /// # Errors
-/// If a header cannot be decoded, or the body is no JSON.
+/// If a header cannot be decoded, or the body is not JSON.
 pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, ParseError> {
     let mut members = Vec::new();
     for (name, value) in headers

@@ -1,8 +1,8 @@
-//! The shape of a CloudEvent 1.0 (<https://github.com/cloudevents/spec>). Its tenant is `subject`;
-//! its id is `source`, a space, and `id`.
+//! Parses a CloudEvent 1.0 (<https://github.com/cloudevents/spec>). Its tenant is `subject`; its id
+//! is `source`, a space, and `id`.
 //!
 //! Invariant: two CloudEvents have the same id only if `source` and `id` are the same, in whichever
-//! mode they arrive. That is why a `source` must not have a space, as no URI has.
+//! mode they arrive. That is why a `source` must not contain a space; no valid URI does.
 
 pub(crate) mod binary;
 pub(crate) mod one;
@@ -54,7 +54,7 @@ impl FieldName for Name {
     }
 }
 
-/// What is wrong with an attribute. The messages continue its name.
+/// What is wrong with an attribute. The messages follow the attribute's name.
 #[derive(Debug, Clone, Copy, Error)]
 enum Fault {
     #[error("{MISSING}")]
@@ -88,7 +88,7 @@ enum Fault {
 /// The text of an attribute, or why it has none.
 type Attribute<'a> = Result<Cow<'a, str>, Fault>;
 
-/// The attributes of a CloudEvent, by [`Name`]; `None` for one that did not occur.
+/// The attributes of a CloudEvent, indexed by [`Name`]; `None` if absent.
 #[derive(Default)]
 pub(crate) struct Attributes<'a> {
     known: [Option<Attribute<'a>>; Name::Value as usize + 1],
@@ -104,7 +104,7 @@ impl<'a> Attributes<'a> {
         });
     }
 
-    /// Adds a field if it is an attribute that is read.
+    /// Stores a field if it is a known attribute.
     pub(crate) fn note(&mut self, name: &str, json: &'a RawValue) {
         Name::of(name)
             .into_iter()
@@ -165,8 +165,8 @@ fn attribute(json: &RawValue) -> Attribute<'_> {
     }
 }
 
-/// Checks that a body is an array if it is declared as a batch, and otherwise none. The parser
-/// reports all other kinds of bodies.
+/// Rejects a batch that is an object, and a single event that is an array. The parser reports all
+/// other wrong bodies.
 pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> {
     let text = body.strip_prefix(BYTE_ORDER_MARK.as_bytes());
     let detail = match (is_batch, text.unwrap_or(body).trim_ascii_start().first()) {
@@ -186,12 +186,12 @@ pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> 
     }]))
 }
 
-/// Reads CloudEvents, and keeps them.
+/// Parses and collects CloudEvents.
 pub(crate) struct CloudEventShape {
     /// The present Unix time, in seconds.
     now: i64,
     sightings: Grouper,
-    /// The id of the last event; its memory is used again.
+    /// The id of the last event; the buffer is reused.
     id: String,
 }
 
@@ -233,7 +233,7 @@ impl CloudEventShape {
     fn join(&mut self, source: &str, id: &str) -> Result<(), Fault> {
         self.id.clear();
         self.id.extend([source, " ", id]);
-        // Its parts broke none of the other rules.
+        // Both parts are already validated, so only the length can be wrong.
         check_item_id(&self.id).map_err(|_| Fault::TooLong)
     }
 }

@@ -1,6 +1,7 @@
-//! One CloudEvent for a caller that needs its id as text, such as the reader of files.
+//! Parses a single CloudEvent for a caller that needs its id as text, such as the file importer.
 //!
-//! Invariant: it is valid exactly if the route takes it, and has the route's id, tenant and time.
+//! Invariant: the event is valid exactly if `POST /events` accepts it, and gets the same id, tenant
+//! and time.
 
 use serde::de::DeserializeSeed;
 
@@ -12,7 +13,7 @@ use crate::seeds::ItemSeed;
 use crate::{Invalid, ParseError};
 use headcount_calendar::{Numbers, parse_instant};
 
-/// What counts of a CloudEvent.
+/// The parts of a CloudEvent that matter for counting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloudEvent {
     /// Its `subject`.
@@ -23,10 +24,10 @@ pub struct CloudEvent {
     pub time: Option<i64>,
 }
 
-/// Parses one CloudEvent in its JSON format, when the clock shows `now` Unix seconds.
+/// Parses one CloudEvent in its JSON format. `now` is the current Unix time in seconds.
 ///
 /// # Errors
-/// What is wrong with it, in the words of the route.
+/// The event is invalid. The messages are the same as for `POST /events`.
 pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
     let mut shape = CloudEventShape::new(now);
     let mut parser = serde_json::Deserializer::from_str(json);
