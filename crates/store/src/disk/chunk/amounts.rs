@@ -1,4 +1,4 @@
-//! The amounts of a row as bytes, one after the other.
+//! The packed encoding of a row's amounts: its decimal values, one per meter.
 //!
 //! Invariant: an amount has one encoding, so rows are compared and copied without being decoded.
 //!
@@ -8,7 +8,7 @@
 use crate::util::bytes::{Cursor, put_signed, put_varint};
 use headcount_model::Decimal;
 
-/// Those of 10.
+/// Powers of 10.
 const POWERS: [u64; 16] = {
     let (mut powers, mut at) = ([1; 16], 1);
     while at < powers.len() {

@@ -1,4 +1,4 @@
-//! A chunk as bytes.
+//! The on-disk encoding of a chunk.
 //!
 //! Invariant: no input causes a panic, and what is allocated is bounded by the input's length. The
 //! run's version and the checksums of its blocks cover these bytes.
@@ -12,12 +12,13 @@
 //! | labels | for each row, an index of the dictionary |
 //! | times | for each row, the signed difference from the time before, in milliseconds |
 //! | revisions, counts | for each row; left out if all are 0, or all are 1 |
-//! | amounts | their length in bytes, then [those](super::amounts) of each row |
+//! | amounts | their length in bytes, then the [packed amounts](super::amounts) of each row |
 //! | ids | not in summaries. A list of texts: for each row its id, or an empty one |
 //! | hashes | not in summaries. 12 bytes for each row without an id; other hashes are recomputed |
 //!
-//! In a list of texts, each ends with a zero byte. It is stored as its length in bytes, its length
-//! as a zstd frame or else 0, and the frame or the plain bytes. Ids come last, so sums skip them.
+//! A list of texts is a sequence of NUL-terminated strings. It is stored as its plain length, its
+//! compressed length (0 if uncompressed), and the zstd frame or the plain bytes. Ids come last, so
+//! sums can skip them.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -30,9 +31,9 @@ use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Labels, VERSION_BYTES_MAX, na
 
 const HAS_REVISIONS: u64 = 1;
 const HAS_COUNTS: u64 = 2;
-/// The fewest bytes of a row: its labels and its time.
+/// The minimum size of an encoded row: its dictionary index and its time.
 const ROW_BYTES_MIN: usize = 2;
-/// The most bytes of an id in a list of texts.
+/// The maximum size of an id in a list of texts.
 const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX + 1;
 /// A shorter list of texts is not worth a call of zstd.
 const COMPRESSED_BYTES_MIN: usize = 128;
@@ -40,11 +41,11 @@ const COMPRESSED_BYTES_MIN: usize = 128;
 const ZSTD_LEVEL: i32 = 1;
 
 thread_local! {
-    /// Making one takes longer than decompressing a chunk.
+    /// Reused, because creating a decompressor takes longer than decompressing a chunk.
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
-/// How much of a chunk is decoded. Each includes those before it.
+/// Which columns of a chunk to decode. Each variant includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Columns {
     /// What sums need.
@@ -113,7 +114,8 @@ impl Encoder {
         out.extend_from_slice(frame_bytes.map_or(&self.plain, |_| &self.frame));
     }
 
-    /// The length of the frame. If zstd fails, as for lack of memory, the plain bytes do as well.
+    /// Compresses `plain` into `frame`, and returns the frame's length. `None` if the input is
+    /// short or zstd fails (out of memory, say): the caller then stores the plain bytes.
     fn compress(&mut self) -> Option<usize> {
         (self.plain.len() >= COMPRESSED_BYTES_MIN).then_some(())?;
         if self.compressor.is_none() {
@@ -128,7 +130,7 @@ impl Encoder {
     }
 }
 
-/// Decodes a chunk with at least one row; `None` if the bytes are none.
+/// Decodes a chunk, which has at least one row; `None` if the bytes are malformed.
 pub(crate) fn decode(bytes: &[u8], kind: Kind, columns: Columns) -> Option<Chunk> {
     let (mut cursor, mut chunk) = (Cursor::new(bytes), Chunk::default());
     let rows = length(&mut cursor).filter(|it| (1..=bytes.len() / ROW_BYTES_MIN).contains(it))?;

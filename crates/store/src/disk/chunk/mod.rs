@@ -1,7 +1,9 @@
-//! A chunk: some hundred readings of one tenant, in columns. Records, lines and summaries are all
-//! kept in chunks, in memtables as in runs.
+//! A chunk: a few hundred rows of one tenant's readings, stored in columns. Memtables and runs both
+//! use chunks for records (versions by id), lines (signed entries by time) and summaries (sums of
+//! lines).
 //!
-//! Invariant: a row has an amount for each meter of its labels, and equal labels are stored once.
+//! Invariant: a row has one amount per meter in its labels (its meter names and dimensions), and
+//! equal labels are stored once.
 
 pub(crate) mod amounts;
 pub(crate) mod codec;
@@ -22,13 +24,13 @@ pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
 pub(crate) enum Kind {
     /// Versions, sorted by the hash of their id.
     Record,
-    /// Entries with a sign, sorted by time and hash.
+    /// List entries with a sign (+1 adds, -1 cancels), sorted by time and hash.
     Line,
     /// [Sums of lines](summary), sorted by time.
     Summary,
 }
 
-/// The sort key of a row. That of a record has no time.
+/// The sort key of a row. Records sort by hash alone, so their `time_ms` is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SortKey {
     pub(crate) time_ms: u64,
@@ -36,7 +38,7 @@ pub(crate) struct SortKey {
 }
 
 impl Ord for SortKey {
-    /// The derived order, without a call of `memcmp`.
+    /// The same order as `#[derive(Ord)]`, without calling `memcmp`.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let numbers = |it: &Self| {
@@ -94,12 +96,12 @@ pub(crate) struct ChunkRow<'c> {
     pub(crate) time_ms: u64,
     /// Its packed [`amounts`].
     pub(crate) amounts: &'c [u8],
-    /// 1, or -1 for a line that cancels another; in a summary, the sum of these.
+    /// 1, or -1 for a line that cancels another; in a summary, the sum of its lines' counts.
     pub(crate) count: i64,
 }
 
 impl<'c> ChunkRow<'c> {
-    /// The row of a version, whose amounts replace the content of `buffer`.
+    /// Builds the row of a version. Overwrites `buffer` with the packed amounts.
     #[inline]
     pub(crate) fn new(
         hash: ItemHash,
@@ -146,7 +148,7 @@ struct Slot {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunk {
     slots: Vec<Slot>,
-    /// The distinct labels, as ranges of `texts`, after a digest that speeds up the search for one.
+    /// The distinct labels: a hash that speeds up the search, and a range of `texts`.
     dictionary: Vec<(u32, Range<u32>)>,
     /// Labels and ids.
     texts: String,
@@ -230,14 +232,14 @@ impl Chunk {
         (slot.labels as usize, slot.count, amounts)
     }
 
-    /// The number of rows at its beginning whose keys are `is_before`. It must be sorted.
+    /// The number of leading rows whose keys satisfy `is_before`. The chunk must be sorted.
     pub(crate) fn partition_point(&self, kind: Kind, is_before: impl Fn(SortKey) -> bool) -> usize {
         let key = |slot: &Slot| SortKey::of(kind, slot.time_ms, slot.hash);
         self.slots.partition_point(|slot| is_before(key(slot)))
     }
 
-    /// The rows with a hash, in a sorted chunk of records. It hashes only the ids that it probes,
-    /// so the chunk needs no hashes of ids.
+    /// Binary-searches a sorted chunk of records for the rows with `hash`. Ids are hashed as they
+    /// are probed, so the chunk can be decoded without its hashes.
     pub(crate) fn rows_of(&self, hash: ItemHash) -> impl Iterator<Item = ChunkRow<'_>> {
         let hash_of = |slot: &Slot| match slot.id.is_empty() {
             true => slot.hash,
@@ -274,7 +276,8 @@ impl Chunk {
         start..self.texts.len() as u32
     }
 
-    /// Finds or adds labels. A chunk is too small for a hash table to pay.
+    /// The dictionary index of `labels`, added if absent. A chunk is too small for a hash table to
+    /// pay off.
     #[inline]
     fn index_of(&mut self, labels: &str) -> u32 {
         let digest = name_hash(labels, STORED_SEEDS) as u32;

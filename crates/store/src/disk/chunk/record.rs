@@ -1,7 +1,8 @@
-//! A record: all that is known of one id. And a change of one, which decides what lines follow.
+//! A record holds the text and the versions of one id. A change to a record determines which lines
+//! (signed list entries) are written.
 //!
-//! Invariant: a record is a union. The text of its id beats its absence, and affects neither the
-//! order of versions nor conflicts. A voided id has no text.
+//! Invariant: records merge by union. A known id text wins over a missing one, and affects neither
+//! the order of versions nor conflicts. A voided id has no text.
 
 use std::sync::Arc;
 
@@ -23,12 +24,13 @@ impl Record {
         self.id.as_deref().unwrap_or_default()
     }
 
-    /// Of two ids with one hash the lesser wins, so that replicas agree even then.
+    /// Whether `id` replaces the stored id text. On a hash collision the smaller text wins, so that
+    /// replicas still agree.
     fn yields_to_id(&self, id: &str) -> bool {
         !id.is_empty() && !self.versions.is_void() && self.id.as_deref().is_none_or(|it| id < it)
     }
 
-    /// Whether a version with this text, which may be empty, would change it.
+    /// Whether adding `version` and the id text, which may be empty, would change the record.
     pub(crate) fn yields_to(&self, version: &Version, id: &str) -> bool {
         self.versions.yields_to(version) || self.yields_to_id(id)
     }
@@ -56,13 +58,13 @@ impl Record {
         self.id.is_some() || versions.any(|it| it.parts().exceeds_former_limits())
     }
 
-    /// About the bytes of its texts.
+    /// The approximate size of its versions as text, each with the id.
     pub(crate) fn bytes(&self) -> usize {
         let each = self.versions.unordered();
         each.map(|it| it.as_str().len() + self.id().len()).sum()
     }
 
-    /// A group for each of its versions, in their order.
+    /// The record as key groups, one per version, in version order.
     pub(crate) fn groups(&self, tenant: &TenantName, hash: ItemHash) -> Vec<TenantItems> {
         let group = |version| TenantItems {
             tenant: GroupName::of_reading(tenant.tenant(), version, self.id.as_deref()),
@@ -81,7 +83,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// The versions that must be stored, with the id: the new ones, or any if only the id is new.
+    /// The versions to store: the new ones or, if only the id text is new, any one to carry it.
     pub(crate) fn new_versions(&self) -> SmallVec<[&Version; 1]> {
         let all = || self.after.versions.unordered();
         let mut new = SmallVec::from_iter(all().filter(|it| !self.before.versions.has(it)));
@@ -91,7 +93,7 @@ impl Change {
         new
     }
 
-    /// Passes its lines to `take`: each entry that goes with -1, and each that comes with 1.
+    /// Passes the change's lines to `take`: removed entries with -1, added entries with 1.
     pub(crate) fn each_line(&self, mut take: impl FnMut(&Version, &str, i64)) {
         let [before, after] = [&self.before, &self.after].map(|record| {
             let mut entries = SmallVec::<[_; 1]>::from_iter(record.versions.entries());

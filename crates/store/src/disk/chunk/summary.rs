@@ -1,11 +1,12 @@
-//! A summary: the counts and sums of a stretch of one tenant's lines, by their labels.
+//! A summary: the pre-aggregated counts and sums, per label set, of a stretch (a time range) of one
+//! tenant's lines (signed list entries).
 //!
-//! Invariant: adding a summary equals adding its lines. It is bounded: if labels rarely repeat it
-//! drops their dimensions, and if meters rarely do it has no sums at all.
+//! Invariant: adding a summary equals adding its lines. Its size is bounded: with too many distinct
+//! label sets it drops the dimensions, and if there are still too many it keeps no sums.
 //!
-//! A summary is stored as adjacent rows of a chunk, at least one. Each has labels, their count and
-//! their signed sums. Its time is that of the stretch's last line. Its revision is 4 times the
-//! milliseconds since the first line, plus the [`Detail`].
+//! A summary is stored as one or more adjacent rows of a chunk, each with a label set, its count
+//! and its signed sums. The time column holds the time of the stretch's last line. The revision
+//! column holds 4 times the milliseconds since the first line, plus the [`Detail`].
 
 use std::collections::BTreeMap;
 
@@ -14,12 +15,12 @@ use smallvec::SmallVec;
 use crate::disk::chunk::{Chunk, ChunkRow, NO_HASH, amounts};
 use headcount_model::{Decimal, Labels};
 
-/// The most labels of a summary.
+/// The maximum number of label sets in a summary.
 const LABELS_MAX: usize = 128;
-/// With fewer lines for each of its labels, a summary would save too little to keep dimensions.
+/// With fewer lines per label set, a summary saves too little and is made coarser.
 const LINES_PER_LABELS_MIN: usize = 4;
 
-/// What a summary can answer. Each includes those before it.
+/// Which queries a summary can answer. Each level includes the previous ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Detail {
     Nothing = 0,
@@ -29,7 +30,7 @@ pub(crate) enum Detail {
 }
 
 impl Detail {
-    /// What is left of labels.
+    /// Strips `labels` down to this level of detail.
     pub(crate) fn reduce(self, labels: &str) -> String {
         match self {
             Self::Nothing => String::new(),
@@ -39,7 +40,8 @@ impl Detail {
     }
 }
 
-/// The lines that a summary stands for: all of their run or chunk between two times, both included.
+/// The inclusive time range of a summary, which covers all the tenant's lines in that range in its
+/// run or memtable chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stretch {
     pub(crate) first_ms: u64,
@@ -48,7 +50,7 @@ pub(crate) struct Stretch {
 }
 
 impl Stretch {
-    /// That of a row of a summary.
+    /// Decodes the stretch from a summary row.
     #[inline]
     pub(crate) fn of(row: &ChunkRow<'_>) -> Self {
         Self {
@@ -63,7 +65,7 @@ impl Stretch {
     }
 }
 
-/// The count of some lines with equal meters, and their sum in each.
+/// The signed count of lines with the same meters, and their sum per meter.
 #[derive(Clone, Default)]
 struct Totals {
     count: i64,
@@ -98,7 +100,7 @@ impl Summary {
         self.lines
     }
 
-    /// Adds a sorted chunk of lines, which follows those before it.
+    /// Adds a sorted chunk of lines. Chunks must be added in time order.
     pub(crate) fn add(&mut self, lines: &Chunk) {
         let Some(last) = lines.len().checked_sub(1) else {
             return;

@@ -1,11 +1,13 @@
-//! Proves that all ids of a tenant have a time, so that returning users need no look-up.
+//! Proves that all ids of a tenant have a first-seen time, so that events of returning users need
+//! no ledger lookup.
 //!
-//! Invariant: a proof holds for the ids in the runs that it was made with. Later ids are in a
-//! memtable until the runs change, and that ends all proofs.
+//! Invariant: a proof covers the ids in the runs that it was computed from. Newer ids stay in a
+//! memtable until the set of runs changes, which invalidates all proofs.
 //!
-//! A tenant's totals add up to its ids with a time. If those are all that count, each id is void or
-//! no later than the last total, and an event from then on changes nothing in the ledger. Adding up
-//! takes as long as many look-ups, so it waits until a tenant has needed these.
+//! A tenant's totals (new ids per quarter-hour) sum to the number of its ids with a time. If the
+//! sum equals the tenant's count, every id is voided or was first seen by the last total's
+//! quarter-hour, so its events from then on cannot change the ledger. Summing costs as much as many
+//! lookups, so it is deferred until the tenant has needed that many.
 
 use std::sync::Arc;
 
@@ -21,16 +23,16 @@ use crate::disk::run::row_reader::RowReader;
 use crate::state::earliest::Earliest;
 use headcount_model::{CheckedTenant, GroupName, Quarter};
 
-/// The most tenants that are tracked. Busy ones come early, and others would gain little.
+/// The maximum number of tracked tenants. Busy tenants appear early; the rest would gain little.
 const TENANTS_MAX: usize = 4_096;
 /// About how many look-ups take as long as adding up a block of totals.
 const LOOKUPS_PER_BLOCK: u64 = 16;
 
 #[derive(Clone, Copy)]
 enum Proof {
-    /// It is tried after so many further ids.
+    /// The proof is attempted after this many more lookups.
     After(u64),
-    /// No id has a greater value: [`Earliest::NONE`] if one has no time.
+    /// An upper bound on the ids' earliest times: [`Earliest::NONE`] if some id has no time.
     Latest(Earliest),
 }
 
@@ -51,8 +53,8 @@ impl DatedTenants {
         }
     }
 
-    /// Sets `stored` for those `ids` whose new time cannot be their earliest, so that they are not
-    /// looked up. All of them are in the store already.
+    /// Sets `stored` for each id whose new time cannot be its earliest, so that it is not looked
+    /// up. All `ids` must already be in the store.
     pub(crate) fn skip_redundant_lookups(
         &mut self,
         tenant: CheckedTenant<'_>,
@@ -73,7 +75,8 @@ impl DatedTenants {
         Ok(())
     }
 
-    /// A value that no id of a tenant in `runs` exceeds, before so many of them are looked up.
+    /// An upper bound on the earliest times of the tenant's ids in `runs`. `ids` is the number of
+    /// pending lookups, which count towards attempting the proof.
     fn latest(
         &mut self,
         tenant: CheckedTenant<'_>,
@@ -113,8 +116,8 @@ fn blocks_of_totals(run: &Run, tenant: CheckedTenant<'_>) -> u64 {
     block(Quarter::LAST) - block(Quarter::FIRST) + 1
 }
 
-/// It compares all memtables and runs together: the run of a first derivation has the rows of a
-/// memtable too.
+/// Computes the bound for `Proof::Latest`. Totals and counts are compared over all memtables and
+/// runs together, because the run written when the ledger is first built also covers memtable keys.
 fn prove(
     tenant: CheckedTenant<'_>,
     memtables: &[&Memtable],

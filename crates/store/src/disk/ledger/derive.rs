@@ -1,7 +1,8 @@
-//! Derives the rows of many keys at once: those of an ingest, or of a store that has no ledger.
+//! Derives ledger rows (earliest times of ids, and new ids per quarter-hour) from keys in bulk: for
+//! an ingest, or for a store that has no ledger.
 //!
-//! Invariant: a key that the store has already changes nothing, so it does not matter which of the
-//! keys are new. Memory depends only on the quarter-hours of one tenant.
+//! Invariant: a key that is already stored changes nothing, so it does not matter which keys are
+//! new. Memory depends only on the number of quarter-hours of one tenant.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,14 +24,14 @@ pub(crate) const ALL_HASHES: Range<u128> = 0..1 << 96;
 
 /// Keys from which rows are derived.
 pub(crate) struct Facts<'f> {
-    /// Begins to read them. It is called twice, because voids and sightings are read side by side.
+    /// Opens the key sources. Called twice, because voids and sightings are read side by side.
     pub(crate) sources: &'f dyn Fn() -> Vec<Source>,
     pub(crate) erased: &'f ErasedTenants,
     /// Gets the number of keys that were read since its last call.
     pub(crate) progress: &'f dyn Fn(usize),
 }
 
-/// The keys of one kind, in their order.
+/// A cursor over the keys of one kind, in key order.
 struct OfKind {
     kind: GroupKind,
     merged: MergeIter,
@@ -67,8 +68,8 @@ impl OfKind {
 }
 
 impl Facts<'_> {
-    /// Passes the ids in `slice` to `take` with the least of their facts: ascending by tenant and
-    /// hash, in parts.
+    /// Passes the ids in `slice` to `take` in batches, ascending by tenant and hash. Each id is
+    /// tagged with the minimum `Earliest` of its voids and sightings.
     pub(crate) fn each_id(
         &self,
         slice: &Range<u128>,
@@ -102,7 +103,7 @@ impl Facts<'_> {
         Ok(())
     }
 
-    /// Appends to `output` the rows that these keys add to those of `runs`.
+    /// Appends to `output` the ledger rows that these keys add to the ledger in `runs`.
     pub(crate) fn write_rows(
         &self,
         runs: &[Arc<Run>],

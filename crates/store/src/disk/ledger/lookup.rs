@@ -3,8 +3,8 @@
 //! Invariant: the lookup of an id stops early only once a stored time is no later than the new one.
 //! Otherwise it finds the earliest time of all runs.
 //!
-//! Rows have no filter: a new id is not looked up at all. The row of a known id is nearly always in
-//! the run with its key, so the filters of keys choose which runs are read first.
+//! Ledger rows have no filter of their own: a new id is never looked up. A known id's row is nearly
+//! always in the same run as its key, so the key filters decide which runs are read first.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use headcount_model::ItemHash;
 pub(crate) struct LedgerLookup<'t> {
     pub(crate) tenant: &'t str,
     pub(crate) hash: ItemHash,
-    /// What the write batch says of it.
+    /// The time or void from the write batch.
     pub(crate) incoming: Earliest,
-    /// The least value that was found so far.
+    /// The minimum stored value found so far.
     pub(crate) stored: Earliest,
 }
 
-/// Lowers `stored` of each id to what `runs` have of it.
+/// Lowers each id's `stored` to the value found in `runs`.
 pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<(), StoreError> {
     let runs = || runs.iter().filter(|run| run.has_rows());
     if runs().next().is_none() {
@@ -39,7 +39,7 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<()
     let mut open = Vec::from_iter(open.map(|id| (fingerprint(id), id)));
     // In this order, a block is read once.
     open.sort_unstable_by_key(|(_, id)| (id.tenant, id.hash));
-    // By run: the indexes in `open` of the ids that its filter lacks.
+    // Per run: the indexes in `open` of the ids that the run's filter rules out.
     let (mut unlikely, mut key) = (Vec::new(), Vec::new());
     let mut search =
         |run: &Run, open: &mut [(Fingerprint, &mut LedgerLookup<'_>)], indexes: &[usize]| {

@@ -1,7 +1,6 @@
-//! Reads `measure=new` from totals.
+//! Answers `measure=new` from the ledger's totals: the number of new ids per quarter-hour.
 //!
-//! Invariant: it reads the totals of one commit, and only those of the quarter-hours that are asked
-//! for.
+//! Invariant: totals are read as of one commit, and only for the requested quarter-hours.
 
 use std::ops::Range;
 
@@ -65,8 +64,8 @@ impl NewIds {
         Ok(())
     }
 
-    /// The usage of each tenant, in a store with so many sightings. `is_erased` tells the tenants
-    /// whose totals are hidden.
+    /// The usage of each tenant; zeros if `is_erased` holds for it. `sightings` is the number of
+    /// sightings in the store.
     pub(crate) fn finish(self, sightings: u64, is_erased: impl Fn(&str) -> bool) -> Vec<Usage> {
         let UsageOf {
             tenants, period, ..

@@ -1,7 +1,8 @@
-//! The chunks of a memtable's tenants, and an excerpt of them that is read without its lock.
+//! A memtable's chunks of readings by tenant, and excerpts: snapshots of those chunks that are read
+//! without the memtable's lock.
 //!
-//! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and the last one of a
-//! tenant is copied on write.
+//! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and a tenant's last
+//! chunk is copied on write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use headcount_model::{Labels, TenantName, names_in};
 
 /// The rows of a full chunk.
 pub(crate) const CHUNK_ROWS: usize = 256;
-/// The memory of a chunk that has no rows, or of a shape, besides its text.
+/// The fixed memory overhead of a chunk or a shape, excluding rows and text.
 const OVERHEAD_BYTES: usize = 200;
-/// What a shape adds to a flush for each of its meters, besides its text and the tenant's name.
+/// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
 const SHAPE_ROW_BYTES: usize = 64;
 
-/// About the most that a row or a key takes in a run, besides texts and amounts.
+/// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
 const ROW_BYTES: usize = 32;
 
-/// Some lines, and their summary once they are a full, sorted chunk.
+/// A chunk of lines. Once full, it is sorted and gets a summary.
 #[derive(Clone, Default)]
 pub(crate) struct LineChunk {
     pub(crate) lines: Arc<Chunk>,
@@ -35,12 +36,12 @@ pub(crate) struct LineChunk {
 pub(super) struct Size {
     rows: usize,
     content_bytes: usize,
-    /// Records count one and a half times: those of one of two memtables are copied to be sorted.
+    /// Records are charged 1.5 times, because one of the two memtables has them copied for sorting.
     pub(super) memory_bytes: usize,
 }
 
 impl Size {
-    /// Appends a row to a chunk whose memory counts so many halves.
+    /// Appends a row to a chunk, whose memory is charged `halves / 2` times.
     #[inline]
     fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, halves: usize) {
         let (memory, content) = (chunk.memory_bytes(), chunk.content_bytes());
@@ -61,7 +62,7 @@ impl Size {
 pub(crate) struct TenantChunks {
     pub(super) records: Vec<Arc<Chunk>>,
     pub(crate) lines: Vec<LineChunk>,
-    /// By `meters/names`, the signed number of lines. An entry stays at 0.
+    /// The signed number of lines per shape (`meters/names`). Entries that reach 0 are kept.
     shapes: Arc<BTreeMap<Box<str>, i64>>,
     pub(super) size: Size,
 }
@@ -122,19 +123,19 @@ impl TenantChunks {
         })
     }
 
-    /// About the most bytes that it takes in a run.
+    /// A rough upper bound on the tenant's bytes in a run.
     pub(super) fn run_bytes(&self, tenant: &TenantName) -> usize {
         let keys = Section::ALL.len() * (ROW_BYTES + tenant.as_str().len());
         keys + self.size.content_bytes + self.size.rows * ROW_BYTES
     }
 
-    /// Whether any of its lines has a meter.
+    /// Whether any of the tenant's lines has `meter`.
     pub(super) fn has_meter(&self, meter: &str) -> bool {
         self.shapes().any(|(its, ..)| its == meter)
     }
 }
 
-/// Some tenants of a memtable, ascending.
+/// A snapshot of some tenants' chunks in a memtable, sorted by tenant.
 #[derive(Default)]
 pub(crate) struct Excerpt(Vec<(TenantName, TenantChunks)>);
 
@@ -145,7 +146,7 @@ impl Excerpt {
         Self(tenants.map(|(it, own)| (it.clone(), own.clone())).collect())
     }
 
-    /// The same without the records.
+    /// An excerpt with lines and shapes, but no records.
     pub(super) fn of_lines<'t>(
         tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
     ) -> Self {
@@ -161,7 +162,7 @@ impl Excerpt {
         )
     }
 
-    /// The same without the lines too.
+    /// An excerpt with shapes only.
     pub(super) fn of_shapes<'t>(
         tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
     ) -> Self {
@@ -177,7 +178,7 @@ impl Excerpt {
         self.0.is_empty()
     }
 
-    /// About the most bytes that it takes in a run.
+    /// A rough upper bound on the excerpt's bytes in a run.
     pub(crate) fn run_bytes(&self) -> usize {
         self.0
             .iter()
@@ -190,7 +191,7 @@ impl Excerpt {
         found.ok().map(|at| &self.0[at].1)
     }
 
-    /// The first tenant after this one, or the first of all.
+    /// The first tenant after `tenant`, or the very first for `None`.
     pub(crate) fn tenant_after(&self, tenant: Option<&TenantName>) -> Option<&TenantName> {
         let passed = self.0.partition_point(|(it, _)| Some(it) <= tenant);
         self.0.get(passed).map(|(it, _)| it)
@@ -211,14 +212,14 @@ impl Excerpt {
         }
     }
 
-    /// Sorts the chunks of records once, for a reader that returns to them.
+    /// Sorts the chunks of records up front, for a reader that seeks repeatedly.
     pub(crate) fn sort_records(&mut self) {
         for chunk in self.0.iter_mut().flat_map(|(_, own)| &mut own.records) {
             *chunk = sorted(chunk, Kind::Record);
         }
     }
 
-    /// The rows of the shapes of one meter, or of all.
+    /// The shape rows of `meter`, or of all meters for `None`.
     pub(crate) fn shape_rows(&self, meter: Option<&str>) -> RowBuffer {
         let mut rows = RowBuffer::default();
         for (tenant, own) in &self.0 {

@@ -1,7 +1,7 @@
-//! The ledger of a memtable: the rows of its commits.
+//! A memtable's part of the ledger: earliest times of ids, and totals of new ids per quarter-hour.
 //!
-//! Invariant: an id has a row here only if that is earlier than its rows in all older memtables and
-//! runs. Its totals are what its commits have added and subtracted.
+//! Invariant: an id has a row here only if its time is earlier than in all older memtables and
+//! runs. The totals are deltas: what this memtable's commits have added and subtracted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,8 +19,8 @@ use headcount_model::{ErasedTenants, GroupName, ItemHash, Quarter};
 /// Memory of a total in bytes, in a tree whose nodes are half full.
 const TOTAL_BYTES: usize = 36;
 
-/// See the module documentation. It numbers its own tenants, because the memtable may have none of
-/// their ids.
+/// See the module documentation. The ledger has its own tenant numbers, because the memtable may
+/// hold no ids of a tenant that has rows here.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
     names: Vec<GroupName>,
@@ -31,14 +31,14 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Adds the keys of a commit, whose numbers are indexes into `groups`. `older` has what older
-    /// memtables and runs knew of the id of each of their [`facts`]; it is empty if they knew
-    /// nothing.
+    /// Adds the keys of a commit, whose tenant numbers index `groups`. For each sighting or void
+    /// among them (see [`facts`]), `older` has the id's earliest time in older memtables and runs.
+    /// It is empty if no id has such a time.
     pub(crate) fn apply(&mut self, groups: &[GroupName], keys: &[Key], older: &[Earliest]) {
         let mut older = older.iter().copied();
         for (tenant, fact, keys) in facts(keys, |number| groups.get(number.0 as usize)) {
-            // A group whose ids are all known earlier, as those of active users are, leaves
-            // nothing.
+            // Add the tenant lazily: a group whose ids were all seen earlier, as is usual for
+            // active users, stores nothing.
             let (mut number, mut added) = (self.number(tenant.as_str()), 0);
             for key in keys {
                 let known = older.next().unwrap_or(Earliest::NONE);
@@ -152,7 +152,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The number of its rows. Each takes about as much of a run as a key does.
+    /// The number of rows. In a run, a row takes about as much space as a key.
     pub(crate) fn len(&self) -> usize {
         self.ids.len() + self.totals.len()
     }

@@ -1,7 +1,8 @@
-//! The readings of a memtable: their records, lines and shapes.
+//! The readings of a memtable: records (versions by id), lines (signed entries by time) and shapes
+//! (line counts per meter and dimension names).
 //!
 //! Invariant: the record of an id is the union of its rows here and in older memtables and runs.
-//! Lines and shapes are what this memtable's commits have changed.
+//! Lines and shapes are deltas: the changes made by this memtable's commits.
 //!
 //! Rows are appended to chunks, which readers share. A full chunk of lines is sorted and
 //! summarized, so that a quota check does not walk a busy tenant's lines.
@@ -20,7 +21,7 @@ use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
 
-/// The memory of a tenant without its name and rows, with its share of an excerpt.
+/// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
 const TENANT_BYTES: usize = 1_000;
 /// The memory of a record besides its row: its slot in an index that is half full.
 const INDEXED_BYTES: usize = 12;
@@ -28,7 +29,7 @@ const INDEXED_BYTES: usize = 12;
 #[derive(Default)]
 struct OfTenant {
     chunks: TenantChunks,
-    /// By the hash of their id, the numbers of the rows of records that may still count.
+    /// A hash index from an id's hash to the numbers of its record rows that may still be live.
     index: HashTable<u32>,
 }
 
@@ -61,7 +62,7 @@ impl OfTenant {
             self.forget_superseded(change, digest(hasher, *hash));
         }
         let new = change.new_versions();
-        // Nearly always, the only line is the same row as the only record.
+        // Fast path: a new id with one version uses the same row as its record and its line.
         let is_own_line = with_lines && is_new && new.len() == 1;
         for version in new {
             let row = ChunkRow::new(*hash, after.id(), version, buffer);
@@ -95,8 +96,8 @@ impl OfTenant {
         rows.filter(move |(_, row)| row.hash == hash)
     }
 
-    /// Takes superseded versions out of the index, or each correction of an id would read all
-    /// earlier ones.
+    /// Removes superseded versions from the index. Otherwise each correction of an id would read
+    /// all earlier versions.
     fn forget_superseded(&mut self, change: &Change, digest: u64) {
         let rows = self.record_rows(change.hash, digest);
         let superseded = rows.filter(|(_, row)| !change.after.versions.has(&row.version()));
@@ -122,18 +123,18 @@ impl Meters {
         self.tenants.is_empty()
     }
 
-    /// Its memory while it is flushed, in bytes.
+    /// Memory use in bytes, including what a flush needs.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// About the most bytes that it takes in a run.
+    /// A rough upper bound on the bytes that these readings take in a run.
     pub(crate) fn run_bytes(&self) -> usize {
         let each = self.tenants.iter();
         each.map(|(tenant, own)| own.chunks.run_bytes(tenant)).sum()
     }
 
-    /// Adds what it has of an id to `record`.
+    /// Merges this memtable's rows of an id into `record`.
     pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
         if let Some(own) = self.tenants.get(tenant) {
             let rows = own.record_rows(hash, digest(&self.hasher, hash));
@@ -146,7 +147,7 @@ impl Meters {
         self.add(slice::from_ref(change), true);
     }
 
-    /// The same for changes of one tenant.
+    /// Like `apply`, for several changes that all belong to one tenant.
     pub(crate) fn apply_all(&mut self, changes: &[Change]) {
         self.add(changes, true);
     }
@@ -183,7 +184,7 @@ impl Meters {
         self.bytes = self.bytes + bytes(own) - before;
     }
 
-    /// Adds all of a later memtable.
+    /// Adds all readings of a newer memtable.
     pub(crate) fn absorb(&mut self, other: &Self) {
         for (tenant, OfTenant { chunks, .. }) in &other.tenants {
             self.update(tenant, |own, hasher| {
@@ -195,13 +196,13 @@ impl Meters {
         }
     }
 
-    /// The tenants that `erased` does not hide.
+    /// An excerpt of all tenants that `erased` does not hide.
     pub(crate) fn excerpt(&self, erased: &ErasedTenants) -> Excerpt {
         let shown = self.tenants.iter().filter(|(it, _)| !erased.hides(it));
         Excerpt::of(shown.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
-    /// One tenant.
+    /// An excerpt of one tenant's lines and shapes.
     pub(crate) fn excerpt_of(&self, tenant: &TenantName) -> Excerpt {
         let found = self.tenants.get_key_value(tenant).into_iter();
         Excerpt::of_lines(found.map(|(tenant, own)| (tenant, &own.chunks)))
@@ -217,8 +218,8 @@ impl Meters {
         Excerpt::of_shapes(of_spans.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
-    /// The tenants that a page needs. It stops at one beyond the page's limit, and then returns
-    /// that one too.
+    /// An excerpt of the tenants that a page needs. If it reaches one tenant beyond the page's
+    /// limit, it stops there and also returns that tenant's name.
     pub(crate) fn excerpt_for(
         &self,
         asked: &PageOf,

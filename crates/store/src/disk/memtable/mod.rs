@@ -23,7 +23,7 @@ use ledger::Ledger;
 use meters::Meters;
 use sorting::sort_keys;
 
-/// Bytes per slot of the index, which has seven keys for eight slots.
+/// Bytes per slot of the index, including keys at a load factor of 7/8.
 pub(crate) const SLOT_BYTES: usize = hash_index::SLOT_BYTES + KEY_BYTES * 7 / 8;
 
 /// A set that is cleared keeps its memory unless it has room for this many times its keys.
@@ -55,9 +55,9 @@ impl Memtable {
         }
     }
 
-    /// Makes an empty memtable for as many tenants as this one has, with indexes whose memory the
-    /// system has provided already. Otherwise the first commit would wait for all of it while it
-    /// locks readers out: 2 ms for each MB on a virtual machine.
+    /// Makes an empty memtable sized for as many tenants as this one has, and pre-faults its
+    /// indexes if this one is busy. Otherwise the first commit would take the page faults while it
+    /// locks readers out: 2 ms per MB on a virtual machine.
     pub(crate) fn successor(&self, options: &DiskOptions) -> Self {
         let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
         let mut next = Self::with_capacity(keys, tenants.len(), tenants.partitioning());
@@ -68,7 +68,8 @@ impl Memtable {
         next
     }
 
-    /// Whether it has more than the few commits between two backups, which touch few pages.
+    /// Whether the memtable holds more than a few commits. Between two backups it may get only a
+    /// few, which touch few pages.
     pub(crate) fn is_busy(&self, options: &DiskOptions) -> bool {
         self.keys.len() >= options.memtable_keys_max() / SPARSE
     }
@@ -113,7 +114,8 @@ impl Memtable {
         is_new
     }
 
-    /// Adds the rows of a commit, whose tenants it has. For `older`, see [`Ledger::apply`].
+    /// Adds the ledger rows for a commit's keys, whose tenants must already be in the memtable. For
+    /// `older`, see [`Ledger::apply`].
     pub(crate) fn derive(&mut self, keys: &[Key], older: &[Earliest]) {
         if self.tenants.has_other_kinds() {
             self.ledger.apply(self.tenants.names(), keys, older);
@@ -143,13 +145,14 @@ impl KeySet {
         }
     }
 
-    /// Loads what the lookups of these keys need into the processor's cache.
+    /// Prefetches the index slots of these keys into the CPU cache.
     #[inline]
     pub(crate) fn touch(&self, keys: impl Iterator<Item = Key>) {
         self.index.touch(keys.map(|key| mix(&key, self.seeds)));
     }
 
-    /// Removes those from `keys` that the set has, under the numbers that `numbered` gives them.
+    /// Removes from `keys` each key that is in the set. `numbered` translates a key to the set's
+    /// tenant numbers.
     #[inline]
     pub(crate) fn remove_from(&self, keys: &mut Vec<Key>, numbered: impl Fn(&Key) -> Key) {
         let mut kept = 0;

@@ -2,16 +2,16 @@
 //!
 //! Invariant: the result has each key once, and no tenant without keys.
 //!
-//! A counting sort puts the hashes of each tenant together, so that only these are compared.
+//! A counting sort groups the hashes by tenant, so that comparisons are only within a tenant.
 
 use crate::Key;
 use crate::disk::run::block::{DecodedKeys, number};
 use crate::disk::run::name_heads::{common_prefix, head};
 use headcount_model::{GroupName, ItemHash};
 
-/// Sorts keys. Their numbers are indexes into `tenants`, which may repeat a name.
+/// Sorts keys. Their tenant numbers are indexes into `tenants`, which may repeat a name.
 pub(crate) fn sort_keys(tenants: &[GroupName], keys: &[Key]) -> DecodedKeys {
-    // For each tenant the number of its keys, then the position of its next one.
+    // Per tenant: first its key count, later the output position of its next key.
     let mut places = vec![0_u32; tenants.len()];
     for key in keys {
         places[key.tenant().0 as usize] += 1;

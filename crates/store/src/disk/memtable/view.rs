@@ -1,7 +1,7 @@
 //! A memtable as it was at one commit, which is read while later commits add to it.
 //!
 //! Invariant: a view shows nothing of a later commit, and holds the memtable's lock for one slice
-//! of it at a time. Keys and tenants are only appended, so their numbers at that commit define it.
+//! at a time. Keys and tenants are append-only, so their counts at that commit define the view.
 
 use std::collections::BinaryHeap;
 use std::ops::Range;
@@ -46,7 +46,7 @@ impl MemtableView {
         self.memtable.read().tenants.has_other_kinds()
     }
 
-    /// At least as many as it has keys of a tenant.
+    /// An upper bound on the number of the view's keys in `group`.
     pub(crate) fn count_max(&self, group: &GroupName) -> u64 {
         self.memtable.read().count(group)
     }
@@ -93,8 +93,8 @@ impl MemtableView {
     /// The first `limit` groups for which `is_before` is false, ascending.
     pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
         let mut least = BinaryHeap::new();
-        // If names came in descending order, each would displace one before it. In this order
-        // (van der Corput's), only those of a few slices do.
+        // If names came in descending order, each would evict an entry of the heap. With slices in
+        // bit-reversed (van der Corput) order, only the names of a few slices do.
         let mut scattered = Vec::from_iter(slices(0..self.tenants));
         scattered.sort_unstable_by_key(|slice| (slice.start / SLICE).reverse_bits());
         for slice in scattered {
@@ -111,7 +111,7 @@ impl MemtableView {
         let counted = |(name, number)| (name, present.tenants.counts_of(number).into());
         let mut listed: Vec<GroupCounts> = least.into_iter().map(counted).collect();
         drop(present);
-        // These counts include the keys of later commits.
+        // The counts include the keys of later commits, so subtract those keys.
         for slice in slices(later) {
             for key in &self.memtable.read().keys.as_slice()[slice] {
                 if let Some(place) = places.get(&key.tenant()) {

@@ -1,7 +1,8 @@
-//! Answers questions about readings from the rows of one commit.
+//! Answers queries about readings, as of one commit.
 //!
-//! Invariant: an answer shows nothing of an erased tenant or of a later commit. Shapes are merged
-//! before they are looked at, so a meter whose readings are all gone is not seen.
+//! Invariant: an answer shows nothing of an erased tenant or of a later commit. Shapes (signed line
+//! counts per meter and dimension names) are merged before use, so a meter whose readings are all
+//! cancelled does not appear.
 
 use std::sync::Arc;
 
@@ -22,14 +23,14 @@ use headcount_model::{
     TenantSpan, names_in,
 };
 
-/// A question, with what memtables have of its answer.
+/// A query in progress, with the data that it has taken from the memtables.
 pub(crate) struct Begun {
     question: MeterQuestion,
     erased: Arc<ErasedTenants>,
     memory: Vec<Excerpt>,
-    /// The last tenant that all excerpts are whole for.
+    /// The last tenant up to which all excerpts are complete; `None` if none was truncated.
     horizon: Option<TenantName>,
-    /// What memtables have of the id that is asked for.
+    /// The memtables' part of the requested id's record.
     record: Record,
     ids: u64,
 }
@@ -47,7 +48,7 @@ impl Begun {
         }
     }
 
-    /// Takes what it needs of a memtable.
+    /// Takes the data that the query needs from a memtable.
     pub(crate) fn add(&mut self, meters: &Meters) {
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
@@ -64,7 +65,7 @@ impl Begun {
         }
     }
 
-    /// Reads the rest; `None` if it gave up. It may be tried again.
+    /// Reads the runs and completes the answer; `None` if the read gave up. Can be retried.
     pub(crate) fn finish(
         &self,
         runs: &[Arc<Run>],
@@ -169,7 +170,7 @@ impl Begun {
                     return Ok(page);
                 }
                 let after = after.and_then(|it| it.group.clone());
-                // One more tells whether the tenant continues.
+                // One extra group shows whether the tenant continues on the next page.
                 let cells = meter.read(&tenant, after, groups_left + 1, work)?;
                 let left = groups_left.checked_sub(cells.groups.len());
                 page.tenants.insert(tenant, cells);
@@ -185,7 +186,7 @@ impl Begun {
     }
 }
 
-/// The tenant of the present row, if that is a shape.
+/// The tenant of the current row, if it is a shape row.
 fn next_tenant(shapes: &RowMerge<'_>) -> Result<Option<TenantName>, StoreError> {
     let key = shapes.row().filter(|(key, _)| Section::Shapes.has(key));
     let name = |(key, _)| TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok();
@@ -193,7 +194,8 @@ fn next_tenant(shapes: &RowMerge<'_>) -> Result<Option<TenantName>, StoreError> 
         .transpose()
 }
 
-/// Adds the names in the key of a shape, after its tenant. Returns how many were new.
+/// Adds the meter and dimension names from a shape's key, given without its tenant prefix. Returns
+/// how many names were new.
 fn add_shape(key: &[u8], to: &mut Metered) -> Option<usize> {
     let (meter, names) = str::from_utf8(key)
         .ok()?

@@ -1,10 +1,11 @@
-//! Cuts sorted records or lines into chunks, summarizes the lines, and appends all that to a run.
+//! Splits sorted records (versions by id) or lines (signed entries by time) into chunks, summarizes
+//! the lines, and appends the chunks to a run.
 //!
-//! Invariant: if a tenant has summaries in a run, each of its lines there is in exactly one.
+//! Invariant: if a tenant has summaries in a run, exactly one covers each of its lines there.
 //!
-//! A stretch ends at the first quarter-hour boundary after [`STRETCH_LINES_MIN`] lines. So a busy
-//! tenant has a summary for each quarter-hour, and a period in any zone needs none of its lines. A
-//! tenant with fewer lines has no summary.
+//! A stretch (the lines of one summary) ends at the first quarter-hour boundary after
+//! [`STRETCH_LINES_MIN`] lines. So a busy tenant has a summary per quarter-hour, and a period in
+//! any time zone can be summed from summaries alone. A tenant with fewer lines has no summary.
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
@@ -14,22 +15,22 @@ use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
 use headcount_model::{GroupName, ItemHash, Quarter, TenantName};
 
-/// The rows at which a chunk of records ends. A lookup decodes all of them.
+/// The row count at which a chunk of records is full. A lookup decodes the whole chunk.
 const RECORDS_MAX: usize = 128;
-/// The same for lines and summaries.
+/// The row count at which a chunk of lines or summaries is full.
 const LINES_MAX: usize = 512;
 /// The bytes of texts and amounts at which a chunk ends.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 const STRETCH_LINES_MIN: usize = 256;
-/// A tenant's summaries wait in memory for the end of its lines. Whenever they have grown by this
-/// many bytes, stretches become twice as long, so that memory grows only logarithmically.
+/// A tenant's summaries are buffered until all its lines are written. Each time the buffer grows by
+/// this many bytes, the stretch length doubles, so that memory grows only logarithmically.
 const WAITING_STEP_BYTES: usize = 2 << 20;
 
 /// The chunk that is being filled.
 struct OpenChunk {
     kind: Kind,
     chunk: Chunk,
-    /// The last key of the tenant's chunk before it.
+    /// The last key of the tenant's previous chunk.
     after: Option<SortKey>,
 }
 
@@ -89,7 +90,7 @@ impl<'w> ChunkWriter<'w> {
         }
     }
 
-    /// Appends the next row. The tenant before must have been [ended](Self::end_tenant).
+    /// Appends the next row. The previous tenant must have been [ended](Self::end_tenant).
     #[inline]
     pub(crate) fn push(
         &mut self,
@@ -112,7 +113,7 @@ impl<'w> ChunkWriter<'w> {
         Ok(())
     }
 
-    /// Writes what is left of a tenant.
+    /// Writes the tenant's remaining rows, then its summaries.
     pub(crate) fn end_tenant(&mut self, tenant: &TenantName) -> Result<(), StoreError> {
         if self.rows.chunk.is_empty() {
             return Ok(());

@@ -1,7 +1,7 @@
-//! The readings of a batch, of a journal record or of an ingest, sorted by id.
+//! Facts: the incoming readings of a batch, a journal record or an ingest, sorted by id.
 //!
-//! Invariant: a fact has the text of an id only if its hash is that of the text. Files keep only
-//! one of the two, so anything else would corrupt their order.
+//! Invariant: a fact keeps its id text only if the text matches its hash. Files store either the
+//! text or the hash, so a mismatch would corrupt their sort order.
 
 use super::lookup::RecordLookup;
 use crate::StoreError;
@@ -15,7 +15,7 @@ pub(crate) struct Fact<'g> {
     pub(crate) group: &'g GroupName,
     pub(crate) hash: ItemHash,
     pub(crate) version: Version,
-    /// Empty if it is not known.
+    /// The id text; empty if unknown.
     pub(crate) id: &'g str,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct FactsOfId<'f> {
 }
 
 impl FactsOfId<'_> {
-    /// What the store has of their id: see [`RecordLookup::find`].
+    /// Looks up the id's stored record: see [`RecordLookup::find`].
     pub(crate) fn look_up(
         self,
         lookup: &mut RecordLookup<'_>,
@@ -41,7 +41,7 @@ impl FactsOfId<'_> {
         (self.all.iter()).any(|it| record.yields_to(&it.version, it.id))
     }
 
-    /// What they change of a record, if anything.
+    /// The change that these facts make to the record `before`, if any.
     pub(crate) fn applied_to(self, before: Record) -> Option<Change> {
         let mut after = self.change(&before).then(|| before.clone())?;
         (self.all.iter()).for_each(|it| after.add(&it.version, it.id));
@@ -64,7 +64,7 @@ impl<'g> Facts<'g> {
             let (tenant, Some((version, id))) = (group.tenant(), group.reading()) else {
                 continue;
             };
-            // The groups of a batch ascend.
+            // Fast path: a batch's groups are sorted, so the tenant is usually the last one.
             let (_, facts) = match tenants.last_entry() {
                 Some(last) if *last.key() == tenant.as_str() => last.into_mut(),
                 _ => (tenants.entry(tenant.as_str())).or_insert((tenant.into(), Vec::new())),
@@ -91,7 +91,7 @@ impl<'g> Facts<'g> {
         Self(tenants)
     }
 
-    /// Ascending by tenant and hash.
+    /// The facts grouped by id, ascending by tenant and hash.
     pub(crate) fn by_id(&self) -> impl Iterator<Item = FactsOfId<'_>> {
         self.0.iter().flat_map(|(tenant, facts)| {
             let ids = facts.chunk_by(|one, next| one.hash == next.hash);

@@ -1,13 +1,14 @@
-//! The buckets of one tenant and of its first groups, while its lines are added.
+//! Group-by state for one tenant: its time buckets overall, and for the groups with the lowest
+//! keys.
 //!
-//! Invariant: it holds at most the number of groups that it was made for. A group that is displaced
-//! never returns, because the greatest key only falls.
+//! Invariant: at most `groups_max` groups are held. An evicted group never returns, because once
+//! the map is full its greatest key only decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_model::{Cell, GroupKey, Labels, PageOf, names_in, texts_in};
 
-/// Where the readings of one shape have the dimensions that are asked for.
+/// The positions of the query's group-by and filter dimensions in one list of dimension names.
 struct Selection<'s> {
     by: Vec<Option<usize>>,
     filter: Vec<(usize, &'s BTreeSet<String>)>,
@@ -29,10 +30,10 @@ impl<'s> Selection<'s> {
     }
 }
 
-/// What some lines with equal labels add to a bucket.
+/// The contribution of lines with equal labels to one bucket.
 pub(super) struct Addend {
     pub(super) bucket: usize,
-    /// Their signed number.
+    /// The signed number of lines.
     pub(super) count: i64,
     pub(super) cell: Cell,
 }
@@ -42,8 +43,8 @@ struct Group {
     cells: Vec<Cell>,
 }
 
-/// See the module documentation. The key of a group has zeros between its dimensions, so it sorts
-/// as they do.
+/// See the module documentation. A group's key is its dimension values joined by NUL, so keys sort
+/// like tuples of the values.
 pub(super) struct Groups<'g> {
     asked: &'g PageOf,
     pub(super) buckets: Vec<Cell>,
@@ -51,13 +52,13 @@ pub(super) struct Groups<'g> {
     groups_max: usize,
     after: Option<String>,
     has_more: bool,
-    /// The names of the last labels, which the next ones mostly share, and their selection.
+    /// Caches the selection for the last dimension names seen, which the next labels usually share.
     selection: (String, Option<Selection<'g>>),
     key: String,
 }
 
 impl<'g> Groups<'g> {
-    /// Keeps so many of the groups after one.
+    /// Keeps the first `groups_max` groups whose keys are greater than `after`.
     pub(super) fn new(asked: &'g PageOf, after: Option<&GroupKey>, groups_max: usize) -> Self {
         Self {
             asked,
@@ -113,8 +114,8 @@ impl<'g> Groups<'g> {
         }
     }
 
-    /// Moves the groups that have a reading to `found`. Others had lines that cancel each other.
-    /// Returns the last of all, if more follow.
+    /// Moves the groups to `found`, except groups whose lines cancel out. If more groups follow,
+    /// returns the last key held, cancelled or not, to resume after.
     pub(super) fn drain_into(
         &mut self,
         found: &mut Vec<(GroupKey, Vec<Cell>)>,

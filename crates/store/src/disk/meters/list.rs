@@ -1,7 +1,7 @@
-//! Reads a page of a tenant's list from the merged lines.
+//! Reads a page of a tenant's list of readings by merging its lines (signed entries by time).
 //!
-//! Invariant: it begins at the cursor, and examines at most [`EXAMINED_MAX`] lines. So a page costs
-//! what it reads, and with a rare filter it is short.
+//! Invariant: a page seeks to the cursor and examines at most [`EXAMINED_MAX`] lines. So its cost
+//! depends only on the lines read, and a selective filter gives a short page.
 
 use std::sync::Arc;
 
@@ -78,7 +78,7 @@ fn first_key(asked: &ListOf) -> SortKey {
     }
 }
 
-/// The entry of a line, if it is asked for.
+/// The line as a list entry, if it matches the query's meters and filter.
 #[inline]
 fn entry_of(line: &ChunkRow<'_>, asked: &ListOf) -> Option<Entry> {
     let (labels, is_asked) = (Labels::of(line.labels), |it: &str| {

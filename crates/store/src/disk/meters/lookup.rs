@@ -1,9 +1,9 @@
-//! Point lookups of the records of ids in memtables and runs.
+//! Point lookups of an id's record (its text and versions) in memtables and runs.
 //!
-//! Invariant: the record that it returns is whole.
+//! Invariant: the returned record is complete: the union of all the id's stored rows.
 //!
-//! Nothing that is older than the key of an id has its record, and the filter of a run has the ids
-//! of all its records. So a retry or a correction reads about one chunk.
+//! No memtable or run older than the one with the id's key has rows of its record, and a run's
+//! filter covers the ids of all its records. So a retry or a correction reads about one chunk.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::disk::run::filter::Fingerprint;
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use headcount_model::{GroupName, ItemHash, TenantName};
 
-/// See the module documentation. If ids ascend, it reads each chunk once.
+/// See the module documentation. Lookups in ascending order read each chunk once.
 pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r>>);
 
 impl<'r> RecordLookup<'r> {

@@ -1,7 +1,7 @@
 //! A k-way merge of one tenant's records or lines from runs and memtables.
 //!
-//! Invariant: each sort key comes once, in order, with the rows that all sources have for it. Lines
-//! that cancel each other are left out.
+//! Invariant: each sort key is yielded once, in order, with its rows from all sources. Lines
+//! (signed entries) that cancel each other are left out.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -44,12 +44,12 @@ pub(crate) struct ChunkMerge<'r> {
     readers: Vec<ChunkReader<'r>>,
     memory: &'r [Excerpt],
     cursors: Vec<Cursor>,
-    /// The index of each cursor that has a row, after the [rank] of that.
+    /// For each cursor that is not exhausted: the [rank] of its next row, and its index.
     heap: BinaryHeap<Reverse<(SortKey, usize)>>,
     rows: Vec<MergedRow>,
 }
 
-/// A key that ascends in a direction.
+/// Maps a key so that ranks ascend in either scan order. It is its own inverse.
 #[inline]
 fn rank(key: SortKey, order: Order) -> SortKey {
     match order {
@@ -62,7 +62,7 @@ fn rank(key: SortKey, order: Order) -> SortKey {
 }
 
 impl<'r> ChunkMerge<'r> {
-    /// Makes a merge that reads so many blocks of a run at once. It has no rows before a seek.
+    /// Creates a merge that reads `blocks_ahead` blocks at a time. It yields no rows before a seek.
     pub(crate) fn new(
         kind: Kind,
         runs: impl IntoIterator<Item = &'r Arc<Run>>,
@@ -82,7 +82,7 @@ impl<'r> ChunkMerge<'r> {
         }
     }
 
-    /// The first tenant after this one, or the first of all.
+    /// The first tenant after `tenant`, or the very first for `None`.
     pub(crate) fn tenant_after(
         &mut self,
         tenant: Option<&TenantName>,
@@ -95,7 +95,7 @@ impl<'r> ChunkMerge<'r> {
         Ok(first)
     }
 
-    /// Moves to a tenant's rows from `key` on, in a direction.
+    /// Seeks to `key` in a tenant's rows, to iterate from there in `order`.
     pub(crate) fn seek(
         &mut self,
         tenant: &TenantName,
@@ -138,7 +138,7 @@ impl<'r> ChunkMerge<'r> {
         Ok(())
     }
 
-    /// The next sort key with its rows. There are none if all have cancelled each other.
+    /// The next sort key with its rows. The slice is empty if all lines cancel out.
     #[inline]
     pub(crate) fn next(&mut self) -> Result<Option<(SortKey, &[MergedRow])>, StoreError> {
         let Some(&Reverse((present, _))) = self.heap.peek() else {
@@ -171,7 +171,7 @@ impl<'r> ChunkMerge<'r> {
 }
 
 impl Cursor {
-    /// Moves on to the adjacent chunk if it has left its own. Returns the rank of its row.
+    /// Loads the adjacent chunk if the current one is exhausted. Returns the next row's rank.
     #[inline]
     fn settle(
         &mut self,
@@ -196,7 +196,7 @@ impl Cursor {
     }
 }
 
-/// Removes the pairs of lines that differ only in their sign. All have one sort key.
+/// Removes pairs of lines that differ only in sign. All `lines` share one sort key.
 #[cold]
 fn cancel(lines: &mut Vec<MergedRow>) {
     fn content(line: &MergedRow) -> (&str, u64, &[u8], &str) {

@@ -1,20 +1,23 @@
-//! Readings, and the meters that are derived from them (docs/adr/0028-readings.md).
+//! Readings (versions of an id, with a time, values and dimensions), and the meters that are
+//! derived from them (docs/adr/0028-readings.md).
 //!
-//! Invariant: the signed lines of all memtables and runs add up to the entries of the records, and
-//! so do their shapes. All three change in one commit, and only records leave the store.
+//! Invariant: summed over all memtables and runs, the signed lines and the shape counts match the
+//! records' list entries. Records, lines and shapes change in the same commit, and only records are
+//! exported from the store.
 //!
 //! | what | sorted by | content | combined by |
 //! |---|---|---|---|
 //! | key | tenant, hash | nothing: the id exists | it is in one memtable or run |
 //! | record | tenant, hash | the id and its whole versions | union |
 //! | line | tenant, time, hash | an entry of the list, with a sign | opposite signs cancel |
-//! | summary | tenant, time | counts and sums of a stretch of lines | made anew |
+//! | summary | tenant, time | counts and sums of a time range of lines | rebuilt from the lines |
 //! | shape | tenant, meter, names of dimensions | a signed count | addition |
 //!
-//! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its `facts`,
-//! finds their records (`lookup`), and applies the `staged` changes to the memtable; an ingest
-//! uses a `spill`. Flushes and compactions `merge` and `write`. An `answer` either adds up `sums`
-//! without merging, or merges a `list`.
+//! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its readings
+//! (`facts`), finds their records (`lookup`), and applies the changes (`staged`) to the memtable;
+//! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
+//! query (`answer`) either adds up lines without merging (`sums`), or merges them into a page
+//! (`list`).
 
 pub(crate) mod answer;
 pub(crate) mod chunk_writer;

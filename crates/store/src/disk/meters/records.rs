@@ -1,7 +1,7 @@
-//! Reads all records of some runs and memtables.
+//! Iterates over all records (an id with its versions) in a set of runs and memtables.
 //!
-//! Invariant: each id comes once, ascending by tenant and hash, with the versions that count. So
-//! two stores with the same readings give the same, in whichever order they got them.
+//! Invariant: each id is yielded once, ascending by tenant and hash, without superseded versions.
+//! So stores with the same readings yield the same records, whatever the order of arrival.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::disk::run::Run;
 use crate::{AllItems, StoreError};
 use headcount_model::{ItemHash, Order, TenantName};
 
-/// About the most bytes of records that are read at once.
+/// The approximate size limit of one batch of records.
 const BYTES_AT_ONCE: usize = 1 << 20;
-/// The number of blocks that a whole merge reads of a run at once.
+/// The read-ahead per run of a full merge, in blocks.
 pub(crate) const BLOCKS_AHEAD: u64 = 16;
 
 /// A record with its id.
@@ -32,11 +32,11 @@ pub(crate) fn union(rows: &[MergedRow]) -> Record {
     record
 }
 
-/// The records, some at a time. An error ends them.
+/// An iterator over batches of records. It ends after an error.
 pub(crate) struct Records {
     runs: Vec<Arc<Run>>,
     memory: Vec<Excerpt>,
-    /// The next record; `None` before the first.
+    /// The key at which the next batch starts; `None` before the first batch.
     next: Option<(TenantName, SortKey)>,
     has_ended: bool,
 }
@@ -51,7 +51,7 @@ impl Records {
         }
     }
 
-    /// A group for each version.
+    /// Converts the records to key groups, one per version.
     pub(crate) fn into_groups(self) -> AllItems {
         Box::new(self.flat_map(|records| match records {
             Ok(records) => {

@@ -1,9 +1,9 @@
-//! Spills readings to temporary runs and merges those into one: those of an ingest, or of a store
-//! that gets its lines.
+//! Spills readings to temporary runs and merges the runs into one. Used by an ingest, and to build
+//! the lines (signed entries by time) of a store that lacks them.
 //!
-//! Invariant: no manifest contains its runs, so nothing of them remains after a crash or a drop.
+//! Invariant: no manifest lists the temporary runs, so none survives a crash or a drop.
 //!
-//! These are the engine's own flush and compaction, not the [`Sorter`](crate::disk::sorter::Sorter):
+//! This reuses the engine's flush and compaction, not the [`Sorter`](crate::disk::sorter::Sorter):
 //! records, lines and summaries have different orders, and rows with equal keys must be combined.
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Spill {
         self.memory.is_empty() && self.runs.is_empty()
     }
 
-    /// Writes what it has in memory as a run, if that is too much.
+    /// Flushes the buffered readings to a run once they reach `bytes_max`.
     pub(crate) fn flush_if_full(&mut self, config: &SpillConfig<'_>) -> Result<(), StoreError> {
         if self.memory.bytes() < config.bytes_max {
             return Ok(());
@@ -52,7 +52,8 @@ impl Spill {
         if self.runs.len() >= RUNS_MAX {
             self.runs
                 .sort_by_key(|run| std::cmp::Reverse(run.disk_bytes()));
-            // Beyond the two smallest, a run is rewritten only if that doubles it.
+            // Beyond the two smallest, a run is merged only if the output is at least twice its
+            // size.
             let mut bytes = 0;
             while let Some(run) =
                 (self.runs).pop_if(|run| part.runs.len() < 2 || run.disk_bytes() <= bytes)

@@ -1,8 +1,8 @@
-//! The records that the next commit changes.
+//! Staged changes to records (an id with its versions), which the next commit applies.
 //!
-//! Invariant: a change is decided against all versions of its id. Flushes and compactions keep the
-//! union of the records, so it stays right until it is committed. The memory for what changes
-//! displace is bounded: a void of 12 bytes can displace kilobytes.
+//! Invariant: a change is computed against all versions of its id. Flushes and compactions preserve
+//! the union of the records, so the change stays valid until it is committed. The memory for
+//! displaced (overwritten) records is bounded: a 12-byte void (tombstone) can displace kilobytes.
 
 use std::hash::BuildHasher;
 
@@ -15,7 +15,7 @@ use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
 use headcount_model::{Miss, TenantName};
 
-/// The memory of a displaced record and of its negative lines, besides twice their texts.
+/// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
 
 /// See the module documentation.
@@ -26,8 +26,8 @@ pub(crate) struct StagedReadings {
     indexes: HashTable<usize>,
     hasher: DefaultHashBuilder,
     displaced_bytes: usize,
-    /// Whether they displace too much. The changes are dropped then, and the commit must be made as
-    /// an ingest, which spills to disk.
+    /// Whether the displaced records exceeded their memory limit. The changes are then dropped, and
+    /// the commit must run as an ingest, which spills to disk.
     pub(crate) has_overflowed: bool,
 }
 
@@ -35,18 +35,18 @@ fn digest_of(hasher: &DefaultHashBuilder, change: &Change) -> u64 {
     hasher.hash_one((&change.tenant, number(change.hash)))
 }
 
-/// What became of some readings.
+/// The result of staging readings.
 #[derive(Default)]
 pub(crate) struct Outcome<'f> {
-    /// Those that change something.
+    /// The readings that change a record.
     pub(crate) changing: Vec<&'f Fact<'f>>,
-    /// The tenant of each that contradicts a known version.
+    /// The tenant of each reading that contradicts a known version.
     pub(crate) conflicts: Vec<&'f TenantName>,
     pub(crate) misses: Vec<(&'f Fact<'f>, Miss)>,
 }
 
 impl<'f> Outcome<'f> {
-    /// Adds facts to a record, and notes what becomes of them.
+    /// Adds facts to a record, and notes each fact's outcome.
     fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record) {
         for fact in facts.all {
             (self.misses).extend(record.versions.miss(&fact.version).map(|it| (fact, it)));
@@ -94,7 +94,7 @@ impl StagedReadings {
         Ok(())
     }
 
-    /// Overflows if they displace more than this.
+    /// Drops the changes and sets `has_overflowed` if the displaced records exceed the limit.
     pub(crate) fn limit(&mut self, displaced_bytes_max: usize) {
         if self.displaced_bytes > displaced_bytes_max {
             *self = Self {
@@ -104,7 +104,7 @@ impl StagedReadings {
         }
     }
 
-    /// Makes room for so many more ids.
+    /// Reserves capacity for `ids` more ids.
     pub(crate) fn reserve(&mut self, ids: usize) {
         self.changes.reserve(ids);
         (self.indexes).reserve(ids, |it| digest_of(&self.hasher, &self.changes[*it]));

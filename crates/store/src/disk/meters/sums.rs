@@ -1,10 +1,10 @@
-//! Reads a meter of one tenant after the other.
+//! Aggregates one meter over a period, tenant by tenant.
 //!
-//! Invariant: each line of the period is added once: by its summary if that lies in one bucket and
-//! has the dimensions that are needed, and otherwise by itself.
+//! Invariant: each line (signed entry) in the period is added once: through its summary if the
+//! summary lies within one bucket and has the needed dimensions, and otherwise directly.
 //!
-//! Sums and counts add each run and chunk on its own, because signed lines need no merge. The
-//! greatest value cannot be subtracted, so `max` and `latest` merge the lines.
+//! Sums and counts process each run and chunk separately, because signed lines cancel without a
+//! merge. A maximum cannot be undone by subtraction, so `max` and `latest` merge the lines.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,10 +24,11 @@ use headcount_model::{
 };
 
 const BLOCKS_AHEAD: u64 = 2;
-/// The most groups that a further pass holds, if cancelled ones have filled the pass before.
+/// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
+/// slots.
 const PASS_GROUPS_MAX: usize = 10_000;
 
-/// What is asked, in the terms of chunks.
+/// The query, with its times in milliseconds and the summary detail that it needs.
 struct Query<'q> {
     asked: &'q PageOf,
     boundaries_ms: Vec<u64>,
@@ -36,7 +37,7 @@ struct Query<'q> {
 }
 
 impl Query<'_> {
-    /// The bucket of a time with the times that it has; `None` outside of the period.
+    /// The index and time range of the bucket that contains `time_ms`; `None` outside the period.
     #[inline]
     fn bucket(&self, time_ms: u64) -> Option<(usize, Range<u64>)> {
         let passed = self.boundaries_ms.partition_point(|it| *it <= time_ms);
@@ -50,24 +51,24 @@ impl Query<'_> {
         (stretch.detail >= self.detail && times.contains(&stretch.last_ms)).then_some(bucket)
     }
 
-    /// The times of a stretch that are in the period.
+    /// The intersection of a stretch with the period.
     fn times_of(&self, stretch: Stretch) -> Range<u64> {
         let Range { start, end } = self.times_ms;
         stretch.first_ms.max(start)..stretch.last_ms.saturating_add(1).min(end)
     }
 
-    /// The index of the meter among those of labels.
+    /// The position of the queried meter among the meters of `labels`.
     #[inline]
     fn meter_in(&self, labels: Labels<'_>) -> Option<usize> {
         names_in(labels.meters).position(|it| it == self.asked.meter)
     }
 }
 
-/// What the rows with some labels add to the present bucket.
+/// The contribution of the rows with one label set to the current bucket.
 #[derive(Clone, Default)]
 struct Subtotal {
     meter: Option<usize>,
-    /// Their count and sum, if there are any.
+    /// The count and sum of the rows; `None` if there are no rows.
     totals: Option<(i64, Decimal)>,
 }
 
@@ -148,7 +149,7 @@ struct Pass<'p, 'w> {
 }
 
 impl Pass<'_, '_> {
-    /// Adds the lines of a chunk that are within `times`, a part of the period, in any order.
+    /// Adds a chunk's lines within `times`, a subrange of the period. The chunk may be unsorted.
     fn add_lines(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), Stop> {
         let (mut sum, mut present) = (ChunkSum::new(self.query, lines, Kind::Line), (0, 0..0));
         for at in (0..lines.len()).filter(|at| times.contains(&lines.time_ms(*at))) {
@@ -161,7 +162,7 @@ impl Pass<'_, '_> {
         self.work.count(lines.len())
     }
 
-    /// Adds a chunk of summaries. `add_lines` stands in for those that cannot be used.
+    /// Adds a chunk of summaries. Falls back to `add_lines` where a summary cannot be used.
     fn add_summaries(
         &mut self,
         summaries: &Chunk,
@@ -220,7 +221,7 @@ impl Pass<'_, '_> {
         Ok(())
     }
 
-    /// Offers each line that counts to `max` or `latest`.
+    /// Feeds each uncancelled line to the `max` or `latest` aggregate.
     fn choose(&mut self, merge: &mut ChunkMerge<'_>) -> Result<(), Stop> {
         let first = SortKey::first_at(self.query.times_ms.start);
         merge.seek(self.tenant, first, Order::Asc)?;
@@ -284,7 +285,7 @@ impl<'r> MeterReader<'r> {
         }
     }
 
-    /// The buckets of a tenant, and so many of its groups after one.
+    /// Reads a tenant's buckets, and up to `groups_max` of its groups with keys above `after`.
     pub(super) fn read(
         &mut self,
         tenant: &TenantName,

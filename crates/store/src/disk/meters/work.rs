@@ -1,6 +1,7 @@
-//! Counts the work of a read, so that a long one can be moved to its own queue or be cancelled.
+//! Counts the rows that a read processes, so that a long read can be moved to its own queue or be
+//! cancelled.
 //!
-//! Invariant: a read asks whether to give up at least once for each thousand rows or each chunk.
+//! Invariant: a read checks whether to give up about every thousand rows, or at the chunk's end.
 
 use crate::StoreError;
 

@@ -1,7 +1,7 @@
-//! Flush and compaction of readings: writes those of some runs and memtables into one run.
+//! Flush and compaction of readings: merges the readings of runs and memtables into one run.
 //!
-//! Invariant: the output is the merge of the inputs, without the erased tenants. Summaries are not
-//! merged, but made anew from the lines.
+//! Invariant: the output is the merge of the inputs, without the erased tenants. Summaries
+//! (pre-aggregated sums) are not merged, but rebuilt from the lines (signed entries).
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use headcount_model::{ErasedTenants, Order};
 /// The number of rows between two calls of `goes_on`.
 const ROWS_BETWEEN_CHECKS: usize = 1 << 14;
 
-/// What is written.
+/// The inputs of a flush or compaction.
 pub(crate) struct Inputs<'i> {
     pub(crate) runs: &'i [Arc<Run>],
     pub(crate) memory: &'i [Excerpt],
@@ -28,12 +28,12 @@ pub(crate) struct Inputs<'i> {
 }
 
 impl Inputs<'_> {
-    /// Appends them to `output`, after its rows of events.
+    /// Appends the merged inputs to `output`, after its ledger rows.
     pub(crate) fn write(&self, output: &mut RunWriter) -> Result<(), StoreError> {
         self.write_while(output, || Ok(true)).map(drop)
     }
 
-    /// The same for as long as `goes_on` returns `true`. Returns whether it got to the end.
+    /// Like `write`, but stops when `goes_on` returns `false`. Returns whether it finished.
     pub(crate) fn write_while(
         &self,
         output: &mut RunWriter,

@@ -5,11 +5,11 @@
 //!
 //! Layout, little-endian, [`BLOCK_BYTES`] in total: CRC-32 (u32) of the run's number (u64), the
 //! block's number (u64) and all bytes after the checksum; the number of groups (u16); 2 zero bytes;
-//! the groups; zeros to the end. A group has the keys of one tenant: how many bytes of the name are
-//! those of the name before it in the block (LEB128); the number of its other bytes (LEB128) and
-//! these bytes; the number of hashes (u16, at least 1); the hashes in ascending order. Groups
-//! ascend by name. So a key takes little more than its hash if its tenant has many, and a few bytes
-//! more if it has one.
+//! the groups; zeros to the end. A group has the keys of one tenant, with a prefix-compressed name:
+//! the length of the prefix shared with the block's previous name (LEB128); the suffix's length
+//! (LEB128) and the suffix; the number of hashes (u16, at least 1); the hashes in ascending order.
+//! Groups ascend by name. So a key takes little more than its hash if its tenant has many keys, and
+//! a few bytes more if it has only one.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash};
 /// Size of a block in bytes: one page of the page cache.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 8;
-/// Bytes of the number of hashes of a group.
+/// The size of a group's hash count field.
 const COUNT_BYTES: usize = 2;
 
 pub(crate) fn checksum(run: u64, block: u64, body: &[u8]) -> u32 {
@@ -53,8 +53,7 @@ impl BlockBuilder {
         self.groups == 0
     }
 
-    /// Appends the next keys, which are of one tenant. Returns how many have room, which is at
-    /// least one in an empty block.
+    /// Appends the next keys of one tenant. Returns how many fit: at least one in an empty block.
     pub(crate) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) -> usize {
         if self.open.as_ref().is_none_or(|(open, ..)| open != group) && !self.begin(group) {
             return 0;
@@ -70,7 +69,7 @@ impl BlockBuilder {
         taken.len()
     }
 
-    /// Begins a group, if it has room for a hash.
+    /// Begins a group, if its header and at least one hash fit.
     fn begin(&mut self, group: &GroupName) -> bool {
         let before = self.open.as_ref().map_or("", |(open, ..)| open.as_str());
         let name = group.as_str().as_bytes();
@@ -104,14 +103,14 @@ impl BlockBuilder {
     }
 }
 
-/// A hash as a big-endian number, which two instructions compare instead of a call.
+/// A hash as a big-endian integer, which compares in two instructions instead of a `memcmp` call.
 #[inline]
 pub(crate) fn number(hash: ItemHash) -> u128 {
     let [high @ .., a, b, c, d] = hash.0;
     u128::from(u64::from_be_bytes(high)) << 32 | u128::from(u32::from_be_bytes([a, b, c, d]))
 }
 
-/// The number of bytes with which both begin.
+/// The length of the common prefix.
 pub(crate) fn common(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
@@ -194,7 +193,7 @@ pub(crate) fn hashes_of<'b>(
     let name = tenant.as_str().as_bytes();
     let mut groups = Groups::new(bytes)?;
     let mut before = 0;
-    // The name before the next group is less than `name`, and shares this number of bytes with it.
+    // The previous group's name is less than `name`, and shares a prefix of this length with it.
     let mut matched = 0;
     while let Some(group) = groups.next()? {
         match compare(&group, name, &mut matched) {
@@ -206,8 +205,8 @@ pub(crate) fn hashes_of<'b>(
     Some((before, &[]))
 }
 
-/// Passes each group of a block to `take`: its name, the offset of its hashes, and these. `name` is
-/// a buffer. `None` if the bytes cannot be decoded, or `take` returns it.
+/// Passes each group of a block to `take`: its name, the offset of its hashes, and the hashes.
+/// `name` is a scratch buffer. `None` if the bytes cannot be decoded, or `take` returns `None`.
 #[inline]
 pub(crate) fn each_group(
     bytes: &[u8],
@@ -226,12 +225,12 @@ pub(crate) fn each_group(
     Some(())
 }
 
-/// Compares the name of a group with `name`, without the bytes that it shares with the name before.
+/// Compares a group's prefix-compressed name with `name`, without reconstructing it.
 fn compare(group: &Group<'_>, name: &[u8], matched: &mut usize) -> Ordering {
     match group.shared.cmp(matched) {
-        // It differs from `name` where the name before does.
+        // The group's name differs from `name` at the same byte as the previous name.
         Ordering::Greater => return Ordering::Less,
-        // It differs earlier, and is greater there than the name before.
+        // The group's name differs at an earlier byte, where it exceeds the previous name.
         Ordering::Less => return Ordering::Greater,
         Ordering::Equal => {}
     }
@@ -272,7 +271,7 @@ impl DecodedKeys {
         Some((self.ends.last()?.0.clone(), *self.hashes.last()?))
     }
 
-    /// Whether there are keys, which ascend and come after the `last` one of other keys.
+    /// Whether there is at least one key, and the keys strictly ascend from above `last`.
     pub(crate) fn follow(&self, last: Option<&(GroupName, ItemHash)>) -> bool {
         let first = self.ends.first().map(|(tenant, _)| tenant);
         let first = first.zip(self.hashes.first().copied());

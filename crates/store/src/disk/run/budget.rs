@@ -1,13 +1,12 @@
 //! Divides the memory for filters among the runs.
 //!
-//! Invariant: after [`shrink`] and [`admit`], the sum of all filters and half of the largest one is
-//! within the budget. So any filter can be folded at any time: its folded copy has at most half its
-//! size, and exists beside it for a moment.
+//! Invariant: after [`shrink`] and [`admit`], the total size of all filters plus half of the
+//! largest is within the budget. So any filter can be folded (halved) at any time: the folded copy
+//! has at most half the size, and briefly coexists with the original.
 //!
-//! The cost of an absent key is the number of its block reads: one for each run with a filter that
-//! lets it pass. Therefore memory is taken where a byte saves the fewest reads. This is mostly in
-//! the largest runs, as in Monkey (Dayan et al., 2017): their filters take the most memory, and
-//! each saves at most one read.
+//! An absent key costs one block read per run whose filter gives a false positive. Therefore memory
+//! is taken where a byte saves the fewest reads. This is mostly in the largest runs, as in Monkey
+//! (Dayan et al., 2017): their filters take the most memory, and each saves at most one read.
 
 use super::filter::{full_bytes, half_bytes, size_within};
 
@@ -27,7 +26,7 @@ pub(crate) struct FilterAllocation {
 }
 
 impl FilterAllocation {
-    /// Approximate fraction of absent keys that pass.
+    /// The approximate false positive rate.
     fn passing(&self) -> f64 {
         if self.keys == 0 {
             return 0.0;
@@ -47,8 +46,7 @@ impl FilterAllocation {
         }
     }
 
-    /// The cost of the next smaller size: the increase of the fraction of absent keys that pass,
-    /// per byte that is freed.
+    /// The cost of the next smaller size: the rise in the false positive rate per byte freed.
     fn cost(&self) -> f64 {
         let smaller = self.smaller();
         (smaller.passing() - self.passing()) / (self.bytes - smaller.bytes) as f64
@@ -83,7 +81,7 @@ pub(crate) fn admit(shares: &mut Vec<FilterAllocation>, keys: u64, bytes_max: u6
     let Some(new) = shares.pop().filter(|new| *new != full) else {
         return full.bytes;
     };
-    // Shares only have halved sizes, but the new filter is not built yet, so it can take all the
+    // Shares shrink only by halving, but the new filter is not built yet, so it can take all the
     // remaining room.
     let room = room(shares, bytes_max).unwrap_or_default();
     let largest = shares.iter().map(|share| share.bytes).max().unwrap_or(0);

@@ -1,6 +1,7 @@
-//! Reads the chunks of one kind from a run.
+//! Reads a run's chunks (columnar row groups of readings) of one kind.
 //!
-//! Invariant: it holds one chunk. Seeks may come in any order, and are cheapest if they ascend.
+//! Invariant: the reader holds one chunk at a time. Seeks may come in any order, and are cheapest
+//! if they ascend.
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ pub(crate) struct ChunkReader<'r> {
 }
 
 impl<'r> ChunkReader<'r> {
-    /// Makes a reader that reads so many blocks at once.
+    /// Makes a reader that reads `blocks_ahead` blocks at a time.
     pub(crate) fn new(run: &'r Run, kind: Kind, columns: Columns, blocks_ahead: u64) -> Self {
         Self {
             run,
@@ -65,7 +66,7 @@ impl<'r> ChunkReader<'r> {
         self.rows.seek(&self.passed)
     }
 
-    /// The first tenant with chunks after this one, or the first of all.
+    /// The first tenant with chunks after `tenant`, or the very first for `None`.
     pub(crate) fn tenant_after(
         &mut self,
         tenant: Option<&TenantName>,
@@ -81,7 +82,7 @@ impl<'r> ChunkReader<'r> {
             .transpose()
     }
 
-    /// The chunk of a tenant that has `key` or would have it; `None` if the tenant has none.
+    /// The tenant's chunk whose bounds contain `key`; `None` if the tenant has no chunks.
     pub(crate) fn seek(
         &mut self,
         tenant: &TenantName,
@@ -102,7 +103,7 @@ impl<'r> ChunkReader<'r> {
         }
     }
 
-    /// The same tenant's chunk after the last one that was returned.
+    /// The tenant's chunk after the current chunk.
     pub(crate) fn next(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
         let Some(last) = self.present.as_ref().and_then(|(_, it)| it.last) else {
             return Ok(None);
@@ -112,7 +113,7 @@ impl<'r> ChunkReader<'r> {
         self.load(key)
     }
 
-    /// The one before it.
+    /// The tenant's chunk before the current chunk.
     pub(crate) fn previous(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
         let Some(key) = self.present.as_ref().and_then(|(_, it)| it.after) else {
             return Ok(None);
@@ -134,7 +135,7 @@ impl<'r> ChunkReader<'r> {
         row_key
     }
 
-    /// Reads the tenant's first chunk at a row's key or after it.
+    /// Reads the tenant's first chunk whose row key is at or after `key`.
     fn load(&mut self, key: Vec<u8>) -> Result<Option<Arc<Chunk>>, StoreError> {
         self.present = None;
         self.seek_row(key)?;

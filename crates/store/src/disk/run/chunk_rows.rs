@@ -1,14 +1,14 @@
 //! How [chunks](crate::disk::chunk) are stored in the rows of a run.
 //!
-//! Invariant: the chunks of a tenant and kind divide all sort keys among them, so a seek finds the
-//! one chunk for a key. Rows with equal sort keys are in one chunk.
+//! Invariant: the chunks of one tenant and kind partition the sort key space, so a seek finds the
+//! only chunk for a key. Rows with equal sort keys are in one chunk.
 //!
 //! A key is the [section](super::section), the tenant, a zero byte, the kind (`r`, `l` or `s`), and
 //! the chunk's upper bound: its last sort key (time as a big-endian u64, then the hash), or 0xFF
-//! for the tenant's last chunk. The value is its own length (LEB128), the last sort key of the
-//! chunk before (a byte 1 and the key, or a byte 0), and the [encoded](crate::disk::chunk::codec)
-//! chunk. What does not fit a block continues in pieces: rows whose keys end with their number, a
-//! big-endian u32.
+//! for the tenant's last chunk. The value is a length prefix (LEB128), the previous chunk's last
+//! sort key (a byte 1 and the key, or a byte 0), and the [encoded](crate::disk::chunk::codec)
+//! chunk. A value that overflows its block is split into pieces. Each later piece is a row whose
+//! key is the chunk's key plus the piece number, a big-endian u32.
 
 use super::section::Section;
 use crate::disk::chunk::codec::{self, Columns, Encoder};
@@ -16,7 +16,7 @@ use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::util::bytes::{Cursor, put_varint};
 use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
-/// Greater than the first byte of any time, and of the number of any piece.
+/// A sentinel greater than the first byte of any encoded time or piece number.
 pub(crate) const BEYOND: u8 = 0xff;
 const SORT_KEY_BYTES: usize = size_of::<u64>() + ITEM_HASH_BYTES;
 
@@ -28,7 +28,7 @@ impl Kind {
         }
     }
 
-    /// The beginning of the keys of a tenant's chunks.
+    /// The key prefix of a tenant's chunks of this kind.
     pub(crate) fn prefix(self, tenant: &str) -> Vec<u8> {
         let mut key = self.section().prefix(&[tenant]);
         key.push(match self {
@@ -52,12 +52,12 @@ fn take_sort_key(cursor: &mut Cursor<'_>) -> Option<SortKey> {
     })
 }
 
-/// The sort keys that a chunk stands for. `None` is no bound.
+/// The range of sort keys that a chunk covers. `None` means unbounded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bounds {
-    /// Excluded.
+    /// The exclusive lower bound.
     pub(crate) after: Option<SortKey>,
-    /// Included.
+    /// The inclusive upper bound.
     pub(crate) last: Option<SortKey>,
 }
 
@@ -67,7 +67,7 @@ impl Bounds {
     }
 }
 
-/// A chunk as the key and the value of a row, before it is cut into pieces or once it is whole.
+/// A chunk as the key and value of a row, before splitting into pieces or after reassembly.
 #[derive(Default)]
 pub(crate) struct StoredChunk {
     pub(crate) key: Vec<u8>,
@@ -97,18 +97,18 @@ impl StoredChunk {
         Self { key, value }
     }
 
-    /// Whether a key, after the prefix of its kind, is that of a first piece.
+    /// Whether `rest`, a row key without the prefix of its kind, belongs to a chunk's first piece.
     pub(crate) fn begins_at(rest: &[u8]) -> bool {
         rest == [BEYOND] || rest.len() == SORT_KEY_BYTES
     }
 
-    /// Begins with a first piece.
+    /// Starts reassembling a chunk from its first piece.
     pub(crate) fn restart(&mut self, key: &[u8], value: &[u8]) {
         key.clone_into(&mut self.key);
         value.clone_into(&mut self.value);
     }
 
-    /// The key of a later piece. The first of them has the number 1.
+    /// The key of a continuation piece. These are numbered from 1.
     pub(crate) fn piece_key(key: &[u8], number: u32) -> Vec<u8> {
         [key, &number.to_be_bytes()].concat()
     }
@@ -121,7 +121,8 @@ impl StoredChunk {
             .is_some_and(|bytes| bytes <= cursor.remaining() as u64)
     }
 
-    /// Decodes it, after a prefix of so many bytes; `None` if it is invalid.
+    /// Decodes the chunk and its bounds; `None` if invalid. `prefix_bytes` is the length of the
+    /// key's prefix.
     pub(crate) fn decode(
         &self,
         prefix_bytes: usize,

@@ -1,4 +1,4 @@
-//! Counts of tenants in a run, and lists of them.
+//! Counts a tenant's keys in a run, and lists tenants with their counts.
 //!
 //! Invariant: a count is the difference of two ranks in the order of the run's keys, so it cannot
 //! differ from the number of keys, as long as the index is right.
@@ -16,16 +16,16 @@ use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, Partitioning, Tenant
 /// The greatest hash.
 pub(crate) const LAST_HASH: ItemHash = ItemHash([u8::MAX; ITEM_HASH_BYTES]);
 
-/// A block that was read.
+/// A cache of the last block read.
 #[derive(Default)]
 pub(crate) struct LoadedBlock {
-    /// The run and the block.
+    /// The run number and the block number.
     number: Option<(u64, u64)>,
     bytes: Vec<u8>,
 }
 
 impl LoadedBlock {
-    /// The hashes that a block has of a group.
+    /// The hashes of `group` in a block.
     pub(crate) fn hashes_of(
         &mut self,
         run: &Run,
@@ -60,7 +60,7 @@ impl Run {
         if let Some(block) = first
             && first == self.index.block_of(group, &LAST_HASH)
         {
-            // Nearly all tenants: one look at one block.
+            // Fast path for nearly all tenants: all their keys are in one block.
             let hashes = loaded.hashes_of(self, block, group)?;
             let of_tenant = partitioning.of_tenant(group.as_str());
             count(hashes.iter().copied().map(ItemHash), of_tenant, sum);
@@ -123,7 +123,7 @@ struct RunTenants {
     partitioning: Partitioning,
     loaded: LoadedBlock,
     keys: DecodedKeys,
-    /// The next block, and the next group of the present one.
+    /// The next block to load, and the next group in the current block.
     next_block: u64,
     group: usize,
 }
@@ -184,7 +184,7 @@ impl RunTenants {
         let last = self.run.index.block_of(&tenant, &LAST_HASH);
         if let Some(last) = last.filter(|last| *last >= self.next_block) {
             self.next_block = last;
-            // Its first group has the rest of this tenant.
+            // Skip that block's first group: the rest of this tenant, which is already counted.
             self.load()?;
             self.group = 1;
         }

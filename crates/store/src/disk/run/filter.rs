@@ -58,8 +58,8 @@ impl Fingerprint {
     }
 }
 
-/// The bits of two adjacent words, by the two fields of a fingerprint that select them. The table
-/// takes half as many instructions as shifts.
+/// A lookup table from two fingerprint fields to the bit mask of two adjacent words. It takes half
+/// as many instructions as shifts.
 static PAIRS: [u64; 1 << (2 * LANE_BITS)] = {
     let (mut pairs, mut fields) = ([0; _], 0);
     while fields < pairs.len() {
@@ -136,8 +136,7 @@ impl Filter {
         (((fingerprint.0 >> 32) * blocks as u64) >> 32) as usize
     }
 
-    /// Adds keys. Adding many keys at once lets the processor wait for their cache misses at the
-    /// same time.
+    /// Adds keys. Adding many at once overlaps their cache misses.
     pub(crate) fn add(&mut self, fingerprints: &[Fingerprint]) {
         self.touch(fingerprints);
         let blocks = self.bytes.as_chunks_mut::<BLOCK_BYTES>().0;

@@ -3,10 +3,10 @@
 //! Invariant: the total size of all filters never exceeds the budget, also while filters are built
 //! or folded.
 //!
-//! Before a run is written, other filters are folded to make room for its filter; [`super::budget`]
-//! decides which. Only the copy in memory is folded: the file of a run keeps its original filter,
-//! and each opening folds the filters that do not fit. A run without a filter in memory gives the
-//! same answers, but reads a block for every key.
+//! Before a run is written, other filters are folded (halved) to make room for its filter;
+//! [`super::budget`] decides which. Only the copy in memory is folded: a run's file keeps the
+//! original filter, and opening the store folds the filters that do not fit. A run without a filter
+//! in memory gives the same answers, but reads a block for every key.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,8 +20,8 @@ use super::head::Filtered;
 use crate::StoreError;
 use headcount_model::Quarter;
 
-/// The sightings of one run take at most this part of the budget. With three runs in each tier,
-/// all of them take at most a third.
+/// The sightings of one run take at most the budget divided by this number. With three runs per
+/// tier, the sightings of all runs take at most a third of the budget.
 const SIGHTINGS_PART: u64 = 12;
 
 /// See the module documentation.
@@ -38,7 +38,7 @@ pub(crate) struct RunFilter {
     pub(crate) keys: u64,
     is_built: AtomicBool,
     is_retired: AtomicBool,
-    /// Its size while it is being read.
+    /// The bytes reserved for the filter while it is being loaded.
     reserved_bytes: AtomicU64,
     filter: RwLock<Option<Filter>>,
 }
@@ -69,8 +69,8 @@ impl Filters {
         made
     }
 
-    /// Makes an empty filter for a new run of `keys` keys, of which at least `sightings` are such.
-    /// It is for these too if they take a small part of the budget.
+    /// Makes an empty filter for a new run of `keys` keys, of which at least `sightings` are
+    /// sightings. The filter covers the sightings only if they take a small part of the budget.
     pub(crate) fn make_for(&self, keys: u64, sightings: u64) -> (Arc<RunFilter>, Filtered) {
         let bytes_max = *self.bytes_max.lock() / SIGHTINGS_PART;
         match sightings == 0 || full_bytes(sightings) <= bytes_max {
@@ -94,14 +94,14 @@ impl Filters {
         self.load(&runs, || false)
     }
 
-    /// Reads the filters of runs, folded so that they fit beside the others. Once `is_cancelled`,
-    /// the runs stay without them.
+    /// Loads the filters of `runs`, folded to fit the budget. Once `is_cancelled` returns `true`,
+    /// the remaining runs are left without a filter.
     pub(crate) fn load(
         &self,
         runs: &[Arc<Run>],
         is_cancelled: impl Fn() -> bool,
     ) -> Result<(), StoreError> {
-        // To read a filter may take a minute, which no flush must wait for.
+        // Reserve first and read unlocked: a read may take a minute, and must not block flushes.
         self.reserve(runs);
         for run in runs {
             let reserved_bytes = &run.filter.reserved_bytes;
@@ -135,7 +135,7 @@ impl Filters {
         self.held().iter().map(|filter| filter.bytes()).sum()
     }
 
-    /// Folds the filters to the shares that `divide` leaves them.
+    /// Folds the filters to the sizes that `divide` assigns.
     fn make_room<T>(&self, divide: impl FnOnce(&mut Vec<FilterAllocation>) -> T) -> T {
         let held = self.held();
         let mut shares: Vec<FilterAllocation> = held.iter().map(|filter| filter.share()).collect();
@@ -159,7 +159,7 @@ impl Filters {
     }
 }
 
-/// Those of `runs` whose filters were not read yet, the smallest first.
+/// The runs whose filters are not loaded yet, smallest filter first.
 pub(crate) fn unloaded(runs: &[Arc<Run>]) -> Vec<Arc<Run>> {
     let is_unloaded = |run: &&Arc<Run>| !run.filter.is_built.load(Ordering::Acquire);
     let mut runs: Vec<_> = runs.iter().filter(is_unloaded).cloned().collect();
@@ -211,7 +211,7 @@ impl RunFilter {
 
     fn share(&self) -> FilterAllocation {
         let is_retired = self.is_retired.load(Ordering::Acquire);
-        // Before its size, which is final once it is built.
+        // Read `is_built` before the size, which is final only once the filter is built.
         let is_fixed = !self.is_built.load(Ordering::Acquire);
         FilterAllocation {
             keys: if is_retired { 0 } else { self.keys },

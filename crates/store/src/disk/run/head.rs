@@ -1,10 +1,11 @@
-//! The header of a run, which tells whether its filter has its sightings, and whether it has rows.
+//! The header of a run, which tells whether the filter covers the run's sightings (event keys), and
+//! whether the run has rows (key-value pairs of the ledger or of readings).
 //!
-//! Invariant: a run has no sighting that its filter lacks and that is later than its header says.
+//! Invariant: each sighting of a run is in its filter, or no later than the time in its header.
 //!
-//! Sightings soon outnumber ids. In the filters they would displace these, and every plain post
-//! would read blocks. So only small runs have them there. Large runs are old, and a present event
-//! is later than all of their sightings: only a late one costs a block of each.
+//! Sightings soon outnumber ids. They would crowd ids out of the filters, and every plain post
+//! would read blocks. So only the filters of small runs cover sightings. Large runs are old, and a
+//! current event is later than all their sightings: only a late event costs a block read per run.
 //!
 //! Layout, little-endian: magic `HCRN`, version (u32), run (u64), CRC-32 of these; from version 4
 //! on also the latest quarter-hour of its sightings (u32; all ones if the filter has them), and
@@ -28,13 +29,13 @@ const IDS_ONLY: Format = Format {
     ..FORMAT
 };
 
-/// Version 5: it has rows.
+/// Version 5: the run has rows.
 const WITH_ROWS: Format = Format {
     version: 5,
     ..FORMAT
 };
 
-/// Version 6: it has chunks of readings.
+/// Version 6: the run has chunks of readings.
 const WITH_CHUNKS: Format = Format {
     version: 6,
     ..FORMAT
@@ -44,7 +45,7 @@ const WITH_CHUNKS: Format = Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rows {
     None,
-    /// Those of events, shapes, or the readings of release 0.4.
+    /// Ledger rows, shapes, or readings in the format of release 0.4.
     Plain,
     /// Also chunks of readings.
     Chunks,
@@ -60,12 +61,12 @@ impl Rows {
     }
 }
 
-/// Which keys the filter of a run has.
+/// Which keys the filter of a run covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filtered {
-    /// All of them.
+    /// All keys, including sightings.
     All,
-    /// Only ids. No sighting is later than this.
+    /// All keys but sightings. No sighting is later than this quarter-hour.
     Ids(Quarter),
 }
 
@@ -77,7 +78,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// That of version 3.
+    /// The header of a version 3 run.
     pub(crate) const PLAIN: Self = Self {
         filtered: Filtered::All,
         rows: Rows::None,

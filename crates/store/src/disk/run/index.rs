@@ -1,14 +1,14 @@
-//! The index of a run: where each block begins in the order of keys, and how many keys come before.
+//! The sparse index of a run: for each block, a separator key and the number of keys before it.
 //!
-//! A block begins anywhere between the last key before it and its first key. If these have
-//! different tenants, the shortest name between them is taken, so that long names need little
-//! memory.
+//! A block "begins" at its separator, which lies between the previous block's last key and its own
+//! first key. If the two keys have different tenants, the separator uses the shortest name between
+//! them, so that long names need little memory.
 //!
-//! Invariant: it leads to the only block that can contain a key, and the number of keys before a
+//! Invariant: the index finds the only block that can contain a key. The number of keys before a
 //! block is exact, because counts are differences of such numbers.
 //!
 //! Layout in the file, little-endian, for each block: length of the tenant's name in bytes (u16; 0
-//! if it is that of the block before), the name, the hash, the number of keys in the block (u16).
+//! repeats the previous block's name), the name, the hash, the number of keys in the block (u16).
 
 use std::ops::Range;
 
@@ -35,9 +35,10 @@ struct Begin {
 pub(crate) struct Index {
     /// The names at which blocks begin, ascending, each once.
     tenants: Vec<GroupName>,
-    /// Their heads, except for that of the first name, which is too short for a common prefix.
+    /// The heads (abbreviated keys) of all names but the first, which is too short to share their
+    /// common prefix.
     heads: NameHeads,
-    /// The first block that begins at each of them.
+    /// For each name, the first block that begins at it.
     firsts: Vec<u32>,
     /// Bytes of the names that need an allocation.
     long_names_bytes: usize,
@@ -174,8 +175,7 @@ impl Index {
         (tenants + self.heads.bytes() + self.begins.len() * size_of::<Begin>()) as u64
     }
 
-    /// Prepares for lookups after the last block, and releases the memory that doubling left
-    /// unused.
+    /// Prepares the complete index for lookups, and releases spare capacity.
     pub(crate) fn finish(&mut self) {
         self.heads = NameHeads::of(self.tenants.get(1..).unwrap_or_default());
         self.tenants.shrink_to_fit();
@@ -198,8 +198,8 @@ impl Index {
         out
     }
 
-    /// Decodes the entries of all blocks. Also returns the index of the rows, which may follow
-    /// them. `None` if they are invalid.
+    /// Decodes the entries of all blocks. Also returns the remaining bytes: the row index, if any.
+    /// `None` if the entries are invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let mut cursor = Cursor::new(bytes);
         let mut index = Self::default();

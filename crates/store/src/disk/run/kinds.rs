@@ -1,6 +1,6 @@
-//! What runs hold of each kind of key, and of erased tenants.
+//! Counts the keys of runs by kind: in total, and for erased tenants.
 //!
-//! Invariant: every number is a difference of ranks, and costs a few blocks however large it is.
+//! Invariant: every count, however large, is a difference of key ranks and costs a few block reads.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::state::key_totals::KeyTotals;
 use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, TenantName};
 
 impl Run {
-    /// The numbers of all its keys.
+    /// The run's key counts by kind.
     pub(crate) fn totals(&self) -> Result<KeyTotals, StoreError> {
         let (least, mut loaded) = (TenantName::least(), LoadedBlock::default());
         let (mut totals, mut start) = (KeyTotals::default(), 0);
@@ -29,7 +29,7 @@ impl Run {
         Ok(totals)
     }
 
-    /// The numbers of its keys that `erased` hides.
+    /// The counts by kind of the run's keys that `erased` hides.
     pub(crate) fn hidden(&self, erased: &ErasedTenants) -> Result<KeyTotals, StoreError> {
         let mut hidden = KeyTotals::default();
         for &kind in GroupKind::ALL.iter().filter(|it| **it != GroupKind::Mark) {
@@ -56,7 +56,7 @@ impl Run {
     }
 }
 
-/// The tenants whose marks are in `runs`.
+/// The tenants whose marks (erasure tombstones) are in `runs`.
 pub(crate) fn marked(runs: &[Arc<Run>]) -> Result<ErasedTenants, StoreError> {
     let has_marks = |run: &&Arc<Run>| run.first_kind() == GroupKind::Mark;
     let runs = Vec::from_iter(runs.iter().filter(has_marks).cloned());
@@ -68,7 +68,7 @@ pub(crate) fn marked(runs: &[Arc<Run>]) -> Result<ErasedTenants, StoreError> {
     Ok(erased)
 }
 
-/// The numbers of the keys of `runs` that `erased` hides.
+/// The counts by kind of the keys in `runs` that `erased` hides.
 pub(crate) fn hidden(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<KeyTotals, StoreError> {
     let mut totals = KeyTotals::default();
     for run in runs {
@@ -77,7 +77,7 @@ pub(crate) fn hidden(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<KeyTot
     Ok(totals)
 }
 
-/// The numbers of the keys of `runs` that `erased` does not hide.
+/// The counts by kind of the keys in `runs` that `erased` does not hide.
 pub(crate) fn visible(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<KeyTotals, StoreError> {
     let mut totals = KeyTotals::default();
     for run in runs {

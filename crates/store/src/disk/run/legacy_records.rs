@@ -1,5 +1,5 @@
-//! The records of readings as release 0.4 stored them. A start converts them, but backups and
-//! stopped stores are read in place.
+//! Reads records (an id's versions) in the format of release 0.4. Startup converts them, but
+//! backups and stopped stores are read in place.
 //!
 //! Invariant: a record is passed on whole or not at all.
 //!
@@ -14,10 +14,10 @@ use crate::disk::run::row_reader::RowReader;
 use headcount_model::{ItemHash, Version};
 
 pub(crate) const PIECE_BYTES: usize = 2_048;
-/// The number of rows at which a chunk of them ends.
+/// The row count at which a chunk of legacy records is full.
 const CHUNK_ROWS: usize = 128;
 
-/// Appends a record to a chunk. `hash` is the rest of its key. `None` if it is invalid.
+/// Appends a record to a chunk; `None` if invalid. `hash` is the row key without its prefix.
 pub(crate) fn push(hash: &[u8], value: &[u8], chunk: &mut Chunk) -> Option<ItemHash> {
     let (hash, mut buffer) = (ItemHash(hash.try_into().ok()?), Vec::new());
     for text in str::from_utf8(value).ok()?.split('\0') {
@@ -27,7 +27,7 @@ pub(crate) fn push(hash: &[u8], value: &[u8], chunk: &mut Chunk) -> Option<ItemH
     Some(hash)
 }
 
-/// Reads some of the records whose keys begin with `prefix`. The present row is the first of them.
+/// Reads one chunk of the records whose keys begin with `prefix`, starting at the current row.
 pub(crate) fn read_chunk(
     rows: &mut RowReader<'_>,
     prefix: &[u8],

@@ -1,10 +1,10 @@
 //! Lookups of many keys at once in the runs.
 //!
-//! Invariant: whether a key is known depends on its block only. Filters save reads of blocks.
+//! Invariant: only a key's block decides whether the key exists. Filters just save block reads.
 //!
-//! Old duplicates need a block for nearly every key. The blocks that the system has in its cache
-//! are read one after the other. The disk gets the requests for all others before the first of them
-//! is waited for: it answers dozens of requests in the time of one.
+//! Duplicates of old keys need a block read for nearly every key. Blocks in the page cache are read
+//! one by one. Reads of all other blocks are issued before any is awaited, because a disk serves
+//! dozens of concurrent requests in the time of one.
 
 use smallvec::SmallVec;
 
@@ -20,7 +20,7 @@ use headcount_model::{GroupName, Quarter};
 /// outstanding.
 const SEARCHED_AT_ONCE: usize = 32;
 
-/// A tenant whose keys are looked up. Their numbers are indexes into a list of such tenants.
+/// A tenant whose keys are looked up. A key's tenant number is an index into a list of these.
 #[derive(Clone, Copy)]
 pub(crate) struct AskedTenant<'t> {
     pub(crate) name: &'t GroupName,
@@ -58,7 +58,7 @@ pub(crate) struct Lookups {
     /// The indexes of the keys that the filter lets pass.
     passed: Vec<usize>,
     candidates: Vec<Candidate>,
-    /// Those whose blocks the disk has to read.
+    /// The candidates whose blocks are not in the page cache.
     uncached: Vec<Candidate>,
     /// The indexes of the keys that the run contains.
     known: Vec<usize>,
@@ -142,7 +142,7 @@ fn is_same_block(one: &Candidate, other: &Candidate) -> bool {
     one.0 == other.0
 }
 
-/// Adds the indexes of those keys to `known` that the block `bytes` contains.
+/// Appends to `known` the indexes of the candidates that the block `bytes` contains.
 fn note_known(
     run: &Run,
     bytes: &[u8],

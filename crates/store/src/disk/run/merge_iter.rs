@@ -85,8 +85,8 @@ impl Source {
         Ok(!self.keys.hashes.is_empty())
     }
 
-    /// Takes the present key. Returns the next one, if that shows it to be of the same tenant
-    /// without a comparison of names.
+    /// Consumes the current key. Returns the next hash if it is in the same decoded group, which
+    /// proves that the tenant is the same without comparing names.
     fn advance(&mut self) -> Option<ItemHash> {
         self.at += 1;
         let (_, end) = self.keys.ends.get(self.group)?;
@@ -111,7 +111,7 @@ pub(crate) fn hash_of(number: u128) -> ItemHash {
 /// The keys of all sources, ascending, each once.
 pub(crate) struct MergeIter {
     sources: Vec<Source>,
-    /// The next tenant of each source that has one, except those in `hashes`.
+    /// The next tenant of each source that is neither exhausted nor in `hashes`.
     tenants: BinaryHeap<Reverse<(GroupName, usize)>>,
     /// The next hash of each source that has the present tenant.
     hashes: BinaryHeap<Reverse<(u128, usize)>>,
@@ -156,7 +156,7 @@ impl MergeIter {
         hashes: &mut Vec<ItemHash>,
     ) -> Result<Option<&GroupName>, StoreError> {
         hashes.clear();
-        // The rest of a tenant may consist of repeated keys.
+        // Loop, because a tenant's remaining keys may all be duplicates.
         while hashes.is_empty() {
             if self.hashes.is_empty() && !self.begin_tenant()? {
                 return Ok(None);

@@ -4,8 +4,8 @@
 //! obsolete and its last user has released it.
 //!
 //! Layout, little-endian: a header block ([`BLOCK_BYTES`]: see [`head`], then zeros);
-//! the blocks of keys (see [`block`]), then those of rows (see [`row_block`]); their indexes (see
-//! [`index`] and [`row_index`]), which the footer takes for one;
+//! the key blocks (see [`block`]), then the row blocks (see [`row_block`]); their indexes (see
+//! [`index`] and [`row_index`]), which the footer treats as a single index;
 //! the filter's words (see [`filter`]; none if there was no room for it); the footer,
 //! [`FOOT_BYTES`]: magic `HCRF`, run u64, blocks u64, keys u64, index bytes u64, filter bytes u64,
 //! CRC-32 of the index, CRC-32 of the filter, CRC-32 of the preceding footer bytes.
@@ -191,7 +191,7 @@ impl Run {
         Ok(Self::new(files, file, foot, index, rows, filter, head))
     }
 
-    /// The share of the filter with the size that it has in the file.
+    /// The filter's share of the memory budget at its full, stored size.
     pub(crate) fn stored_share(&self) -> FilterAllocation {
         FilterAllocation {
             keys: self.filter.keys,
@@ -274,8 +274,8 @@ impl Run {
         self.foot.file_bytes().unwrap_or_default()
     }
 
-    /// The number of keys, or more if it has rows or long names. Compactions compare
-    /// runs by it, because they take as long as there are bytes.
+    /// The number of keys, or more if the run has rows or long names. Compactions compare runs by
+    /// weight, because their duration is proportional to bytes.
     pub(crate) fn weight(&self) -> u64 {
         let full_blocks = self.foot.blocks.saturating_sub(1);
         self.keys
@@ -287,7 +287,7 @@ impl Run {
         first_kind(&self.index)
     }
 
-    /// The number of its sightings, less those of up to two blocks.
+    /// A lower bound on the number of sightings, short by at most two blocks' worth.
     pub(crate) fn sightings_min(&self) -> u64 {
         sightings_min(&self.index)
     }
@@ -303,7 +303,7 @@ impl Run {
         self.has_chunks && self.rows.may_have_totals(&(first..end))
     }
 
-    /// The number of its blocks of keys. Those of rows follow them.
+    /// The number of key blocks. The row blocks follow them.
     pub(crate) fn blocks(&self) -> u64 {
         self.index.blocks()
     }
@@ -315,8 +315,8 @@ impl Run {
         self.filter.retire();
     }
 
-    /// Reads a block into `bytes` and verifies its checksum, if the system has it in its cache.
-    /// Otherwise returns `false`, and the system begins to read it.
+    /// Reads a block into `bytes` and verifies its checksum, if the block is in the page cache.
+    /// Otherwise returns `false`, and the OS starts reading it in the background.
     pub(crate) fn read_cached_block(
         &self,
         number: u64,

@@ -1,15 +1,15 @@
-//! Heads of names: the eight bytes after a common prefix, as a number. Searches and sorts compare
-//! these, which are dense and need no call ("poor man's normalized keys": Graefe and Larson,
-//! "B-tree indexes and CPU caches", 2001).
+//! Heads of names: the eight bytes after a common prefix, as an integer. Searches and sorts compare
+//! heads, which are densely packed and need no `memcmp` ("poor man's normalized keys": Graefe and
+//! Larson, "B-tree indexes and CPU caches", 2001).
 //!
-//! Invariant: of two names with the prefix, that with the lesser head is the lesser one. Only the
-//! names decide between equal heads.
+//! Invariant: among names with the prefix, a smaller head implies a smaller name. Equal heads
+//! require comparing the full names.
 
 use super::block::common;
 use super::search::{Search, narrow};
 use headcount_model::GroupName;
 
-/// The bytes with which all names begin.
+/// The longest common prefix of all names.
 pub(crate) fn common_prefix(names: &[GroupName]) -> &[u8] {
     let names = names.iter().map(|name| name.as_str().as_bytes());
     let prefix = names.reduce(|prefix, name| &prefix[..common(prefix, name)]);
@@ -23,7 +23,7 @@ pub(crate) fn head(name: &str, skipped: usize) -> u64 {
     bytes.fold(0, |head, (byte, at)| head | u64::from(byte) << (8 * at))
 }
 
-/// Number of heads for each one in the sample: four cache lines.
+/// The number of heads per sample entry: four cache lines.
 const SAMPLE_STEP: usize = 32;
 
 /// The heads of ascending names.
@@ -31,8 +31,8 @@ const SAMPLE_STEP: usize = 32;
 pub(crate) struct NameHeads {
     prefix: Box<[u8]>,
     heads: Box<[u64]>,
-    /// The last head of each [`SAMPLE_STEP`]. Among all heads, each of the first steps of a search
-    /// would need another page of memory.
+    /// The last of every [`SAMPLE_STEP`] heads, searched first. In the full array, each early step
+    /// of a binary search would touch a different memory page.
     sample: Box<[u64]>,
 }
 
@@ -49,8 +49,8 @@ impl NameHeads {
         }
     }
 
-    /// Narrows each search to the first of `names`, whose heads these are, that is greater than its
-    /// tenant.
+    /// Narrows each search to the first of `names` that is greater than its tenant. `names` must be
+    /// the names that the heads were built from.
     pub(crate) fn search(&self, names: &[GroupName], searches: &mut [Search<'_>]) {
         debug_assert_eq!(names.len(), self.heads.len());
         for search in &mut *searches {
@@ -70,7 +70,7 @@ impl NameHeads {
         narrow(searches, &self.heads, |head, search| *head <= search.head);
         let last_names = searches.iter().map(|it| it.range.end.wrapping_sub(1));
         let last_names = last_names.filter_map(|at| names.get(at));
-        // Loads the names into the processor's cache, all at the same time.
+        // Prefetch the names, so that their cache misses overlap.
         std::hint::black_box(last_names.map(|name| name.as_str().len()).sum::<usize>());
         for search in &mut *searches {
             if search.tenant.as_str().as_bytes().starts_with(&self.prefix) {
@@ -80,8 +80,8 @@ impl NameHeads {
         narrow(searches, names, |name, search| name <= search.tenant);
     }
 
-    /// The first position before `end` that has the head `wanted`, or `end`. No head there is
-    /// greater.
+    /// The first position before `end` that has the head `wanted`, or `end`. No head before `end`
+    /// may be greater than `wanted`.
     fn first_alike(&self, end: usize, wanted: u64) -> usize {
         match &self.heads[..end] {
             heads @ [.., before, _] if *before == wanted => {

@@ -1,4 +1,5 @@
-//! The rows of the ledger as bytes, and their merge operator.
+//! The encoding and the merge operator of ledger rows: the earliest time of each id, and the total
+//! of new ids per quarter-hour.
 //!
 //! Invariant: keys sort by tenant, then by kind, then by hash or time, so the rows of a tenant are
 //! adjacent. Combining is commutative and associative.
@@ -15,7 +16,7 @@ use crate::state::earliest::Earliest;
 use crate::util::bytes::{Cursor, put_signed};
 use headcount_model::{ItemHash, Quarter};
 
-/// Ends the tenant, which has no control characters.
+/// Terminates the tenant name, which has no control characters.
 pub(crate) const SEPARATOR: u8 = 0;
 const ID: u8 = b'e';
 const TOTAL: u8 = b't';
@@ -28,7 +29,7 @@ pub(crate) enum Row {
 }
 
 impl Row {
-    /// Replaces `key` by its key.
+    /// Overwrites `key` with the row's key.
     #[inline]
     pub(crate) fn put_key(self, tenant: &[u8], key: &mut Vec<u8>) {
         key.clear();
@@ -58,7 +59,7 @@ impl Row {
         }
     }
 
-    /// Returns the tenant and the row; `None` if the bytes are none.
+    /// Returns the tenant and the row; `None` if the bytes are malformed.
     #[inline]
     pub(crate) fn decode<'k>(key: &'k [u8], value: &[u8]) -> Option<(&'k [u8], Self)> {
         let (tenant, rest) = split(key);
@@ -84,7 +85,7 @@ impl Row {
         Some((tenant, row))
     }
 
-    /// The one row that stands for it and another with its key.
+    /// Merges two rows with the same key: the minimum of times, or the sum of totals.
     pub(crate) fn combined(self, other: Self) -> Self {
         match (self, other) {
             (Self::Id(hash, one), Self::Id(_, other)) => Self::Id(hash, one.min(other)),
@@ -96,7 +97,7 @@ impl Row {
     }
 }
 
-/// Combines another value of a shape or a row of events into `value`; `None` if one is invalid.
+/// Merges `other` into `value`, for a shape or a ledger row; `None` if either value is invalid.
 #[inline]
 pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<()> {
     if Section::Shapes.has(key) {
@@ -110,8 +111,7 @@ pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<(
     Some(())
 }
 
-/// Whether such a row says nothing, and can be dropped: a total or a shape of 0. No other has that
-/// value.
+/// Whether a row is a total or a shape count of 0, and can be dropped. No id row has this value.
 #[inline]
 pub(crate) fn is_blank(value: &[u8]) -> bool {
     value == [0]
@@ -126,7 +126,7 @@ pub(crate) fn quarter_of(key: &[u8]) -> Option<Quarter> {
     }
 }
 
-/// Splits a key, or the beginning of one, at the end of its tenant.
+/// Splits a key or a key prefix at the end of its tenant.
 #[inline]
 pub(crate) fn split(key: &[u8]) -> (&[u8], &[u8]) {
     let end = key.iter().position(|byte| *byte == SEPARATOR);

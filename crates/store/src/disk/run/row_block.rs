@@ -1,14 +1,14 @@
 //! A block of a run with [rows](super::row) in ascending order.
 //!
-//! Invariant: it is also a valid [block of keys](super::block), without any. So what checks or
-//! salvages blocks need not know about rows.
+//! Invariant: a row block is also a valid, empty [block of keys](super::block). So code that checks
+//! or salvages blocks need not know about rows.
 //!
 //! Layout: the header of a block of keys, with 0 groups and then the number of rows (u16); the
-//! rows; zeros. A row whose key and value are as long as those before begins with one byte: its
-//! high four bits (not 0) tell how many of the key's last bytes follow, its low four bits the same
-//! for the value. The other bytes are those of the row before. Any other row is a zero byte, and
-//! for its key and then its value: the number of bytes that it shares with the one before, the
-//! number of its other bytes (LEB128 each), and these. So an id takes about 13 bytes.
+//! rows; zeros. Keys and values are prefix-compressed against the previous row. The short form, for
+//! a key and value of unchanged lengths, is one byte and the two suffixes: the high nibble is the
+//! key suffix's length (never 0), and the low nibble is the value suffix's. The long form is a zero
+//! byte, then for the key and for the value: the shared prefix's length, the suffix's length
+//! (LEB128 each), and the suffix. So an id takes about 13 bytes.
 
 use super::block::{BLOCK_BYTES, checksum, common};
 use crate::util::bytes::{Cursor, put_varint};
@@ -16,10 +16,10 @@ use crate::util::bytes::{Cursor, put_varint};
 const HEAD_BYTES: usize = 8;
 /// The offset of the number of rows.
 const ROWS_AT: usize = 6;
-/// The most bytes of a key or a value that the short form has.
+/// The longest key or value suffix in the short form.
 const SHORT_BYTES_MAX: usize = 15;
 
-/// The most bytes of a row in the long form besides its key and value.
+/// The maximum overhead of the long form: its zero byte and its four lengths.
 const LENGTHS_BYTES_MAX: usize = 9;
 
 /// Builds a block from ascending rows.
@@ -27,7 +27,7 @@ const LENGTHS_BYTES_MAX: usize = 9;
 pub(crate) struct RowBlockBuilder {
     bytes: Vec<u8>,
     rows: u16,
-    /// Of the last row, also if that is in the block before.
+    /// The key and value of the last row, even if that row is in the previous block.
     key: Vec<u8>,
     value: Vec<u8>,
 }
@@ -41,7 +41,7 @@ impl RowBlockBuilder {
         &self.key
     }
 
-    /// The bytes of a value with this key for which the block certainly has room.
+    /// The value size that is guaranteed to fit in the block with this key.
     pub(crate) fn room(&self, key: &[u8]) -> usize {
         let (used, shared) = match self.is_empty() {
             true => (HEAD_BYTES, 0),
@@ -50,7 +50,7 @@ impl RowBlockBuilder {
         BLOCK_BYTES.saturating_sub(used + LENGTHS_BYTES_MAX + key.len() - shared)
     }
 
-    /// Appends the next row, unless it has no room. A row has room in an empty block.
+    /// Appends the next row; returns `false` if it does not fit. A row always fits an empty block.
     pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         if self.is_empty() {
             self.bytes.resize(HEAD_BYTES, 0);
@@ -107,7 +107,7 @@ impl RowBlockBuilder {
     }
 }
 
-/// A cursor in a block, with the row before it.
+/// A cursor in a block, with the key and value of the last row read.
 #[derive(Default)]
 pub(crate) struct RowCursor {
     at: usize,

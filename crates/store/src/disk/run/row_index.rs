@@ -1,13 +1,13 @@
 //! The sparse index of the rows of a run: a separator key for each block, and the time range of the
-//! run's totals and lines.
+//! run's ledger totals and lines (readings by time).
 //!
-//! Invariant: it leads to the only block that can contain a row. A block begins at the shortest key
-//! after the last row before it, and a tenant's name is kept once.
+//! Invariant: the index finds the only block that can contain a row. A separator is the shortest
+//! prefix of a block's first key that sorts after the previous row. A tenant's name is kept once.
 //!
 //! Layout in the file, little-endian, after the [index of the keys](super::index), and only if
-//! there are rows: [`MARK`], the first and the last quarter-hour of its totals and lines (u32
-//! each), and for each block the length of the beginning's tenant (u16; 0 if it is that of the
-//! block before), the tenant, the length of its rest (u16), and that.
+//! there are rows: [`MARK`], the first and the last quarter-hour of the totals and lines (u32
+//! each), and for each separator the length of its tenant (u16; 0 repeats the previous tenant), the
+//! tenant, the length of the rest of the key (u16), and the rest.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -17,7 +17,7 @@ use super::section::Section;
 use crate::util::bytes::Cursor;
 use headcount_model::Quarter;
 
-/// No entry of the index of keys begins with it.
+/// Marks the start of the row index. No entry of the key index begins with these bytes.
 pub(super) const MARK: [u8; 2] = [0xff; 2];
 
 /// See the module documentation.
@@ -25,10 +25,10 @@ pub(super) const MARK: [u8; 2] = [0xff; 2];
 pub(crate) struct RowIndex {
     tenants: Vec<Box<[u8]>>,
     tenants_bytes: usize,
-    /// By block: the index of its tenant, and the offset of its rest in `rests`.
+    /// Each block's separator: its tenant's index, and the range of its remaining bytes in `rests`.
     begins: Vec<(u32, Range<u32>)>,
     rests: Vec<u8>,
-    /// The first and the last quarter-hour that has a total.
+    /// The first and the last quarter-hour that has a total or a line.
     span: Option<(Quarter, Quarter)>,
 }
 
@@ -57,7 +57,7 @@ impl RowIndex {
         self.span = Some((first.min(at), last.max(at)));
     }
 
-    /// Whether a total may be in this range. Most runs have none of a recent month.
+    /// Whether the run may have a total or a line in `range`. For a recent month, most runs do not.
     pub(crate) fn may_have_totals(&self, range: &Range<Quarter>) -> bool {
         self.span
             .is_some_and(|(first, last)| first < range.end && range.start <= last)
@@ -81,7 +81,7 @@ impl RowIndex {
         begun.saturating_sub(1) as u64
     }
 
-    /// The blocks that may have rows of a section. Any run with rows has at least one.
+    /// The blocks that may have rows of a section: at least one block in any run with rows.
     pub(crate) fn blocks_of(&self, section: Section) -> RangeInclusive<u64> {
         self.block_of(&[section as u8])..=self.block_of(&[section as u8 + 1])
     }
@@ -92,7 +92,7 @@ impl RowIndex {
         (tenants + size_of_val(&self.begins[..]) + self.rests.len()) as u64
     }
 
-    /// Releases the memory that doubling left unused.
+    /// Releases spare capacity.
     pub(super) fn finish(&mut self) {
         self.tenants.shrink_to_fit();
         self.begins.shrink_to_fit();

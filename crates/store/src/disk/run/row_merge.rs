@@ -1,6 +1,7 @@
-//! Merges the rows of events and the shapes of runs and of memory.
+//! A k-way merge, over runs and memory, of ledger rows and shapes (counts of readings per meter and
+//! dimension names).
 //!
-//! Invariant: it has each key once, ascending, with all its values combined, or ends with an error.
+//! Invariant: the merge yields each key once, ascending, with all its values combined, or fails.
 //! Rows that sum to zero are left out.
 
 use std::cmp::Ordering;
@@ -13,14 +14,14 @@ use super::row_reader::{BAD_ROW, RowReader};
 use super::section::{Section, is_of_readings};
 use crate::StoreError;
 
-/// Number of blocks that a whole merge reads of a run at once.
+/// The read-ahead per run of a full merge, in blocks.
 const BLOCKS_AHEAD: u64 = 16;
 
 /// Rows in memory. A key may be there more than once.
 #[derive(Default)]
 pub(crate) struct RowBuffer {
     bytes: Vec<u8>,
-    /// The offset of each key, and the end of the value after it.
+    /// For each row: the range of its key in `bytes`, and the end of the value that follows.
     rows: Vec<(Range<usize>, usize)>,
 }
 
@@ -39,7 +40,7 @@ impl RowBuffer {
         self.rows.len()
     }
 
-    /// Sorts the rows from this one on. All must ascend before they are merged.
+    /// Sorts the rows from index `first` on. The whole buffer must be sorted before a merge.
     pub(crate) fn sort_from(&mut self, first: usize) {
         let key = |(place, _): &(Range<usize>, usize)| &self.bytes[place.clone()];
         self.rows[first..].sort_by(|one, other| key(one).cmp(key(other)));
@@ -96,18 +97,19 @@ impl Source<'_> {
 /// A cursor over the merged rows. It has no row before a seek.
 pub(crate) struct RowMerge<'r> {
     sources: Vec<Source<'r>>,
-    /// The indexes of those that have a row, ascending by its key. Runs mostly hold different
-    /// times, so the first tends to stay first, which one comparison shows.
+    /// The indexes of the sources that have a row, sorted by current key. Runs mostly hold
+    /// different times, so the first source tends to stay first, which takes one comparison to
+    /// check.
     order: Vec<usize>,
     key: Vec<u8>,
     value: Vec<u8>,
     has_row: bool,
-    /// The source of the present row, or one of them.
+    /// A source that contributed to the current row.
     source: usize,
 }
 
 impl<'r> RowMerge<'r> {
-    /// Makes a merge that reads a few rows here and there.
+    /// Makes a merge for scattered seeks, without read-ahead.
     pub(crate) fn sparse(
         runs: impl IntoIterator<Item = &'r Arc<Run>>,
         memory: &'r [RowBuffer],
@@ -115,7 +117,7 @@ impl<'r> RowMerge<'r> {
         Self::new(runs, memory, 1)
     }
 
-    /// Makes a merge that is at the first row from `key` on, and reads many.
+    /// Makes a merge with read-ahead, positioned at the first row at or after `key`.
     pub(crate) fn from(
         key: &[u8],
         runs: &'r [Arc<Run>],
@@ -144,7 +146,7 @@ impl<'r> RowMerge<'r> {
         }
     }
 
-    /// Moves to the first row at `key` or after it, unless it is there or beyond.
+    /// Moves to the first row at or after `key`. Never moves backward.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<(), StoreError> {
         if self.has_row && *self.key >= *key {
             return Ok(());

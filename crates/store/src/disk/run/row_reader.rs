@@ -1,6 +1,6 @@
 //! Reads the rows of a run in their order.
 //!
-//! Invariant: it moves only forward, unless it is rewound.
+//! Invariant: the reader moves only forward, unless it is rewound.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use headcount_model::ErasedTenants;
 
 pub(super) const BAD_ROW: &str = "a row of this block is invalid or out of order";
 
-/// A cursor over the rows of a run. Blocks are numbered from the first with rows.
+/// A cursor over the rows of a run. Block numbers are relative to the first row block.
 pub(crate) struct RowReader<'r> {
     run: &'r Run,
     blocks_ahead: u64,
@@ -28,7 +28,7 @@ pub(crate) struct RowReader<'r> {
 }
 
 impl<'r> RowReader<'r> {
-    /// Makes a reader that reads so many blocks at once. It has no row before a seek.
+    /// Makes a reader that reads `blocks_ahead` blocks at a time. It has no row before a seek.
     pub(crate) fn new(run: &'r Run, blocks_ahead: u64) -> Self {
         Self {
             run,
@@ -41,8 +41,8 @@ impl<'r> RowReader<'r> {
         }
     }
 
-    /// Moves to the first row at `key` or after it. The keys of its seeks must ascend, and must not
-    /// be before rows that [`Self::advance`] has left.
+    /// Moves to the first row at or after `key`. Seek keys must ascend, and must not go back to
+    /// rows that [`Self::advance`] has passed.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<(), StoreError> {
         if self.bytes().is_some_and(|(present, _)| present >= key) {
             return Ok(());
@@ -68,7 +68,7 @@ impl<'r> RowReader<'r> {
         (!self.is_at_end).then_some((&self.cursor.key, &self.cursor.value))
     }
 
-    /// The present row with its tenant; `None` after the last one of events.
+    /// The current ledger row with its tenant; `None` after the last ledger row.
     #[inline]
     pub(crate) fn row(&self) -> Result<Option<(&[u8], Row)>, StoreError> {
         let bytes = self.bytes().filter(|(key, _)| !is_of_readings(key));
@@ -121,7 +121,7 @@ impl<'r> RowReader<'r> {
 }
 
 impl Run {
-    /// Where it has its records, if it has any.
+    /// The section that holds the run's records, if it has any.
     pub(crate) fn records_section(&self) -> Section {
         match self.has_chunks {
             true => Section::Records,
@@ -136,8 +136,8 @@ impl Run {
         Ok(reader.bytes().is_some())
     }
 
-    /// `None` if `erased` hides none of its rows; otherwise the bytes of the blocks that have only
-    /// such rows.
+    /// The total size of the blocks that hold only rows hidden by `erased`; `None` if no row of the
+    /// run is hidden.
     pub(crate) fn hidden_rows(&self, erased: &ErasedTenants) -> Result<Option<u64>, StoreError> {
         let (mut reader, mut hidden) = (RowReader::new(self, 1), None);
         let sections = [Vec::new()]

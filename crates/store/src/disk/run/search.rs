@@ -20,7 +20,7 @@ pub(crate) struct Search<'t> {
     pub(crate) head: u64,
     /// The [`number`] of its hash.
     pub(crate) hash: u128,
-    /// The positions that are left.
+    /// The positions still to be searched.
     pub(crate) range: Range<usize>,
 }
 
@@ -35,7 +35,7 @@ impl<'t> Search<'t> {
     }
 }
 
-/// Narrows each range to the empty one at its first value for which `is_before` is false, like
+/// Narrows each search to an empty range at the first value for which `is_before` is false, like
 /// [`slice::partition_point`]. The ranges must be within `values`.
 #[inline]
 pub(crate) fn narrow<T>(

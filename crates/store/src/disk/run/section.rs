@@ -1,7 +1,8 @@
-//! The sections of a run's rows that hold readings.
+//! The sections of a run's rows that hold readings: shapes (counts per meter and dimension names),
+//! records (versions by id) and lines (signed entries by time).
 //!
-//! Invariant: the first byte of their keys is in no UTF-8, so they follow the [rows](super::row) of
-//! events, section by section.
+//! Invariant: their keys start with a byte that never occurs in UTF-8, so they sort after the
+//! [ledger rows](super::row), section by section.
 //!
 //! A key is its section, the tenant, and a zero byte. Then:
 //!
@@ -27,16 +28,16 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    /// Those that this release writes.
+    /// The sections that this release writes.
     pub(crate) const ALL: [Self; 3] = [Self::Shapes, Self::Records, Self::Lines];
 
-    /// Whether it has the row with this key.
+    /// Whether `key` belongs to this section.
     #[inline]
     pub(crate) fn has(self, key: &[u8]) -> bool {
         key.first() == Some(&(self as u8))
     }
 
-    /// The beginning of its keys that have these fields first.
+    /// The prefix of this section's keys that start with `fields`.
     pub(crate) fn prefix(self, fields: &[&str]) -> Vec<u8> {
         let mut key = Vec::with_capacity(64);
         key.push(self as u8);
@@ -48,13 +49,13 @@ impl Section {
     }
 }
 
-/// Whether a row is of readings, not of events.
+/// Whether a row belongs to the readings, not to the ledger.
 #[inline]
 pub(crate) fn is_of_readings(key: &[u8]) -> bool {
     key.first() >= Some(&(Section::LegacyRecords as u8))
 }
 
-/// The least key after all that begin with `prefix`, whose last field is whole.
+/// The smallest key after all keys that begin with `prefix`, which must end with a separator.
 pub(crate) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.pop();
     prefix.push(SEPARATOR + 1);
@@ -67,7 +68,7 @@ pub(crate) fn tenant_of(key: &[u8]) -> &[u8] {
     split(&key[usize::from(is_of_readings(key))..]).0
 }
 
-/// The key of the shape of a tenant's readings that have a meter and dimensions with these names.
+/// The key of the shape row for a tenant, a meter and a list of dimension names.
 pub(crate) fn shape_key(tenant: &str, meter: &str, names: &str) -> Vec<u8> {
     let mut key = Section::Shapes.prefix(&[tenant, meter]);
     key.extend_from_slice(names.as_bytes());
@@ -81,7 +82,7 @@ pub(crate) fn shape_count(value: &[u8]) -> Option<i64> {
     count.try_into().ok()
 }
 
-/// Adds the value of a shape to another; `None` if one is invalid.
+/// Adds the shape count `other` to `value`; `None` if either is invalid.
 pub(super) fn add_shapes(value: &mut Vec<u8>, other: &[u8]) -> Option<()> {
     let both = shape_count(value)?.wrapping_add(shape_count(other)?);
     value.clear();

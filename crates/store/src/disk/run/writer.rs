@@ -23,7 +23,7 @@ use headcount_model::{GroupName, ItemHash, Quarter};
 /// Size in bytes of the write buffer.
 const BUFFER_BYTES: usize = 64 * BLOCK_BYTES;
 
-/// The least room in a block for which a piece of a chunk is begun there.
+/// The minimum free space in a block for starting a piece of a chunk there.
 const PIECE_BYTES_MIN: usize = 32;
 
 /// Number of keys that are added to the filter at once.
@@ -63,7 +63,7 @@ impl RunWriter {
         Self::create_with(files, number, (filter, Filtered::All))
     }
 
-    /// The same with a filter that may be only for ids.
+    /// Like `create`, with a filter that may leave out sightings.
     pub(crate) fn create_with(
         files: Arc<dyn Files>,
         number: u64,
@@ -118,7 +118,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Appends the next row of events.
+    /// Appends the next ledger row.
     pub(crate) fn push_row(&mut self, tenant: &[u8], row: Row) -> Result<(), StoreError> {
         let (mut key, mut value) = std::mem::take(&mut self.row);
         row.put_key(tenant, &mut key);
@@ -129,7 +129,7 @@ impl RunWriter {
         pushed
     }
 
-    /// Appends the next row of events or the next shape, unless it is blank. No keys may follow.
+    /// Appends the next ledger row or shape, unless its count is 0. No keys may follow.
     pub(crate) fn push_bytes(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         if row::is_blank(value) {
             return Ok(());
@@ -253,7 +253,7 @@ impl RunWriter {
         Ok(written)
     }
 
-    /// Lets the filter pass these keys, whether the run has them or not.
+    /// Adds keys to the filter, whether or not the run contains them.
     pub(crate) fn push_to_filter(&mut self, group: &GroupName, hashes: &[ItemHash]) {
         let of_tenant = name_hash(group.as_str(), STORED_SEEDS);
         for hashes in hashes.chunks(FINGERPRINTS_AT_ONCE) {

@@ -1,28 +1,29 @@
 //! A cache of the results of long scans.
 //!
-//! Invariant: the sightings and voids of a tenant that is read are only added, until its name is
-//! reopened. So within one open store, an equal [`Stamp`] proves that a scan reads the same ones.
+//! Invariant: a readable tenant's sightings (event keys) and voids (tombstones) only grow, until
+//! its name is reopened after an erasure. So within one open store, an equal [`Stamp`] proves that
+//! a scan would read the same keys.
 
 use std::collections::VecDeque;
 
 use crate::usage::UsageOf;
 use headcount_model::{Period, Shape, TenantName, Usage};
 
-/// The most results, and the most buckets of all of them: about 1 MB.
+/// Limits on the number of results and on their total buckets: about 1 MB.
 const RESULTS_MAX: usize = 256;
 const BUCKETS_MAX: usize = 80_000;
 
 type Question = (TenantName, Period, Shape);
 
-/// The number of reopenings, and that of the keys on which a result depends.
+/// The number of reopenings, and the number of keys on which a result depends.
 pub(super) type Stamp = (u64, u64);
 
-/// Results, the one that was used last first.
+/// An LRU cache of results, most recently used first.
 #[derive(Default)]
 pub(crate) struct UsageCache(VecDeque<(Question, Usage, Stamp)>);
 
 impl UsageCache {
-    /// The usage of a tenant, if it is known for these keys.
+    /// The cached usage of a tenant, if its stamp matches.
     pub(super) fn get(
         &mut self,
         tenant: &TenantName,

@@ -1,4 +1,4 @@
-//! The sightings of one tenant in a run: where they are, and those of one slice in time order.
+//! Locates a tenant's sightings (event keys) in a run, and reads one hash slice in time order.
 //!
 //! Invariant: a block is skipped only if the index proves that it has no hash of the slice.
 
@@ -10,7 +10,7 @@ use crate::disk::run::Run;
 use crate::disk::run::block::{self, BLOCK_BYTES, number};
 use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, Quarter, split_sightings};
 
-/// The most blocks of one read.
+/// The maximum number of blocks per read.
 const BLOCKS_AT_ONCE: u64 = 8;
 
 /// The blocks of a run that may have groups from `start` to before `end`.
@@ -31,7 +31,7 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
     };
     let (begins_before_end, ends_after_start) =
         (number(first) < slice.end, number(end) > slice.start);
-    // The index has each name once.
+    // The index stores each name once, so comparing pointers is enough.
     if std::ptr::eq(name, next) {
         return begins_before_end && ends_after_start;
     }
@@ -43,7 +43,7 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
     !is_adjacent || begins_before_end || ends_after_start
 }
 
-/// What is read of a run.
+/// The group range and hash slice to read from a run.
 pub(super) struct Wanted<'w> {
     pub(super) names: &'w Range<GroupName>,
     pub(super) slice: &'w Slice,

@@ -1,6 +1,6 @@
 //! Deduplicates the ids of one slice: in a hash table, or by an external sort if they are too many.
 //!
-//! Invariant: both ways give the same tally. One that fails gives none.
+//! Invariant: both methods give the same tally. A failed attempt gives no tally.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,14 +18,14 @@ const VOID: u32 = 0;
 
 type Hashes = [[u8; ITEM_HASH_BYTES]];
 
-/// Its methods return `false` if the table is full, or the sorter has no space.
+/// The deduplicator. Its methods return `false` if the table is full or the sorter has no space.
 pub(super) enum Ids {
     Table(IdTable),
     Sorted(Sorter),
 }
 
 impl Ids {
-    /// Becomes an empty table for so many ids. A table keeps its memory.
+    /// Resets to an empty table sized for `ids` ids, reusing an existing table's memory.
     pub(super) fn reset_table(&mut self, ids: u64) {
         if let Self::Sorted(_) = self {
             *self = Self::Table(IdTable::new());
@@ -45,8 +45,8 @@ impl Ids {
         }
     }
 
-    /// The same for the older ids of a slice. They are sorted already, so a sorter leaves them to
-    /// [`Self::finish`].
+    /// Keeps the slice's ids that were first seen before the period out of the tally. They are
+    /// already sorted, so a sorter defers them to a merge join in [`Self::finish`].
     pub(super) fn void_older(
         &mut self,
         older: &mut [Older<'_>],
@@ -62,7 +62,7 @@ impl Ids {
         Ok(true)
     }
 
-    /// Notes sightings that have passed so many boundaries, at least one. Those must not descend.
+    /// Records sightings in bucket number `passed`, which starts at 1 and must not decrease.
     #[inline]
     pub(super) fn note(&mut self, hashes: &Hashes, passed: usize, tally: &mut Tally) -> bool {
         tally.read(hashes.len());
@@ -75,8 +75,8 @@ impl Ids {
         }
     }
 
-    /// Completes the tally after the last sighting. A run that cannot be read fails like the
-    /// sorter; the tables that take over then report it.
+    /// Completes the tally after the last sighting. A read error in a run returns `false`, like a
+    /// sorter failure; the retry with hash tables then reports the error.
     pub(super) fn finish(
         &mut self,
         older: &mut [Older<'_>],
@@ -105,7 +105,7 @@ impl Ids {
     }
 }
 
-/// Whether each of the next records is the first one of an older id.
+/// For each record, whether it is the first record of an id seen before the period.
 fn find(older: &mut [Older<'_>], records: &[Record]) -> Result<Vec<bool>, StoreError> {
     let mut is_older = vec![false; records.len()];
     let end = records.last().map_or(0, |it| number(it.hash()) + 1);

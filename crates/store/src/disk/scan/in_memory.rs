@@ -1,4 +1,4 @@
-//! The sightings and voids in a memtable, which has them in the order of their arrival.
+//! Scans a memtable's sightings (event keys) and voids (tombstones), which are in arrival order.
 //!
 //! Invariant: a pass over the keys serves all groups at once.
 
@@ -10,16 +10,16 @@ use crate::disk::run::block::number;
 use crate::usage::UsageOf;
 use headcount_model::{GroupKind, GroupName, ItemHash, Shape, split_sightings};
 
-/// Where the sightings of a group count: the index of the tenant among those asked for, and the
-/// number of boundaries that their time has [passed](headcount_model::Period::passed).
+/// Where a group's sightings are counted: the tenant's index in the query, and the number of bucket
+/// boundaries that their time has [passed](headcount_model::Period::passed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cell {
     pub(super) tenant: u16,
     pub(super) passed: u16,
 }
 
-/// What voids have passed: they are the last of their tenant. For cohorts, a sighting before the
-/// period is as good as a void.
+/// The `passed` value of voids, which sorts them last within their tenant. For cohorts, a sighting
+/// before the period is treated as a void.
 pub(super) const VOIDED: u16 = u16::MAX;
 
 /// The cell of groups that are not asked for.
@@ -40,7 +40,7 @@ impl InMemory {
         let read = asked.period.quarters();
         let names = Vec::from_iter(asked.tenants.iter().map(|it| it.as_str().as_bytes()));
         let place = |tenant: &[u8]| {
-            // For a page, this spares nearly all names the search.
+            // For a page of tenants, this range check skips the search for nearly all names.
             (*names.first()?..=*names.last()?)
                 .contains(&tenant)
                 .then_some(())?;
@@ -75,7 +75,7 @@ impl InMemory {
         Self { view, cells }
     }
 
-    /// Passes the sightings of some of the tenants in a slice to `take`.
+    /// Passes the sightings and voids of `tenants` within a slice to `take`.
     pub(super) fn each(
         &self,
         tenants: Range<usize>,

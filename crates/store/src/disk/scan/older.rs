@@ -1,7 +1,9 @@
-//! The ids of a tenant that a run knows to be older than a period. They are in none of its cohorts.
+//! Reads from a run's ledger rows the ids of a tenant that were first seen before a period. These
+//! older ids belong to none of the period's cohorts.
 //!
-//! Invariant: an id is older if any run says so, because its earliest time is the least of its
-//! rows. The rows of a memtable change after the scan's commit, so its sightings stand in for them.
+//! Invariant: an id is older if any run says so, because its earliest time is the minimum of its
+//! rows. A memtable's rows keep changing after the scan's commit, so the scan uses the memtable's
+//! sightings (event keys) instead.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +17,7 @@ use crate::disk::run::row_reader::RowReader;
 use crate::state::earliest::Earliest;
 use headcount_model::{ItemHash, Quarter, TenantName};
 
-/// The most blocks of one read.
+/// The maximum number of blocks per read.
 const BLOCKS_AT_ONCE: u64 = 8;
 
 /// A cursor over the ids of a tenant in a run.
@@ -47,7 +49,7 @@ impl<'r> Older<'r> {
         })
     }
 
-    /// Passes the next ones to `take`, ascending, up to the [number] `end`, which is excluded.
+    /// Passes the next older ids to `take`, ascending, while the hash's [number] is below `end`.
     /// Returns `false` as soon as `take` does, or the scan is cancelled.
     pub(super) fn until(
         &mut self,

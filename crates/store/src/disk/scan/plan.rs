@@ -1,7 +1,7 @@
-//! The plan of a scan: what is known already, and the jobs that read the rest.
+//! The plan of a scan: the results that are already known, and the jobs that compute the rest.
 //!
-//! Invariant: each sighting of a tenant whose usage is not known belongs to one job. Estimates
-//! decide how fast a scan is, never what it finds.
+//! Invariant: each sighting (event key) of a tenant without a known result belongs to exactly one
+//! job. Estimates affect a scan's speed, never its result.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use headcount_model::{
     ErasedTenants, GroupKind, GroupName, ItemHash, Quarter, Shape, TenantName, Usage,
 };
 
-/// How a scan divides its work. Tests make it small.
+/// The thresholds by which a scan divides its work. Tests lower them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sizes {
-    /// Sightings of a tenant from which its result is cached. Fewer take under a millisecond.
+    /// The minimum number of sightings for caching a result. Fewer take under a millisecond.
     pub(crate) cached_min: u64,
-    /// Ids of a slice whose table fits into the cache of a processor's core.
+    /// The number of ids whose hash table fits in one core's CPU cache.
     pub(crate) ids_near: u64,
     /// The most ids that a slice is planned with.
     pub(crate) ids_max: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Sizes {
     pub(crate) in_memory_max: u64,
     /// The most sightings of a job of several tenants.
     pub(crate) shared_max: u64,
-    /// How often slices may read each block, before it is faster to sort.
+    /// The read amplification (reads per block) above which sorting is faster.
     pub(crate) reads_max: u64,
     /// The most sightings that a thread sorts in memory, 16 bytes each.
     pub(crate) sorted_max: usize,
@@ -73,20 +73,20 @@ pub(super) struct Job {
     pub(super) slice: Slice,
 }
 
-/// What there is to read of one tenant.
+/// Size estimates for the scan of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Extent {
-    /// At least as many as it has sightings and voids; from `cached_min` on, exactly as many.
+    /// An upper bound on the tenant's sightings and voids; exact from `cached_min` up.
     sightings: u64,
     in_memory: u64,
     /// Only for cohorts: its sightings in runs before the period.
     older: u64,
-    /// If it has any such: about how many ids are read to find theirs.
+    /// If `older` is not 0: about how many ledger rows are read to find the older ids.
     pub(super) rows: u64,
-    /// Its blocks, and the groups at which they begin.
+    /// The number of blocks to read, and of distinct groups in which those blocks begin.
     blocks: u64,
     groups: u64,
-    /// About where its hashes are.
+    /// The approximate range of the tenant's hashes.
     span: Range<u128>,
     /// The number of ids to expect in a slice.
     pub(super) ids: u64,
@@ -103,8 +103,8 @@ impl Extent {
         };
     }
 
-    /// Into how many slices its `ids` are divided. Every slice reads at least a block of each
-    /// group, so small groups get only as many as memory requires.
+    /// The number of slices for the tenant. Every slice reads at least one block per group, so with
+    /// small groups there are only as many slices as memory requires.
     fn slices(&self, sizes: &Sizes) -> u64 {
         let worthwhile = self.blocks / self.groups.max(1) / 2;
         let for_speed = self.ids.div_ceil(sizes.ids_near).min(worthwhile);
@@ -118,7 +118,7 @@ impl Extent {
 
     fn needs_sorting(&self, sizes: &Sizes) -> bool {
         let reads = self.ids.div_ceil(sizes.ids_max).saturating_mul(self.groups);
-        // A table would have to take the older ids too, which a sorter only passes by.
+        // A table would have to hold the older ids too, whereas a sorter only streams past them.
         let is_mostly_older = self.ids / 2 > self.sightings;
         is_mostly_older || reads > self.blocks.saturating_mul(sizes.reads_max)
     }
@@ -134,13 +134,13 @@ pub(crate) struct Plan {
     pub(super) asked: UsageOf,
     pub(super) sizes: Sizes,
     pub(super) scratch: Scratch,
-    /// Those that may have sightings or voids.
+    /// The runs that may have sightings or voids.
     pub(super) runs: Vec<Arc<Run>>,
     pub(super) runs_with_rows: Vec<Arc<Run>>,
     pub(super) memtables: Vec<InMemory>,
     /// By tenant; `None` where the usage is known.
     pub(super) extents: Vec<Option<Extent>>,
-    /// By tenant: what is known, and zeros for the others.
+    /// By tenant: the cached usage, or else zeros.
     pub(super) known: Vec<Usage>,
     pub(super) jobs: Vec<Job>,
     /// How often the store had reopened names by this commit.
@@ -228,7 +228,7 @@ impl Plan {
         tenant.sightings(read.start)..tenant.sightings(read.end)
     }
 
-    /// Keeps the results that took long.
+    /// Caches the results that were expensive to compute.
     pub(crate) fn remember(&self, found: &[Usage], cache: &Mutex<UsageCache>) {
         for ((tenant, extent), usage) in self.asked.tenants.iter().zip(&self.extents).zip(found) {
             if let Some(extent) = extent
@@ -246,7 +246,7 @@ impl Plan {
             memtable.each(0..extents.len(), &Slice::ALL, |cell, hash| {
                 let extent = &mut extents[usize::from(cell.tenant)];
                 extent.in_memory += 1;
-                // The first ones show the span as well as all of them.
+                // The first hashes are a good enough sample to estimate the span.
                 if extent.in_memory <= 1 << 10 {
                     extent.include(hash);
                 }
@@ -255,7 +255,7 @@ impl Plan {
         extents
     }
 
-    /// Adds what the indexes tell about some groups.
+    /// Adds estimates for the groups in `names`, from the runs' block indexes.
     fn add_runs(&self, names: &Range<GroupName>, extent: &mut Extent) {
         extent.sightings = extent.in_memory;
         for run in &self.runs {
@@ -289,7 +289,7 @@ impl Plan {
         Ok(sum)
     }
 
-    /// At least as many as a tenant has ids. Also notes where they are.
+    /// An upper bound on the number of the tenant's ids. Also widens `extent.span` to their hashes.
     fn ids(&self, tenant: &TenantName, runs: &[Arc<Run>], extent: &mut Extent) -> u64 {
         let mut ids = self
             .memtables
@@ -310,8 +310,8 @@ impl Plan {
         ids
     }
 
-    /// Adds the jobs of the next tenant. Small tenants share one, and thereby a pass over the
-    /// memtables. `shared` is what the last job has of theirs, and in all.
+    /// Adds the jobs of the next tenant. Small tenants share a job, and so one pass over the
+    /// memtables. `shared` counts the last job's sightings: in memtables, and in total.
     fn add_jobs(&mut self, mut extent: Extent, shared: &mut (u64, u64)) {
         let (at, slices) = (self.extents.len(), extent.slices(&self.sizes));
         *shared = (shared.0 + extent.in_memory, shared.1 + extent.sightings);

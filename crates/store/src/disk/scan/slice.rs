@@ -1,21 +1,21 @@
 //! A slice of the hash space.
 //!
-//! Invariant: the slices of a division, and the halves of a slice, have each hash once.
+//! Invariant: dividing or halving puts each hash in exactly one slice.
 
 use std::ops::Range;
 
 use crate::disk::run::block::number;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
-/// Hashes, as [numbers](number).
+/// A range of hashes, as [numbers](number).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Slice(pub(super) Range<u128>);
 
 impl Slice {
     pub(super) const ALL: Self = Self(0..1 << (8 * ITEM_HASH_BYTES));
 
-    /// Divides all hashes into `count` slices that have equal parts of `span`. A partition has only
-    /// a span of each tenant's hashes.
+    /// Divides the hash space into `count` slices that cover equal parts of `span`. A partition
+    /// holds only a subrange of each tenant's hashes.
     pub(super) fn divide(span: &Range<u128>, count: u64) -> impl Iterator<Item = Self> {
         let (start, count) = (span.start, u128::from(count));
         let width = span.end.saturating_sub(start) / count;
@@ -34,7 +34,7 @@ impl Slice {
         (start < middle).then_some([Self(start..middle), Self(middle..end)])
     }
 
-    /// The positions of its hashes among ascending ones.
+    /// The index range of the sorted `hashes` that falls within the slice.
     pub(super) fn within(&self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> Range<usize> {
         let before = |end: u128| hashes.partition_point(|hash| number(ItemHash(*hash)) < end);
         match *self == Self::ALL {

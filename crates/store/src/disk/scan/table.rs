@@ -1,4 +1,4 @@
-//! The ids of one slice, each with the first and the last bucket in which it was seen.
+//! A hash table of the ids in one slice (hash range), with each id's first and last bucket.
 //!
 //! Invariant: it compares whole hashes, and never grows: a slice with too many ids is divided.
 
@@ -9,24 +9,24 @@ use headcount_model::ITEM_HASH_BYTES;
 
 /// The most slots of a table: 8 MiB.
 const SLOTS_MAX: usize = 1 << 19;
-/// Slots for each expected id, at least. With fewer, the processor often guesses wrong whether the
-/// first slot has the id.
+/// The minimum number of slots per expected id. With fewer, the branch on the first probe is often
+/// mispredicted.
 const SLOTS_PER_ID: usize = 2;
-/// The most ids that a table is made for. It takes half as many again.
+/// The most ids that a table is sized for. It can hold 50% more.
 pub(super) const IDS_MAX: u64 = (SLOTS_MAX / SLOTS_PER_ID) as u64;
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
     tail: u64,
     head: u32,
-    /// An empty slot has no last bucket.
+    /// `seen.last` is 0 in an empty slot.
     seen: Before,
 }
 
 /// See the module documentation. It probes linearly.
 pub(super) struct IdTable {
     slots: Vec<Slot>,
-    /// The number of further ids that it takes.
+    /// The remaining capacity, in ids.
     room: usize,
     /// Random and odd, so that clients cannot choose ids that collide.
     factor: u64,
@@ -50,14 +50,15 @@ impl IdTable {
         self.room = slots / 4 * 3;
     }
 
-    /// Keeps ids out of every tally, as if a later bucket than all had them. Returns `false` if the
-    /// table is full.
+    /// Keeps ids out of every tally, by setting their last bucket to `NEVER`. Returns `false` if
+    /// the table is full.
     pub(super) fn void(&mut self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> bool {
         self.note(hashes, NEVER, |_| {})
     }
 
-    /// Notes that `hashes` were seen in a bucket, and passes what it knew of each to `take`, in
-    /// parts. Buckets must ascend from 1. Returns `false` if the table is full; it is useless then.
+    /// Records that `hashes` were seen in `bucket`, and passes each id's previous state to `take`,
+    /// in batches. Buckets must ascend from 1. Returns `false` if the table is full; it must then
+    /// be reset.
     pub(super) fn note(
         &mut self,
         hashes: &[[u8; ITEM_HASH_BYTES]],
@@ -69,7 +70,7 @@ impl IdTable {
         let place = |tail: u64| (tail.wrapping_mul(factor) >> shift) as usize & mask;
         let (mut known, mut room) = ([Before::default(); TOUCHED_AT_ONCE], self.room);
         for hashes in hashes.chunks(TOUCHED_AT_ONCE) {
-            // Without branches, the processor waits for all of these cache misses at the same time.
+            // Prefetch the slots: without branches, the cache misses overlap.
             let heads = hashes.iter().map(|hash| slots[place(halves(hash).1)].head);
             std::hint::black_box(heads.fold(0, u32::wrapping_add));
             for (hash, known) in hashes.iter().zip(&mut known) {
@@ -106,7 +107,7 @@ impl IdTable {
     }
 }
 
-/// The head of a hash, which the ids of a slice nearly share, and its tail.
+/// Splits a hash into its head, which varies little within a slice, and its tail.
 #[inline(always)]
 fn halves(hash: &[u8; ITEM_HASH_BYTES]) -> (u32, u64) {
     let [a, b, c, d, tail @ ..] = *hash;

@@ -1,16 +1,17 @@
-//! Turns the sightings of one slice into the counts of a shape.
+//! Turns the sightings (event keys) of one hash slice into counts in the requested shape: plain
+//! buckets, rolling windows or cohorts.
 //!
 //! Invariant: an id counts once in a bucket, however often it is seen there, unless it is void.
 //!
-//! Buckets are numbered from 1. What a sighting adds depends only on its bucket and on the first
-//! and the last one in which its id was seen before, so all shapes take the same single pass.
+//! Buckets are numbered from 1. A sighting's contribution depends only on its bucket and on its
+//! id's first and last bucket so far, so all shapes take the same single pass.
 
 use headcount_model::{Period, Shape, Usage};
 
 /// What was known of an id before a sighting.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Before {
-    /// Its first bucket: that of the sighting, if the id was unknown.
+    /// The id's first bucket; for a new id, the sighting's bucket.
     pub(super) first: u16,
     /// Its last bucket; 0 if it was unknown.
     pub(super) last: u16,
@@ -25,8 +26,9 @@ pub(super) struct Tally {
     buckets: usize,
     total: u64,
     sightings: u64,
-    /// For windows, by the bucket with which one ends: its ids minus those of the window before,
-    /// wrapping. For cohorts, by the bucket of a sighting and then by the first one of its id.
+    /// For windows, a difference array indexed by a window's last bucket: its id count minus the
+    /// previous window's, wrapping. For cohorts, a matrix indexed by the sighting's bucket, then by
+    /// the id's first bucket.
     cells: Vec<u64>,
 }
 
@@ -46,13 +48,12 @@ impl Tally {
         }
     }
 
-    /// Notes that so many sightings were read.
+    /// Adds to the number of sightings read.
     pub(super) fn read(&mut self, sightings: usize) {
         self.sightings += sightings as u64;
     }
 
-    /// Counts sightings in the bucket `now`. The loops have no branches, since the processor could
-    /// not guess them.
+    /// Counts sightings in the bucket `now`. The loops are branchless, to avoid mispredictions.
     #[inline]
     pub(super) fn add(&mut self, now: u16, sightings: &[Before]) {
         let last_before = |end: u16| sightings.iter().filter(|it| it.last < end).count() as u64;
@@ -67,7 +68,7 @@ impl Tally {
             }
             return;
         }
-        // An id is in the windows that have this bucket, from the first that lacks its last one.
+        // Add the id to the windows that contain this bucket but not the id's previous bucket.
         let seen = last_before(now);
         let mut add = |at: usize, ids| self.cells[at] = self.cells[at].wrapping_add(ids);
         add(at + window, seen.wrapping_neg());

@@ -1,7 +1,7 @@
 //! Runs the jobs of a scan, on several threads.
 //!
-//! Invariant: a slice counts only once it was read to its end. One that overflows its memory is
-//! read again in halves.
+//! Invariant: a slice (hash range) is counted only after it was read completely. A slice that
+//! exceeds its memory limit is read again in halves.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -27,7 +27,7 @@ use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 pub(crate) const THREADS_MAX: usize = 4;
 
 impl Plan {
-    /// Runs the jobs, on `threads` threads of their own or, with 0, on this one. Returns `None` if
+    /// Runs the jobs on `threads` new threads or, with 0, on the calling thread. Returns `None` if
     /// `is_cancelled` was set before the end.
     pub(crate) fn run(
         &self,
@@ -65,10 +65,10 @@ impl Plan {
     }
 }
 
-/// Lets posts and counts have three quarters of a processor that they share with this thread. With
-/// less, a commit would wait long for a scan that was interrupted in a memtable.
+/// Lowers this thread's priority, so that posts and counts get three quarters of a shared core. At
+/// a still lower priority, commits would stall behind a scan preempted with a memtable locked.
 fn give_way() {
-    // Elsewhere, the priority is that of the whole process.
+    // On other systems, `nice` affects the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(5);
 }
@@ -124,7 +124,8 @@ impl<'w> Worker<'w> {
                     self.found.lock()[at].add(&usage);
                     continue;
                 }
-                // A single hash neither overflows the table nor is its copy refused.
+                // Halving terminates: a single-hash slice always fits the table and is always
+                // copied.
                 for slice in halves.iter().flatten().cloned() {
                     let tenants = at..at + 1;
                     left.push((Job { tenants, slice }, true));
@@ -134,8 +135,8 @@ impl<'w> Worker<'w> {
         Ok(())
     }
 
-    /// Copies the sightings of a job from the memtables. Returns `false` if they are far more than
-    /// was planned, and `may_refuse`.
+    /// Copies the sightings of a job from the memtables. Returns `false` if `may_refuse` is set and
+    /// there are far more than planned.
     fn copy(&mut self, tenants: std::ops::Range<usize>, slice: &Slice, may_refuse: bool) -> bool {
         let (copies, extents) = (&mut self.copies, &self.plan.extents);
         let copies_max = match may_refuse {
@@ -154,7 +155,7 @@ impl<'w> Worker<'w> {
         copies.len() < copies_max
     }
 
-    /// The ids in a slice of the tenant with this index that cohorts leave out, by run.
+    /// One cursor per run over the ids that cohorts exclude, for tenant `at` within `slice`.
     fn older(
         &self,
         at: usize,
@@ -172,8 +173,7 @@ impl<'w> Worker<'w> {
             .collect()
     }
 
-    /// Puts the voids in a slice of the tenant with this index into the table. Returns `false` if
-    /// it overflows.
+    /// Puts the voids of tenant `at` within `slice` into the table. Returns `false` on overflow.
     fn read_voids(&mut self, at: usize, slice: &Slice) -> Result<bool, StoreError> {
         let (_, copies) = copies_of(&self.copies, at);
         let mut fits = copies.iter().all(|(_, hash)| self.ids.void(&[hash.0]));
