@@ -19,7 +19,9 @@ const ONLY_GONE: u64 = 1_000;
 /// Sends a request to a coordinator until its answer is as `wanted`.
 async fn send_until(
     cluster: &mut Cluster,
-    (coordinator, method, path): (usize, Method, &str),
+    coordinator: usize,
+    method: Method,
+    path: &str,
     body: Option<Value>,
     wanted: impl Fn(&ApiResponse) -> bool,
 ) -> ApiResponse {
@@ -44,8 +46,8 @@ async fn post_both(cluster: &mut Cluster) {
 async fn take_back(cluster: &mut Cluster) {
     let is_done = |it: &ApiResponse| it.status == 200;
     let voids = Some(items("asd", 60, 50));
-    send_until(cluster, (0, Method::POST, "/voids"), voids, is_done).await;
-    send_until(cluster, (0, Method::DELETE, "/tenants/gone"), None, is_done).await;
+    send_until(cluster, 0, Method::POST, "/voids", voids, is_done).await;
+    send_until(cluster, 0, Method::DELETE, "/tenants/gone", None, is_done).await;
 }
 
 /// Retries all items late, and checks that none comes back.
@@ -54,7 +56,9 @@ async fn stays_taken_back(cluster: &mut Cluster, coordinator: usize) {
     let is_refused = |it: &ApiResponse| it.status == 422;
     send_until(
         cluster,
-        (coordinator, Method::POST, "/items"),
+        coordinator,
+        Method::POST,
+        "/items",
         late,
         is_refused,
     )
@@ -69,7 +73,7 @@ async fn stays_taken_back(cluster: &mut Cluster, coordinator: usize) {
         ("/items/asd/ids/60", "voided"),
     ] {
         let is_exact = |it: &ApiResponse| it.json["exact"] == true;
-        let read = send_until(cluster, (coordinator, Method::GET, path), None, is_exact).await;
+        let read = send_until(cluster, coordinator, Method::GET, path, None, is_exact).await;
         assert_eq!(read.json[flag], true, "{}", read.text);
     }
 }
@@ -105,17 +109,17 @@ async fn a_counter_from_an_older_copy_brings_nothing_back_and_is_purged() {
     assert!(has_hash(&dir, ONLY_GONE));
     let is_begun =
         |it: &ApiResponse| it.status == 200 && it.json["counters"][0]["problem"].is_null();
-    let begun = send_until(&mut cluster, (0, Method::POST, "/purge"), None, is_begun).await;
+    let begun = send_until(&mut cluster, 0, Method::POST, "/purge", None, is_begun).await;
     assert!(
         begun.json["counters"][1]["problem"].is_string(),
         "c2 is down"
     );
     let done = json!({"name": "c1", "running": false, "keys_left": 0});
     let is_done = |it: &ApiResponse| it.json["counters"][0] == done;
-    send_until(&mut cluster, (0, Method::GET, "/purge"), None, is_done).await;
+    send_until(&mut cluster, 0, Method::GET, "/purge", None, is_done).await;
     assert!(!has_hash(&dir, ONLY_GONE) && has_hash(&dir, 0));
-    let reopen = (0, Method::POST, "/tenants/gone/reopen");
-    let refused = send_until(&mut cluster, reopen, None, |_| true).await;
+    let reopen = "/tenants/gone/reopen";
+    let refused = send_until(&mut cluster, 0, Method::POST, reopen, None, |_| true).await;
     refused.assert_problem(409, "in-cluster");
 }
 

@@ -32,7 +32,6 @@ pub async fn differences(
     other: &Connection,
     queue_type: &str,
 ) -> Result<Vec<String>> {
-    let pair = (one, other);
     let schedules = [
         (
             "a message is routed when it is published",
@@ -46,22 +45,22 @@ pub async fn differences(
         ),
         (
             "an exclusive queue is locked for other connections",
-            exclusive(pair).await?,
+            exclusive(one, other).await?,
             "405 RESOURCE_LOCKED - cannot obtain exclusive access to locked queue",
         ),
         (
             "unacknowledged messages return to their places, to the next consumer",
-            single_consumer(pair, queue_type).await?,
+            single_consumer(one, other, queue_type).await?,
             "1, 2, 3, 1 again, 3 again, 4",
         ),
         (
             "messages that were asked for return",
-            asked_for(pair, queue_type).await?,
+            asked_for(one, other, queue_type).await?,
             "1, 2, none, 1 again, 2 again, none",
         ),
         (
             "a deleted queue ends its consumer, and keeps nothing",
-            deleted_queue(pair, queue_type).await?,
+            deleted_queue(one, other, queue_type).await?,
             "1, end, 2",
         ),
         (
@@ -93,7 +92,7 @@ async fn routing(connection: &Connection, queue_type: &str) -> Result<String> {
     let to_nobody = publish(&channel, "", "schedule.nobody", "0").await;
     declare_exchange(&channel, "schedule.routing").await?;
     let before = publish(&channel, "schedule.routing", "", "0").await;
-    declare_queue(&channel, "schedule.routed", (queue_type, false)).await?;
+    declare_queue(&channel, "schedule.routed", queue_type, false).await?;
     bind(&channel, "schedule.routed", "schedule.routing").await?;
     let after = publish(&channel, "schedule.routing", "", "1").await;
     let there = get(&channel, "schedule.routed").await?;
@@ -121,7 +120,7 @@ async fn missing(connection: &Connection) -> Result<String> {
     Ok([queue, exchange, consumer].join(", "))
 }
 
-async fn exclusive((one, other): (&Connection, &Connection)) -> Result<String> {
+async fn exclusive(one: &Connection, other: &Connection) -> Result<String> {
     let name = ShortString::from("schedule.exclusive");
     let (owner, stranger) = (one.create_channel().await?, other.create_channel().await?);
     let options = QueueDeclareOptions::exclusive();
@@ -132,12 +131,9 @@ async fn exclusive((one, other): (&Connection, &Connection)) -> Result<String> {
     Ok(refusal(asked.await.map(drop)))
 }
 
-async fn single_consumer(
-    (one, other): (&Connection, &Connection),
-    queue_type: &str,
-) -> Result<String> {
+async fn single_consumer(one: &Connection, other: &Connection, queue_type: &str) -> Result<String> {
     let publisher = confirming(one).await?;
-    declare_queue(&publisher, "schedule.single", (queue_type, true)).await?;
+    declare_queue(&publisher, "schedule.single", queue_type, true).await?;
     let first = one.create_channel().await?;
     first.basic_qos(2, BasicQosOptions::default()).await?;
     let mut consumer = consume(&first, "schedule.single").await?;
@@ -156,9 +152,9 @@ async fn single_consumer(
     Ok(all.join(", "))
 }
 
-async fn asked_for((one, other): (&Connection, &Connection), queue_type: &str) -> Result<String> {
+async fn asked_for(one: &Connection, other: &Connection, queue_type: &str) -> Result<String> {
     let publisher = confirming(one).await?;
-    declare_queue(&publisher, "schedule.asked", (queue_type, false)).await?;
+    declare_queue(&publisher, "schedule.asked", queue_type, false).await?;
     publish(&publisher, "", "schedule.asked", "1").await;
     publish(&publisher, "", "schedule.asked", "2").await;
     let first = other.create_channel().await?;
@@ -179,12 +175,9 @@ async fn asked_for((one, other): (&Connection, &Connection), queue_type: &str) -
     Ok(all.join(", "))
 }
 
-async fn deleted_queue(
-    (one, other): (&Connection, &Connection),
-    queue_type: &str,
-) -> Result<String> {
+async fn deleted_queue(one: &Connection, other: &Connection, queue_type: &str) -> Result<String> {
     let publisher = confirming(one).await?;
-    declare_queue(&publisher, "schedule.deleted", (queue_type, true)).await?;
+    declare_queue(&publisher, "schedule.deleted", queue_type, true).await?;
     publish(&publisher, "", "schedule.deleted", "1").await;
     let channel = other.create_channel().await?;
     let mut consumer = consume(&channel, "schedule.deleted").await?;
@@ -194,7 +187,7 @@ async fn deleted_queue(
         .queue_delete("schedule.deleted".into(), options)
         .await?;
     all.push(next(&mut consumer, false).await);
-    declare_queue(&publisher, "schedule.deleted", (queue_type, true)).await?;
+    declare_queue(&publisher, "schedule.deleted", queue_type, true).await?;
     // The unacknowledged message was one of the queue before.
     channel.close(REPLY_SUCCESS, "OK".into()).await?;
     publish(&publisher, "", "schedule.deleted", "2").await;
@@ -208,7 +201,7 @@ async fn deleted_exchange(connection: &Connection, queue_type: &str) -> Result<S
     let channel = confirming(connection).await?;
     let name = "schedule.exchange";
     declare_exchange(&channel, name).await?;
-    declare_queue(&channel, "schedule.bound", (queue_type, false)).await?;
+    declare_queue(&channel, "schedule.bound", queue_type, false).await?;
     bind(&channel, "schedule.bound", name).await?;
     let before = publish(&channel, name, "", "1").await;
     let options = ExchangeDeleteOptions::default();
@@ -220,10 +213,9 @@ async fn deleted_exchange(connection: &Connection, queue_type: &str) -> Result<S
 
 async fn other_type(connection: &Connection, queue_type: &str) -> Result<String> {
     let channel = connection.create_channel().await?;
-    declare_queue(&channel, "schedule.typed", (queue_type, false)).await?;
+    declare_queue(&channel, "schedule.typed", queue_type, false).await?;
     let other = QUEUE_TYPES.into_iter().find(|other| *other != queue_type);
-    let other = (other.unwrap_or_default(), false);
-    let declared = declare_queue(&channel, "schedule.typed", other);
+    let declared = declare_queue(&channel, "schedule.typed", other.unwrap_or_default(), false);
     Ok(refusal(declared.await))
 }
 
@@ -248,7 +240,8 @@ pub async fn declare_exchange(channel: &Channel, name: &str) -> Result<()> {
 pub async fn declare_queue(
     channel: &Channel,
     name: &str,
-    (queue_type, has_single_consumer): (&str, bool),
+    queue_type: &str,
+    has_single_consumer: bool,
 ) -> Result<()> {
     let mut arguments = FieldTable::default();
     let queue_type = AMQPValue::LongString(queue_type.into());

@@ -86,7 +86,7 @@ pub async fn differences(host: &impl Host, queue_type: &str) -> Result<Vec<Strin
 async fn restart(host: &impl Host, queue_type: &str) -> Result<String> {
     let (one, other) = (host.connect().await?, host.connect().await?);
     let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
-    declare_queue(&publisher, "schedule.kept", (queue_type, true)).await?;
+    declare_queue(&publisher, "schedule.kept", queue_type, true).await?;
     let options = QueueDeclareOptions::exclusive();
     let lock = publisher.queue_declare("schedule.lock".into(), options, FieldTable::default());
     lock.await?;
@@ -113,7 +113,7 @@ async fn restart(host: &impl Host, queue_type: &str) -> Result<String> {
 async fn alarm(host: &impl Host, queue_type: &str) -> Result<String> {
     let (one, other) = (host.connect().await?, host.connect().await?);
     let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
-    declare_queue(&publisher, "schedule.alarm", (queue_type, false)).await?;
+    declare_queue(&publisher, "schedule.alarm", queue_type, false).await?;
     let mut all = vec![publish(&publisher, "", "schedule.alarm", "1").await];
     host.set_alarm(true);
     let mut published = pin!(publish(&publisher, "", "schedule.alarm", "2"));
@@ -129,7 +129,7 @@ async fn alarm(host: &impl Host, queue_type: &str) -> Result<String> {
 async fn purge(host: &impl Host, queue_type: &str) -> Result<String> {
     let (one, other) = (host.connect().await?, host.connect().await?);
     let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
-    declare_queue(&publisher, "schedule.purged", (queue_type, false)).await?;
+    declare_queue(&publisher, "schedule.purged", queue_type, false).await?;
     for message in ["1", "2"] {
         publish(&publisher, "", "schedule.purged", message).await;
     }
@@ -149,7 +149,7 @@ async fn definitions(host: &impl Host, queue_type: &str) -> Result<String> {
     let connection = host.connect().await?;
     let channel = confirming(&connection).await?;
     declare_exchange(&channel, "schedule.defined").await?;
-    declare_queue(&channel, "schedule.restored", (queue_type, false)).await?;
+    declare_queue(&channel, "schedule.restored", queue_type, false).await?;
     bind(&channel, "schedule.restored", "schedule.defined").await?;
     let mut all = vec![publish(&channel, "schedule.defined", "", "1").await];
     host.restore_definitions();
@@ -167,8 +167,8 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     let asleep = format!("{queue}.asleep");
     let (one, other) = (host.connect().await?, host.connect().await?);
     let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
-    declare_queue(&publisher, queue, ("quorum", true)).await?;
-    declare_queue(&publisher, &asleep, ("quorum", true)).await?;
+    declare_queue(&publisher, queue, "quorum", true).await?;
+    declare_queue(&publisher, &asleep, "quorum", true).await?;
     for message in ["1", "2"] {
         publish(&publisher, "", queue, message).await;
     }

@@ -153,7 +153,8 @@ pub fn count(reader: &impl StoreReader, name: &str) -> u64 {
 /// The names and counts of up to `limit` tenants with a prefix, after a name.
 pub fn list(
     reader: &impl StoreReader,
-    (prefix, after): (&str, Option<&str>),
+    prefix: &str,
+    after: Option<&str>,
     limit: usize,
 ) -> Vec<(String, u64)> {
     let range = TenantRange {

@@ -40,7 +40,7 @@ fn nothing_of_an_ingest_is_seen_before_its_finish<H: Harness>() {
     let check = |known: u64| {
         assert_eq!((count(&reader, "a"), count(&reader, "b")), (known, 0));
         assert_eq!(reader.committed().tenants(), 1);
-        assert_eq!(list(&reader, ("", None), 9), [("a".to_owned(), known)]);
+        assert_eq!(list(&reader, "", None, 9), [("a".to_owned(), known)]);
         let items = items(reader.snapshot().expect("a snapshot"));
         assert_eq!(items.len() as u64, known);
         let hash = &hashes([150])[0];
@@ -158,7 +158,7 @@ fn many_tenants_and_keys_are_ingested_while_commits_go_on<H: Harness>() {
         verify(&store);
         let (ours, theirs) = (store.reader(), expected.reader());
         assert_eq!(ours.committed().tenants(), theirs.committed().tenants());
-        let all = |reader| list(reader, ("", None), usize::MAX);
+        let all = |reader| list(reader, "", None, usize::MAX);
         assert_eq!(all(&ours), all(&theirs));
         store = match harness.close(store) {
             Ok(store) | Err(store) => store,

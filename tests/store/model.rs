@@ -314,7 +314,7 @@ fn run<H: Harness>(steps: &[Step]) {
     let counts: Vec<_> = counts
         .map(|(name, ids)| (name.clone(), ids.len() as u64))
         .collect();
-    assert_eq!(list(&store.reader(), ("", None), usize::MAX), counts);
+    assert_eq!(list(&store.reader(), "", None, usize::MAX), counts);
     for name in model.committed.items.keys() {
         assert_eq!(
             count(&store.reader(), name),

@@ -91,7 +91,7 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
     let cohorts = shaped(Measure::Distinct, Shape::Cohorts);
     assert_eq!(cohorts[0].buckets, [29, 9, 20]);
     assert_eq!(count(&reader, "a"), 50);
-    assert_eq!(list(&reader, ("", None), 2).len(), 2);
+    assert_eq!(list(&reader, "", None, 2).len(), 2);
     let committed = reader.committed();
     assert_eq!(
         (
@@ -126,7 +126,7 @@ fn readers_see_commits_only<H: Harness>() {
     store.set_complete(true);
     let hash = ItemHash::of_id("1");
     assert_eq!(count(&reader, "a"), 0);
-    assert_eq!(list(&reader, ("", None), 10), []);
+    assert_eq!(list(&reader, "", None, 10), []);
     assert!(!reader.committed().complete());
     assert!(reader.committed().position().is_empty());
     assert!(!reader.contains(&tenant("a"), &hash).expect("read"));
@@ -217,7 +217,7 @@ fn tenants_are_listed_in_order_from_a_prefix<H: Harness>() {
         Ok(store) | Err(store) => store,
     };
     let names = |prefix: &str, after: Option<&str>, limit| -> Vec<String> {
-        let listed = list(&store.reader(), (prefix, after), limit).into_iter();
+        let listed = list(&store.reader(), prefix, after, limit).into_iter();
         listed.map(|(name, _)| name).collect()
     };
     assert_eq!(names("", None, 10), ["a", "b/1", "b/2", "b/3", "c", "é"]);

@@ -162,7 +162,7 @@ fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> R
     let meanwhile = store.reader().filter(|_| options.read_meanwhile);
     let meanwhile = meanwhile.map(|reader| Meanwhile::reads(reader, options.tenants));
     let sleeps = options.read_meanwhile.then(Meanwhile::sleeps);
-    let mut result = insert_all(store, work, (options.items, options))?;
+    let mut result = insert_all(store, work, options.items, options)?;
     let inserted = Instant::now();
     let meanwhile = meanwhile.map(Meanwhile::stop).transpose()?;
     result["sleep_us"] = json!(sleeps.map(Meanwhile::stop).transpose()?);
@@ -188,7 +188,7 @@ fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> R
         replay => {
             work.duplicates = 1.0;
             drop_cache(&options.dir)?;
-            insert_all(store, work, (replay, options))?
+            insert_all(store, work, replay, options)?
         }
     };
     let more = json!({
@@ -219,7 +219,8 @@ fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> R
 fn insert_all(
     store: &mut dyn Contender,
     work: &mut Workload,
-    (all, options): (u64, &Options),
+    all: u64,
+    options: &Options,
 ) -> Result<Value> {
     let mut batch_us = Histogram::<u64>::new(3)?;
     let mut commit_us = batch_us.clone();

@@ -77,15 +77,14 @@ impl CoordinatorNode {
             ..settings.own
         };
         let former = own.former.clone();
-        let counters = (settings.counters, settings.former);
         // While a partition moves, only its former counters may have a generation.
-        let witnesses = counters.0.iter().chain(&counters.1).cloned();
+        let witnesses = settings.counters.iter().chain(&settings.former).cloned();
         let amqp = AmqpOptions {
             witnesses: witnesses.collect::<Vec<_>>().into(),
             ..settings.amqp
         };
         let (across, is_divided) = (amqp.across_partitions.clone(), amqp.layout.is_some());
-        let (presence, log, conflicts) = join(amqp, own, counters);
+        let (presence, log, conflicts) = join(amqp, own, settings.counters, settings.former);
         let coordinator = Coordinator::new(
             settings.epoch,
             settings.barrier_epochs,
@@ -131,7 +130,8 @@ impl CoordinatorNode {
 fn join(
     amqp: AmqpOptions,
     own: Announcement,
-    (counters, former): (Vec<CounterName>, Vec<CounterName>),
+    counters: Vec<CounterName>,
+    former: Vec<CounterName>,
 ) -> (Presence, AmqpLog, oneshot::Receiver<String>) {
     let supervisor = amqp.supervisor.clone();
     let log_status = Arc::new(OnceLock::<watch::Receiver<LogStatus>>::new());

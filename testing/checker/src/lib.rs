@@ -383,7 +383,7 @@ impl Ledger {
                 Ok(false)
             }
             (What::Usage(usage), Shown::Usage { total, buckets }) => {
-                usage::judge(self, begun, answer.exact, usage, (*total, buckets))?;
+                usage::judge(self, begun, answer.exact, usage, *total, buckets)?;
                 Ok(false)
             }
             _ => Err(Violation::AnotherForm),

@@ -143,7 +143,7 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
         for _ in 0..=dice.below(4) {
             let face = dice.below(plan.coordinators as u64) as usize;
             let sending = Sending::of(&items, &mut dice);
-            if post(&cluster, (client, face), &items, sending).await || world.is_over() {
+            if post(&cluster, client, face, &items, sending).await || world.is_over() {
                 break;
             }
             world.pause(PAUSE_MS).await;
@@ -154,7 +154,8 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
 /// Posts items to one coordinator. Returns whether it acknowledged them.
 async fn post(
     cluster: &SimCluster,
-    (client, face): (usize, usize),
+    client: usize,
+    face: usize,
     items: &Post,
     sending: Sending,
 ) -> bool {

@@ -188,7 +188,7 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
         if hardship == Hardship::MoveIsMissed {
             cluster.broker.set_losses(0);
         }
-        strike(&cluster, hardship, name, (face, faces)).await;
+        strike(&cluster, hardship, name, face, faces).await;
         cluster.broker.set_losses(plan.losses_per_mille);
         drop((alone, beside));
     }
@@ -198,7 +198,8 @@ async fn strike(
     cluster: &Arc<SimCluster>,
     hardship: Hardship,
     name: &str,
-    (face, faces): (usize, usize),
+    face: usize,
+    faces: usize,
 ) {
     match hardship {
         Hardship::CounterDies => restart(cluster, name, Death::Process).await,
@@ -236,7 +237,7 @@ async fn strike(
         Hardship::CoordinatorDies => restart_coordinator(cluster, face).await,
         Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
         Hardship::BackupIsRestored => restores::restore_backup(cluster, name).await,
-        Hardship::MoveIsMissed => missed_move::miss_move(cluster, name, (face, faces)).await,
+        Hardship::MoveIsMissed => missed_move::miss_move(cluster, name, face, faces).await,
         Hardship::CounterJoins => join_counter(cluster, faces).await,
         Hardship::CounterIsReplaced => {
             let has_room = cluster.names_with_former().len() < COUNTERS_MAX;

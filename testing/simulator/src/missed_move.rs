@@ -23,11 +23,7 @@ const WATCHED: Duration = Duration::from_secs(80);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Lets the coordinator at `face` miss the move from `name`, if the cluster is healthy.
-pub(crate) async fn miss_move(
-    cluster: &Arc<SimCluster>,
-    name: &str,
-    (face, faces): (usize, usize),
-) {
+pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize, faces: usize) {
     let (world, all) = (&cluster.world, cluster.names());
     let is_healthy =
         cluster.names_with_former() == all && all.iter().all(|it| cluster.is_whole(it));

@@ -61,7 +61,8 @@ impl SimCluster {
     /// Lets the incarnation `life` of a counter with a restored store be judged, as its node does.
     pub(crate) fn arrive(
         &self,
-        (name, life): (&CounterName, u64),
+        name: &CounterName,
+        life: u64,
         restored: Restored,
         mut amqp: AmqpOptions,
     ) -> AmqpOptions {

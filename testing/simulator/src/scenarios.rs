@@ -301,7 +301,7 @@ impl Scene<'_> {
         self.start(all).await;
         while self.cluster.former.lock().is_empty() && !self.cluster.world.is_over() {
             sleep(LOOK_INTERVAL).await;
-            missed_move::miss_move(self.cluster, &all[0], (0, self.faces)).await;
+            missed_move::miss_move(self.cluster, &all[0], 0, self.faces).await;
         }
     }
 

@@ -30,7 +30,7 @@ async fn fill(node: &Node, key: &str, tenant: &str) {
 }
 
 /// Reads the usage of `b` while the key `greedy` keeps asking for `targets`, and is refused.
-async fn contend(node: &Node, (greedy, targets): (&str, &[&str]), polite: &str) {
+async fn contend(node: &Node, greedy: &str, targets: &[&str], polite: &str) {
     let (asked, refused) = (AtomicU32::new(0), AtomicU32::new(0));
     let read = async |key: &str, target: &str| {
         // Each has another period, or a counter would remember the answer.
@@ -81,7 +81,7 @@ async fn a_key_that_spreads_over_tenants_and_pages_leaves_room_for_another() {
     }
     // Also `b`, so that shares by tenant would not do.
     let targets = ["/items/a/usage?", "/tenant/usage?tenant=b", "/usage?"];
-    contend(&node, (&greedy, &targets), &polite).await;
+    contend(&node, &greedy, &targets, &polite).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,5 +90,5 @@ async fn without_keys_a_tenant_and_the_list_leave_room_for_another_tenant() {
     for tenant in ["a", "b"] {
         fill(&node, "none", tenant).await;
     }
-    contend(&node, ("none", &["/items/a/usage?", "/usage?"]), "none").await;
+    contend(&node, "none", &["/items/a/usage?", "/usage?"], "none").await;
 }

@@ -109,7 +109,7 @@ impl AmqpDeliveries {
     }
 
     /// Keeps an entry, unless its round was given back.
-    fn keep(&mut self, (round, item): (u64, SessionItem)) {
+    fn keep(&mut self, round: u64, item: SessionItem) {
         let is_current = round == self.flow.borrow().round;
         // A failure is reported in any case, because only an operator can resolve it.
         if is_current || matches!(item, SessionItem::Failed(_)) {
@@ -169,7 +169,7 @@ impl Deliveries for AmqpDeliveries {
         loop {
             while self.waiting.len() < BATCHES_MAX {
                 match self.inbox.try_recv() {
-                    Ok(item) => self.keep(item),
+                    Ok((round, item)) => self.keep(round, item),
                     Err(_) => break,
                 }
             }
@@ -178,7 +178,7 @@ impl Deliveries for AmqpDeliveries {
             }
             // Cancel-safe: dropped while it waits, it has taken nothing.
             match self.inbox.recv().await {
-                Some(item) => self.keep(item),
+                Some((round, item)) => self.keep(round, item),
                 None => return Ok(None),
             }
         }

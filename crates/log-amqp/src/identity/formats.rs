@@ -128,7 +128,8 @@ mod tests {
     /// Hears a counter, or a coordinator (`k…`) that publishes to `c2`. Then polls as one that
     /// publishes to `c1`.
     fn hear(
-        (keeper, nodes): &mut (FormatKeeper, Nodes),
+        keeper: &mut FormatKeeper,
+        nodes: &mut Nodes,
         name: &str,
         wire_version: u8,
         seen_at: Instant,
@@ -159,31 +160,26 @@ mod tests {
 
     #[test]
     fn silent_counters_and_older_nodes_are_awaited() {
-        let (mut it, start) = (Default::default(), Instant::now());
+        let (mut keeper, mut nodes) = (FormatKeeper::default(), Nodes::default());
+        let mut hear = |name, version, at| hear(&mut keeper, &mut nodes, name, version, at);
+        let start = Instant::now();
         let (gone, late) = (start + LIVES_FOR, start + LIVES_FOR * 100);
-        assert_eq!(
-            hear(&mut it, "k0", NEW - 1, start),
-            Err("c1 c2 k0 at url".into())
-        );
-        assert_eq!(
-            hear(&mut it, "c1", NEW - 1, start),
-            Err("c1 c2 k0 at url".into())
-        );
-        assert_eq!(hear(&mut it, "c1", NEW, start), Err("c2 k0 at url".into()));
-        assert_eq!(hear(&mut it, "k1", NEW, gone), Err("c2".into()));
-        assert_eq!(hear(&mut it, "k1", NEW, late), Err("c2".into()));
-        assert_eq!(hear(&mut it, "c2", NEW, late), Err(String::new()));
-        assert_eq!(hear(&mut it, "k1", NEW, late + HEARD_ALL_AFTER), Ok(()));
+        assert_eq!(hear("k0", NEW - 1, start), Err("c1 c2 k0 at url".into()));
+        assert_eq!(hear("c1", NEW - 1, start), Err("c1 c2 k0 at url".into()));
+        assert_eq!(hear("c1", NEW, start), Err("c2 k0 at url".into()));
+        assert_eq!(hear("k1", NEW, gone), Err("c2".into()));
+        assert_eq!(hear("k1", NEW, late), Err("c2".into()));
+        assert_eq!(hear("c2", NEW, late), Err(String::new()));
+        assert_eq!(hear("k1", NEW, late + HEARD_ALL_AFTER), Ok(()));
     }
 
     #[test]
     fn an_older_coordinator_that_is_heard_last_prevents_the_agreement() {
-        let (mut it, start) = (Default::default(), Instant::now());
-        assert_eq!(hear(&mut it, "c1", NEW, start), Err(String::new()));
+        let (mut keeper, mut nodes) = (FormatKeeper::default(), Nodes::default());
+        let mut hear = |name, version, at| hear(&mut keeper, &mut nodes, name, version, at);
+        let start = Instant::now();
+        assert_eq!(hear("c1", NEW, start), Err(String::new()));
         let soon = start + HEARD_ALL_AFTER;
-        assert_eq!(
-            hear(&mut it, "k0", NEW - 1, soon),
-            Err("c2 k0 at url".into())
-        );
+        assert_eq!(hear("k0", NEW - 1, soon), Err("c2 k0 at url".into()));
     }
 }

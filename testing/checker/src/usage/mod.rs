@@ -184,7 +184,8 @@ pub(super) fn judge(
     begun: &Begun,
     exact: bool,
     usage: &Usage,
-    (total, buckets): (u64, &[u64]),
+    total: u64,
+    buckets: &[u64],
 ) -> Result<(), Violation> {
     check_total(usage, total, buckets)?;
     let nothing = Required::default();

@@ -177,10 +177,13 @@ impl Channel {
     ) -> Result<()> {
         let declare = |broker: &mut Broker| {
             let is_new = !broker.has_exchange(name.as_str());
-broker.declare_exchange(name.as_str(), options.passive, options.durable)?;
-Ok(is_new) };
-if self.0.call(declare).await? { self.0.witness(Step::CreatesExchange(name.as_str())); }
-Ok(())
+            broker.declare_exchange(name.as_str(), options.passive, options.durable)?;
+            Ok(is_new)
+        };
+        if self.0.call(declare).await? {
+            self.0.witness(Step::CreatesExchange(name.as_str()));
+        }
+        Ok(())
     }
 
     pub async fn exchange_delete(&self, name: ShortString, _: ExchangeDeleteOptions) -> Result<()> {
@@ -210,7 +213,9 @@ Ok(())
         let kind = Some(kind).filter(|_| !options.passive);
         let declare = |broker: &mut Broker| broker.declare_queue(connection, name.as_str(), kind);
         let (messages, consumers) = self.0.call(declare).await?;
-if !options.passive { self.0.witness(Step::CreatesQueue(name.as_str())); }
+        if !options.passive {
+            self.0.witness(Step::CreatesQueue(name.as_str()));
+        }
         Ok(Queue {
             messages,
             consumers,
@@ -362,7 +367,12 @@ impl Sent {
         channel: ChannelId,
         broker: &mut Broker,
     ) -> std::result::Result<(bool, Vec<Unconfirmed>), Refusal> {
-        let to = (self.exchange.as_str(), self.key.as_str());
-        broker.publish(channel, to, &self.content, self.is_persistent)
+        broker.publish(
+            channel,
+            self.exchange.as_str(),
+            self.key.as_str(),
+            &self.content,
+            self.is_persistent,
+        )
     }
 }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::UnboundedSender;
 
-use members::{HeldUp, Outage};
 pub(crate) use members::Unconfirmed;
+use members::{HeldUp, Outage};
 pub(crate) use replies::{Content, Pushed, Refusal, Taken};
 
 /// Connections and channels, numbered over the lifetime of a broker.
@@ -240,7 +240,8 @@ impl Broker {
     pub(crate) fn publish(
         &mut self,
         by: ChannelId,
-        (exchange, key): (&str, &str),
+        exchange: &str,
+        key: &str,
         content: &Arc<Content>,
         is_persistent: bool,
     ) -> Result<(bool, Vec<Unconfirmed>), Refusal> {
