@@ -401,7 +401,7 @@ impl<'m> Merge<'m> {
                     *left = left.saturating_sub(unlooked as u64);
                 }
                 unlooked = 0;
-                if !self.gives_way(busy)? {
+                if !self.continues_after_smaller(busy)? {
                     return Ok(None);
                 }
             }
@@ -417,7 +417,7 @@ impl<'m> Merge<'m> {
             }
             rows.advance()?;
             unlooked = (unlooked + 1) % KEYS_BETWEEN_LOOKS;
-            if unlooked == 0 && !self.gives_way(busy)? {
+            if unlooked == 0 && !self.continues_after_smaller(busy)? {
                 return Ok(None);
             }
         }
@@ -426,12 +426,12 @@ impl<'m> Merge<'m> {
             memory: &[],
             erased: &self.erased,
         };
-        let is_whole = readings.write_while(&mut output, || self.gives_way(busy))?;
+        let is_whole = readings.write_while(&mut output, || self.continues_after_smaller(busy))?;
         is_whole.then(|| output.finish()).transpose()
     }
 
     /// Runs the smaller compactions that are due. Returns whether this one goes on.
-    fn gives_way(&self, busy: &mut Vec<u64>) -> Result<bool, StoreError> {
+    fn continues_after_smaller(&self, busy: &mut Vec<u64>) -> Result<bool, StoreError> {
         while let Some(smaller) = self.preempted_by(busy) {
             merge(self.shared, smaller, busy)?;
             remove_unused(self.shared);
