@@ -113,7 +113,8 @@ impl LocalPartition {
         let (log, deliveries) = headcount_log::local();
         let (task, counter) = CounterTask::new(name.clone(), new_life()?, store, deliveries);
         let backups = Backups::new(counter.clone(), task.control(), copy_files(reader.clone()));
-        let running = run_counter(supervisor, task, std::future::pending());
+        let local_logs = partitioning.all().count();
+        let running = run_counter(supervisor, task, local_logs, std::future::pending());
         let coordinator = Coordinator::new(
             epoch.in_partition(partition),
             barrier_epochs()?,

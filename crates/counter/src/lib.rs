@@ -23,5 +23,5 @@ pub use replication::handover::{Handover, NotHandedOver};
 pub use replication::merge_harm::{Harm, MergeHarm};
 pub use task::apply::{Applied, apply};
 pub use task::control::{ControlError, CounterControl};
-pub use task::executor::host;
+pub use task::executor::{host, host_among};
 pub use task::{CounterError, CounterTask};

@@ -115,7 +115,7 @@ impl Replica {
             origin,
             handover: node.handover(),
             control: node.control,
-            task: run_counter(&surroundings.amqp.supervisor, node.task, keeping),
+            task: run_counter(&surroundings.amqp.supervisor, node.task, 0, keeping),
             conflicts: Some(node.conflicts),
             presence: node.presence,
         })

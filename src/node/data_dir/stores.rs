@@ -17,7 +17,7 @@ use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
 use crate::config::StoreArgs;
 use crate::node::NodeError;
 use crate::node::system::{new_epoch, system};
-use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host};
+use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host_among};
 use headcount_log::Deliveries;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
@@ -36,10 +36,12 @@ pub(crate) struct RunningCounter {
     result: oneshot::Receiver<Result<(), CounterError>>,
 }
 
-/// Starts a counter, and runs `beside` until it ends.
+/// Starts a counter, and runs `beside` until it ends. `local_logs` is the number of counters in
+/// the process that have no broker; only those commit on the runtime.
 pub(crate) fn run_counter<S: Store, D: Deliveries>(
     supervisor: &Supervisor,
     task: CounterTask<S, D>,
+    local_logs: usize,
     beside: impl Future<Output = Infallible> + Send + 'static,
 ) -> RunningCounter {
     let (ended, result) = oneshot::channel();
@@ -48,7 +50,7 @@ pub(crate) fn run_counter<S: Store, D: Deliveries>(
     let task = supervisor.spawn(Task::Counter, async move {
         let outcome = tokio::select! {
             biased;
-            outcome = host(task) => outcome,
+            outcome = host_among(task, local_logs) => outcome,
             never = beside => match never {},
         };
         let how = match &outcome {

@@ -1,11 +1,12 @@
-//! Runs a counter's task on a dedicated thread, or on the runtime while items arrive one at a time.
+//! Runs a counter's task on the runtime while its commits are small, or else on a dedicated thread.
 //!
 //! Invariant: the task runs on one executor at a time, and its end, however caused, is reported. On
-//! the runtime it blocks a worker at most for the commit of one post, and never the only worker.
+//! the runtime it blocks a worker at most for one small commit, and the counters of a process never
+//! block all workers.
 //!
-//! Waking a sleeping thread takes about half as long as a commit to a fast disk. With a dedicated
-//! thread, a post that arrives alone pays for two wake-ups, to the thread and back; posts that
-//! arrive together share them. Hence the two executors (docs/adr/0012-a-counter-moves.md).
+//! A dedicated thread costs each commit two wake-ups, to the thread and back, which take nearly as
+//! long as a sync of a fast disk. Only large commits amortize them
+//! (docs/adr/0012-a-counter-moves.md).
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -15,14 +16,11 @@ use headcount_log::Deliveries;
 use headcount_runtime::supervisor::{self, Task};
 use headcount_store::Store;
 
-/// Maximum items per commit on the runtime: those of a post that arrived alone.
-const ALONE_ITEMS_MAX: usize = 1;
+/// Maximum items per commit on the runtime.
+const SMALL_ITEMS_MAX: usize = 256;
 
-/// Consecutive posts that must arrive alone before the task leaves its thread.
-const ALONE_TURNS: u32 = 16;
-
-/// Minimum workers of a runtime on which the task may block one.
-const WORKERS_MIN: usize = 2;
+/// Consecutive small deliveries after which the task leaves its thread.
+const SMALL_TURNS: u32 = 16;
 
 /// A task for the thread, with the event that it must handle first.
 struct Handoff<S: Store, D: Deliveries> {
@@ -31,19 +29,28 @@ struct Handoff<S: Store, D: Deliveries> {
     done: oneshot::Sender<Result<Option<CounterTask<S, D>>, CounterError>>,
 }
 
-/// Runs a counter until its log ends.
+/// Runs the only counter of a runtime until its log ends.
+///
+/// # Errors
+/// As for [`host_among`].
+pub async fn host<S: Store, D: Deliveries>(task: CounterTask<S, D>) -> Result<(), CounterError> {
+    host_among(task, 1).await
+}
+
+/// Runs a counter until its log ends. `counters` is the number that may commit on this runtime.
 ///
 /// # Errors
 /// If the store fails, the log can't continue, or the thread does not start. Deliveries since the
 /// last commit are not acknowledged.
-pub async fn host<S: Store, D: Deliveries>(
+pub async fn host_among<S: Store, D: Deliveries>(
     mut task: CounterTask<S, D>,
+    counters: usize,
 ) -> Result<(), CounterError> {
-    let leaves = task.is_waited_for() && Handle::current().metrics().num_workers() >= WORKERS_MIN;
+    let leaves = task.is_waited_for() && Handle::current().metrics().num_workers() > counters;
     let thread = start_thread(leaves)?;
     loop {
         let event = match leaves {
-            true => Some(run_alone(&mut task).await?),
+            true => Some(run_on_runtime(&mut task).await?),
             false => None,
         };
         let (done, outcome) = oneshot::channel();
@@ -72,18 +79,17 @@ fn wake_another_worker() {
     }
 }
 
-fn comes_alone(event: &Event) -> bool {
-    event.items().is_some_and(|items| items <= ALONE_ITEMS_MAX)
+fn is_small(event: &Event) -> bool {
+    event.items().is_some_and(|items| items <= SMALL_ITEMS_MAX)
 }
 
-/// Runs the task on the runtime while posts arrive alone. Returns the first event with more than
-/// that.
-async fn run_alone<S: Store, D: Deliveries>(
+/// Runs the task on the runtime while deliveries are small. Returns the first other event.
+async fn run_on_runtime<S: Store, D: Deliveries>(
     task: &mut CounterTask<S, D>,
 ) -> Result<Event, CounterError> {
     loop {
         let event = task.next().await;
-        if comes_alone(&event) {
+        if is_small(&event) {
             wake_another_worker();
         } else if !matches!(event, Event::CheckDue) {
             return Ok(event);
@@ -93,28 +99,28 @@ async fn run_alone<S: Store, D: Deliveries>(
 }
 
 /// Runs the task on the thread to its end, or until it should move to the runtime.
-async fn run_together<S: Store, D: Deliveries>(
+async fn run_on_thread<S: Store, D: Deliveries>(
     mut task: CounterTask<S, D>,
     mut event: Option<Event>,
     leaves: bool,
 ) -> Result<Option<CounterTask<S, D>>, CounterError> {
-    let mut alone = 0;
+    let mut small = 0;
     loop {
         let next = match event.take() {
             Some(event) => event,
             None => task.next().await,
         };
         match &next {
-            event if comes_alone(event) => alone += 1,
+            event if is_small(event) => small += 1,
             // The periodic check says nothing about the load.
             Event::CheckDue => {}
-            _ => alone = 0,
+            _ => small = 0,
         }
         if !task.handle(next).await? {
             task.close()?;
             return Ok(None);
         }
-        if leaves && alone >= ALONE_TURNS {
+        if leaves && small >= SMALL_TURNS {
             return Ok(Some(task));
         }
     }
@@ -135,8 +141,8 @@ fn start_thread<S: Store, D: Deliveries>(
         .name("counter".into())
         .spawn(move || {
             while let Some(work) = receiver.blocking_recv() {
-                let together = run_together(work.task, work.event, leaves);
-                let outcome = supervisor::catch(Task::CounterThread, || runtime.block_on(together));
+                let running = run_on_thread(work.task, work.event, leaves);
+                let outcome = supervisor::catch(Task::CounterThread, || runtime.block_on(running));
                 // The host may be gone; then the outcome is not needed.
                 let _ = work
                     .done
@@ -222,7 +228,7 @@ mod tests {
     }
 
     impl Setting {
-        fn start(commit_delay_max: Duration) -> Self {
+        fn start(commit_delay_max: Duration, counters: usize) -> Self {
             let mut store = MemoryStore::new(StoreShape {
                 partitioning: Partitioning::SINGLE,
             });
@@ -237,7 +243,7 @@ mod tests {
                 commit_delay_max,
             };
             let (task, counter) = CounterTask::new("c".into(), 1, store, deliveries);
-            let ended = tokio::spawn(host(task));
+            let ended = tokio::spawn(host_among(task, counters));
             Self {
                 log,
                 counter,
@@ -290,24 +296,24 @@ mod tests {
     }
 
     #[test]
-    fn posts_alone_are_committed_on_the_runtime_and_others_on_a_thread() {
+    fn small_batches_are_committed_on_the_runtime_and_others_on_a_thread() {
         with_workers(2, async {
-            let setting = Setting::start(Duration::ZERO);
+            let setting = Setting::start(Duration::ZERO, 1);
             let mut sequences = 1..;
             let mut next = || sequences.next().expect("endless");
             let mut items = 0;
             for _ in 0..3 {
-                setting.append(next(), 1).await;
+                setting.append(next(), 256).await;
                 assert_eq!(setting.last_thread(), "worker");
-                setting.append(next(), 2).await;
+                setting.append(next(), 257).await;
                 assert_eq!(setting.last_thread(), "counter");
-                for _ in 0..ALONE_TURNS {
+                for _ in 0..SMALL_TURNS {
                     setting.append(next(), 1).await;
                     assert_eq!(setting.last_thread(), "counter");
                 }
                 setting.append(next(), 1).await;
                 assert_eq!(setting.last_thread(), "worker");
-                items += 4 + u64::from(ALONE_TURNS);
+                items += 256 + 257 + 1 + u64::from(SMALL_TURNS);
             }
             let held = setting.counter.reader.committed().items();
             assert_eq!(held, items);
@@ -318,31 +324,32 @@ mod tests {
     }
 
     /// Posts arrive alone, and all are committed on the thread.
-    async fn keeps_its_thread(commit_delay_max: Duration) {
-        let setting = Setting::start(commit_delay_max);
-        for sequence in 1..=u64::from(2 * ALONE_TURNS) {
+    async fn keeps_its_thread(commit_delay_max: Duration, counters: usize) {
+        let setting = Setting::start(commit_delay_max, counters);
+        for sequence in 1..=u64::from(2 * SMALL_TURNS) {
             setting.append(sequence, 1).await;
             assert_eq!(setting.last_thread(), "counter");
         }
     }
 
     #[test]
-    fn the_only_worker_is_not_lent() {
-        with_workers(1, keeps_its_thread(Duration::ZERO));
+    fn counters_never_block_all_workers() {
+        with_workers(1, keeps_its_thread(Duration::ZERO, 1));
+        with_workers(2, keeps_its_thread(Duration::ZERO, 2));
     }
 
     #[test]
     fn behind_a_log_that_nobody_waits_for_the_counter_keeps_its_thread() {
-        with_workers(2, keeps_its_thread(Duration::from_millis(1)));
+        with_workers(2, keeps_its_thread(Duration::from_millis(1), 1));
     }
 
     #[test]
-    fn a_slow_commit_of_a_post_alone_holds_up_nobody_else() {
+    fn a_slow_commit_on_the_runtime_holds_up_nobody_else() {
         // The test runs outside the runtime, so only the counter wakes workers of the runtime from
         // here on.
         let runtime = runtime(2);
         let _inside = runtime.enter();
-        let setting = Setting::start(Duration::ZERO);
+        let setting = Setting::start(Duration::ZERO, 1);
         let listener = TcpListener::bind("127.0.0.1:0");
         let listener = runtime.block_on(listener).expect("a port");
         let address = listener.local_addr().expect("bound");
