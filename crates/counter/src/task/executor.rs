@@ -16,7 +16,7 @@ use headcount_log::Deliveries;
 use headcount_runtime::supervisor::{self, Task};
 use headcount_store::Store;
 
-/// Maximum items per commit on the runtime.
+/// Maximum items per commit on the runtime, for the only counter of a process.
 const SMALL_ITEMS_MAX: usize = 256;
 
 /// Consecutive small deliveries after which the task leaves its thread.
@@ -46,12 +46,13 @@ pub async fn host_among<S: Store, D: Deliveries>(
     mut task: CounterTask<S, D>,
     counters: usize,
 ) -> Result<(), CounterError> {
-    let leaves = task.is_waited_for() && Handle::current().metrics().num_workers() > counters;
-    let thread = start_thread(leaves)?;
+    let workers = Handle::current().metrics().num_workers();
+    let items_max = small_items_max(counters, workers).filter(|_| task.is_waited_for());
+    let thread = start_thread(items_max)?;
     loop {
-        let event = match leaves {
-            true => Some(run_on_runtime(&mut task).await?),
-            false => None,
+        let event = match items_max {
+            Some(items_max) => Some(run_on_runtime(&mut task, items_max).await?),
+            None => None,
         };
         let (done, outcome) = oneshot::channel();
         let work = Handoff { task, event, done };
@@ -79,17 +80,25 @@ fn wake_another_worker() {
     }
 }
 
-fn is_small(event: &Event) -> bool {
-    event.items().is_some_and(|items| items <= SMALL_ITEMS_MAX)
+/// Maximum items of a commit on the runtime; `None` if no worker can be spared.
+fn small_items_max(counters: usize, workers: usize) -> Option<usize> {
+    // A batcher yields after several posts, and no worker steals a task that has yielded. It would
+    // wait for another partition's commit.
+    (workers > counters).then_some(if counters > 1 { 1 } else { SMALL_ITEMS_MAX })
+}
+
+fn is_small(event: &Event, items_max: usize) -> bool {
+    event.items().is_some_and(|items| items <= items_max)
 }
 
 /// Runs the task on the runtime while deliveries are small. Returns the first other event.
 async fn run_on_runtime<S: Store, D: Deliveries>(
     task: &mut CounterTask<S, D>,
+    items_max: usize,
 ) -> Result<Event, CounterError> {
     loop {
         let event = task.next().await;
-        if is_small(&event) {
+        if is_small(&event, items_max) {
             wake_another_worker();
         } else if !matches!(event, Event::CheckDue) {
             return Ok(event);
@@ -102,7 +111,7 @@ async fn run_on_runtime<S: Store, D: Deliveries>(
 async fn run_on_thread<S: Store, D: Deliveries>(
     mut task: CounterTask<S, D>,
     mut event: Option<Event>,
-    leaves: bool,
+    items_max: Option<usize>,
 ) -> Result<Option<CounterTask<S, D>>, CounterError> {
     let mut small = 0;
     loop {
@@ -111,7 +120,7 @@ async fn run_on_thread<S: Store, D: Deliveries>(
             None => task.next().await,
         };
         match &next {
-            event if is_small(event) => small += 1,
+            event if items_max.is_some_and(|max| is_small(event, max)) => small += 1,
             // The periodic check says nothing about the load.
             Event::CheckDue => {}
             _ => small = 0,
@@ -120,7 +129,7 @@ async fn run_on_thread<S: Store, D: Deliveries>(
             task.close()?;
             return Ok(None);
         }
-        if leaves && small >= SMALL_TURNS {
+        if small >= SMALL_TURNS {
             return Ok(Some(task));
         }
     }
@@ -129,7 +138,7 @@ async fn run_on_thread<S: Store, D: Deliveries>(
 /// Starts the thread. It returns tasks that should move to the runtime, and ends when its handle is
 /// dropped.
 fn start_thread<S: Store, D: Deliveries>(
-    leaves: bool,
+    items_max: Option<usize>,
 ) -> Result<mpsc::Sender<Handoff<S, D>>, CounterError> {
     let (sender, mut receiver) = mpsc::channel::<Handoff<S, D>>(1);
     let runtime = Handle::current();
@@ -141,7 +150,7 @@ fn start_thread<S: Store, D: Deliveries>(
         .name("counter".into())
         .spawn(move || {
             while let Some(work) = receiver.blocking_recv() {
-                let running = run_on_thread(work.task, work.event, leaves);
+                let running = run_on_thread(work.task, work.event, items_max);
                 let outcome = supervisor::catch(Task::CounterThread, || runtime.block_on(running));
                 // The host may be gone; then the outcome is not needed.
                 let _ = work
@@ -320,6 +329,17 @@ mod tests {
             drop(setting.log);
             let ended = setting.ended.await.expect("no panic");
             ended.expect("the counter ends with the log");
+        });
+    }
+
+    #[test]
+    fn beside_other_counters_only_single_items_are_committed_on_the_runtime() {
+        with_workers(4, async {
+            let setting = Setting::start(Duration::ZERO, 2);
+            setting.append(1, 1).await;
+            assert_eq!(setting.last_thread(), "worker");
+            setting.append(2, 2).await;
+            assert_eq!(setting.last_thread(), "counter");
         });
     }
 
