@@ -104,7 +104,9 @@ impl Accepted {
 
     /// Its JSON. Most small posts of a batch get the same, so each thread keeps its last one.
     fn into_json(self) -> Bytes {
-        thread_local!(static LAST: RefCell<Option<(Accepted, Bytes)>> = const { RefCell::new(None) });
+        thread_local! {
+            static LAST: RefCell<Option<(Accepted, Bytes)>> = const { RefCell::new(None) };
+        }
         // Lists would make what is kept large.
         if self.after.is_some() || self.errors.is_some() || !self.warnings.is_empty() {
             return to_json(&self);
