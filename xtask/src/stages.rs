@@ -109,7 +109,7 @@ const STAGES: [Stage; 31] = [
     ("generators", All, "generators java web"),
     ("plain-import", All, ""),
     ("rabbitmq-4", All, "rabbitmq rabbitmq-4"),
-    ("cluster-variants", All, "rabbitmq"),
+    ("cluster-variants", All, "rabbitmq haproxy"),
     ("cluster-long", All, "rabbitmq promtool"),
     ("torture", All, "rabbitmq"),
     ("instructions", All, "valgrind"),
