@@ -506,3 +506,30 @@ fn of_headers(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
 fn now() -> i64 {
     (now_ms() / 1_000).cast_signed()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_model::{Epoch, Partition};
+
+    #[test]
+    fn a_post_never_gets_the_response_of_another() {
+        for (sequence, new) in [
+            (1, Some(1)),
+            (1, Some(1)),
+            (1, Some(0)),
+            (1, None),
+            (2, None),
+        ] {
+            let token = Token {
+                epoch: Epoch(7),
+                sequences: [(Partition(0), sequence)].into_iter().collect(),
+            };
+            let response = Accepted {
+                new,
+                ..Accepted::one(token, HeldTokens::of(&HeaderMap::new()))
+            };
+            assert_eq!(to_json(&response), response.into_json());
+        }
+    }
+}
