@@ -177,7 +177,7 @@ impl QueryParams {
     }
 
     /// Returns all parameters with their values.
-    #[cfg(feature = "test-util")]
+    #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn pairs(self) -> Vec<(String, String)> {
         self.0
     }
