@@ -109,7 +109,9 @@ impl Victim {
         if self.task == Task::Signals {
             self.process.signal(Signal::TERM);
         }
-        let post = http.post(format!("{url}/items")).json(&items("t", 0, 2));
+        // A single node uses the counter's thread only for a large batch.
+        let body = items("t", 0, if self.command == "serve" { 300 } else { 2 });
+        let post = http.post(format!("{url}/items")).json(&body);
         let _ = post.send().await;
         let _ = http.get(format!("{url}/items/t/count")).send().await;
     }
