@@ -27,9 +27,6 @@ pub struct Results {
     pub started: String,
     /// Duration in seconds, without building.
     pub seconds: u64,
-    /// Which measurements are not from this run, if any.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub remark: String,
     /// All measurements.
     pub runs: Vec<Measured>,
 }
