@@ -26,7 +26,7 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the \
          highest value.\n\
          Ratios are computed within a round.\n\
-         [profiles.md](../performance/profiles.md) explains the missed goals.\n\n\
+         [profiles.md](../performance/profiles.md) explains what limits the results.\n\n\
          | row | work | goal | measured | met |\n|---|---|---|---|---|\n";
     text.extend(
         plan.goals
