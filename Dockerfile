@@ -11,6 +11,7 @@ COPY Cargo.toml Cargo.lock ./
 COPY benchmarks/hot-paths/Cargo.toml benchmarks/hot-paths/Cargo.toml
 COPY benchmarks/placement/Cargo.toml benchmarks/placement/Cargo.toml
 COPY testing/checker/Cargo.toml testing/checker/Cargo.toml
+COPY testing/features/Cargo.toml testing/features/Cargo.toml
 COPY testing/testkit/Cargo.toml testing/testkit/Cargo.toml
 COPY testing/torture/Cargo.toml testing/torture/Cargo.toml
 COPY xtask/Cargo.toml xtask/Cargo.toml

@@ -6,6 +6,7 @@
 
 mod anchors;
 mod errors;
+mod features;
 mod image;
 mod layers;
 mod measures;

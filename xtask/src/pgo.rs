@@ -13,7 +13,7 @@ use crate::workspace::{BUILD_LIMIT, Workspace, run};
 /// Builds in the directory `$0`, and copies the program there. With `--target`, build scripts do
 /// not get the flags. Packages are stripped, so they need no line tables.
 const BUILD: &str = r#"host=$(rustc --print host-tuple)
-    CARGO_PROFILE_DIST_DEBUG=0 cargo build --locked --profile dist --all-features --bin headcount \
+    CARGO_PROFILE_DIST_DEBUG=0 cargo build --locked --profile dist --all-features -p headcount \
         --target "$host" --target-dir "$0"
     cp -f "$0/$host/dist/headcount" "$0""#;
 
