@@ -4,15 +4,16 @@
 //! stage. All stages use the committed lock files, and the committed corpus is not changed.
 
 use std::fmt::Write as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{fs, process};
+use std::{fs, process, thread};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use headcount_testkit::{ports, skipped};
 
 use self::Level::{All, Check, Test};
-use crate::tools;
+use crate::tools::{self, Missing};
 use crate::workspace::{Workspace, run as run_command};
 
 /// Timeout of a stage. The slowest is `cluster-long` with its build, on two cores.
@@ -140,41 +141,68 @@ pub fn check(workspace: &Workspace, how: &How) -> Result<(), String> {
 /// Runs the chosen stages until one fails, and prints how long each took, and what was skipped.
 fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Result<(), String> {
     let stages = Vec::from_iter(STAGES.into_iter().filter(chooses));
-    let mut needed = vec!["cc"];
-    needed.extend(stages.iter().flat_map(|it| it.2.split_whitespace()));
+    let mut needed = Vec::from_iter(stages.iter().flat_map(|it| it.2.split_whitespace()));
     needed.extend((how.broker == "4").then_some("rabbitmq-4"));
-    tools::prepare(workspace, &needed, how.install)?;
-    // Tests around a broker often wait for elections, timeouts and restarts.
-    let threads = 1 + std::thread::available_parallelism().map_or(1, usize::from);
+    tools::prepare(workspace, &["cc"], how.install)?;
+    let missing = Missing::find(workspace, &needed, how.install)?;
     let skips = workspace.target.join(format!("skipped-{}", process::id()));
     let mut table = String::new();
-    let outcome = stages.iter().try_for_each(|(name, ..)| {
-        println!("\n=== {name} ===");
-        let mut shell = workspace.shell(&format!(". xtask/stages.sh; set -x; {}", function(name)));
-        shell
-            .env("PORT", ports::free_port().to_string())
-            .env(skipped::LIST_VARIABLE, &skips)
-            .env("THREADS", threads.to_string())
-            .env("INSTALL", if how.install { "1" } else { "" });
-        if how.broker == "4" {
-            let root = workspace.target.join("tools/rabbitmq-4");
-            shell.env("HEADCOUNT_TEST_BROKER_ROOT", root);
-        }
-        if how.long {
-            shell.env("HEADCOUNT_TEST_LONG", "1");
-        }
-        let begun = Instant::now();
-        let outcome = run_command(&mut shell, if how.long { LONG_LIMIT } else { LIMIT });
-        let told = if outcome.is_ok() { "passed" } else { "FAILED" };
-        let seconds = begun.elapsed().as_secs_f64();
-        // Writing to a `String` can't fail.
-        let _ = writeln!(table, "{name:<16} {seconds:>9.1} s  {told}");
-        outcome.map_err(|_| format!("stage {name} failed; the details are above"))
-    });
+    let outcome = run_while_installing(
+        &stages,
+        || missing.install(workspace),
+        |name| {
+            let begun = Instant::now();
+            let outcome = run_stage(workspace, how, name, &skips);
+            let told = if outcome.is_ok() { "passed" } else { "FAILED" };
+            let seconds = begun.elapsed().as_secs_f64();
+            // Writing to a `String` can't fail.
+            let _ = writeln!(table, "{name:<16} {seconds:>9.1} s  {told}");
+            outcome.map_err(|_| format!("stage {name} failed; the details are above"))
+        },
+    );
     let skipped = fs::read_to_string(&skips).unwrap_or_default();
     let _ = fs::remove_file(skips);
     println!("\n{table}{}", skipped_summary(&skipped));
     outcome
+}
+
+/// Runs `stages` in order. The first stage that needs a tool waits for `install`. A failure waits
+/// too, because an interrupted package manager needs a repair.
+fn run_while_installing(
+    stages: &[Stage],
+    install: impl FnOnce() -> Result<(), String> + Send,
+    mut run: impl FnMut(&str) -> Result<(), String>,
+) -> Result<(), String> {
+    let without_tools = stages.iter().take_while(|(.., tools)| tools.is_empty());
+    let (early, late) = stages.split_at(without_tools.count());
+    thread::scope(|scope| {
+        let installation = scope.spawn(install);
+        early.iter().try_for_each(|(name, ..)| run(name))?;
+        installation
+            .join()
+            .map_err(|_| "the installation panicked")?
+    })?;
+    late.iter().try_for_each(|(name, ..)| run(name))
+}
+
+fn run_stage(workspace: &Workspace, how: &How, name: &str, skips: &Path) -> Result<(), String> {
+    println!("\n=== {name} ===");
+    // Tests around a broker often wait for elections, timeouts and restarts.
+    let threads = 1 + thread::available_parallelism().map_or(1, usize::from);
+    let mut shell = workspace.shell(&format!(". xtask/stages.sh; set -x; {}", function(name)));
+    shell
+        .env("PORT", ports::free_port().to_string())
+        .env(skipped::LIST_VARIABLE, skips)
+        .env("THREADS", threads.to_string())
+        .env("INSTALL", if how.install { "1" } else { "" });
+    if how.broker == "4" {
+        let root = workspace.target.join("tools/rabbitmq-4");
+        shell.env("HEADCOUNT_TEST_BROKER_ROOT", root);
+    }
+    if how.long {
+        shell.env("HEADCOUNT_TEST_LONG", "1");
+    }
+    run_command(&mut shell, if how.long { LONG_LIMIT } else { LIMIT })
 }
 
 /// The end of the summary, from the lines that skipped tests and checks have written.
@@ -213,6 +241,23 @@ mod tests {
         let quick = chosen(&["--quick"]);
         assert_eq!(quick.len(), QUICK.len());
         assert!(quick.iter().all(|(.., tools)| tools.is_empty()));
+    }
+
+    #[test]
+    fn the_build_overlaps_the_installation_and_a_stage_with_tools_does_not() {
+        let (built, has_built) = std::sync::mpsc::channel();
+        let install = move || {
+            let limit = headcount_testkit::wait::TEST_TIMEOUT;
+            has_built.recv_timeout(limit).expect("the build runs");
+            Err("no network".to_owned())
+        };
+        let mut ran = Vec::new();
+        let outcome = run_while_installing(&chosen(&["--only", "build,risks"]), install, |name| {
+            ran.push(name.to_owned());
+            built.send(()).map_err(|why| why.to_string())
+        });
+        assert_eq!(outcome, Err("no network".to_owned()));
+        assert_eq!(ran, ["build"]);
     }
 
     #[test]

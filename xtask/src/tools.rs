@@ -25,6 +25,13 @@ struct Tool {
     probe: String,
 }
 
+impl Tool {
+    fn is_missing(&self, workspace: &Workspace) -> bool {
+        let probed = process::run(&mut workspace.shell(&self.probe), "");
+        !probed.status.success()
+    }
+}
+
 /// A tool of Debian's packages.
 fn apt(name: &'static str, packages: &'static str, probe: &str) -> Tool {
     Tool {
@@ -314,31 +321,44 @@ fn pinned() -> Vec<Tool> {
 /// # Errors
 /// A tool is missing and may not or can't be installed.
 pub fn prepare(workspace: &Workspace, names: &[&str], install: bool) -> Result<(), String> {
-    let missing = || -> Vec<Tool> {
-        let is_missing = |tool: &Tool| {
-            names.contains(&tool.name)
-                && !process::run(&mut workspace.shell(&tool.probe), "")
-                    .status
-                    .success()
-        };
-        all().into_iter().filter(is_missing).collect()
-    };
-    let tools = missing();
-    if tools.is_empty() {
-        return Ok(());
+    Missing::find(workspace, names, install)?.install(workspace)
+}
+
+/// Tools that are missing and may be installed.
+pub struct Missing(Vec<Tool>);
+
+impl Missing {
+    /// Probes the tools with these names, and prints how the missing ones will be installed.
+    ///
+    /// # Errors
+    /// A tool is missing, and neither `install` nor `CI` is set.
+    pub fn find(workspace: &Workspace, names: &[&str], install: bool) -> Result<Self, String> {
+        let mut tools = all();
+        tools.retain(|tool| names.contains(&tool.name) && tool.is_missing(workspace));
+        if tools.is_empty() {
+            return Ok(Self(tools));
+        }
+        let script = script(&tools);
+        let names = Vec::from_iter(tools.iter().map(|tool| tool.name)).join(", ");
+        if !install && !skipped::is_ci() {
+            return Err(format!(
+                "missing: {names}\n\nWith `--install`, this is run:\n\n{script}"
+            ));
+        }
+        println!("missing: {names}\n\nThis installs them:\n\n{script}");
+        Ok(Self(tools))
     }
-    let script = script(&tools);
-    let names = Vec::from_iter(tools.iter().map(|tool| tool.name)).join(", ");
-    if !install && !skipped::is_ci() {
-        return Err(format!(
-            "missing: {names}\n\nWith `--install`, this is run:\n\n{script}"
-        ));
-    }
-    println!("missing: {names}\n\nThis installs them:\n\n{script}");
-    workspace::run(&mut workspace.shell(&script), INSTALL_LIMIT)?;
-    match missing().first() {
-        Some(tool) => Err(format!("{} is missing after its installation", tool.name)),
-        None => Ok(()),
+
+    /// Installs the tools.
+    ///
+    /// # Errors
+    /// A tool can't be installed.
+    pub fn install(self, workspace: &Workspace) -> Result<(), String> {
+        workspace::run(&mut workspace.shell(&script(&self.0)), INSTALL_LIMIT)?;
+        match self.0.iter().find(|tool| tool.is_missing(workspace)) {
+            Some(tool) => Err(format!("{} is missing after its installation", tool.name)),
+            None => Ok(()),
+        }
     }
 }
 
