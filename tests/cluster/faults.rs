@@ -54,7 +54,7 @@ async fn stalled_and_cut_links_lose_and_double_nothing() {
 
 async fn stall_links(setup: Setup) {
     let mut cluster = Cluster::start(setup).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     for (there, back) in [
         (Forwarding::Stall, Forwarding::Stall),
         (Forwarding::Pass, Forwarding::Stall),
@@ -113,7 +113,7 @@ async fn a_half_open_consumer_hides_nothing() {
 
 async fn leave_a_consumer_half_open(setup: Setup) {
     let mut cluster = Cluster::start(setup).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     cluster.counter("c1").process.pause();
     load.runs_for(wait::step()).await;
     cluster.counter("c1").links.orphan();

@@ -348,7 +348,7 @@ async fn with_shares_the_secret_and_the_password_change() {
 
 async fn change_secret_and_password(setup: Setup) {
     let mut cluster = Cluster::start(setup.coordinators(2).address_files()).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     load.flows().await;
     let secret = cluster.secret();
     let dir = Path::new(&secret).parent().expect("a directory").to_owned();

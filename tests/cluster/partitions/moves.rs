@@ -161,7 +161,7 @@ async fn counters_join_and_leave_under_load() {
     const COORDINATORS: [&str; 2] = ["coordinator-0", "coordinator-1"];
     let _turn = super::BUSY.lock().await;
     let mut cluster = Cluster::start(setup().coordinators(2)).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let mut held = replicas(&mut cluster).await;
     cluster.name_counters("c1,c2,c3,c4,+c5");
     restart_counters(&mut cluster, &mut load, &["c1", "c2"]).await;

@@ -76,7 +76,7 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
     let _turn = super::BUSY.lock().await;
     let setup = setup().followers(&["c3", "c4", "c5", "coordinator-1"]);
     let mut cluster = Cluster::start(setup.coordinators(2)).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let mut held = replicas(&mut cluster).await;
     let prober = Prober::start(&mut cluster, &mut load).await;
     let url = cluster.start_counter("c5", &[]).process.url();
@@ -117,7 +117,7 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_never_comes_is_taken_back() {
     let mut cluster = Cluster::start(setup().coordinators(2)).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let applied = placement(&mut cluster, "apply --add typo --yes");
     assert!(applied.status.success(), "{}", applied.stderr);
     shows(&mut cluster, "typo must run").await;

@@ -21,7 +21,7 @@ fn applies(cluster: &mut Cluster, words: &str) {
 /// A cluster under load that has begun to add `c5`, and its replicas before that.
 async fn adding(setup: Setup) -> (Cluster, Load, Vec<String>) {
     let mut cluster = Cluster::start(setup.coordinators(2)).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let held = replicas(&mut cluster).await;
     cluster.start_counter("c5", &[]).process.url();
     load.flows().await;
@@ -128,7 +128,7 @@ async fn a_cluster_goes_over_to_one_file() {
     let mut setup = setup().coordinators(2).followers(&["c5"]);
     setup.counters_file = false;
     let mut cluster = Cluster::start(setup).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let (mut held, file) = (replicas(&mut cluster).await, cluster.counters_file());
     std::fs::write(&file, "c1,c2,c3,c4").expect("written");
     let with_file = ["--counters-file".as_ref(), file.as_os_str()];

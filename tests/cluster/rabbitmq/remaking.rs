@@ -68,7 +68,7 @@ async fn a_queue_that_works_is_made_again_only_on_demand() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_that_are_made_again_under_load_lose_nothing() {
     let mut cluster = Cluster::start(Setup::new()).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     for name in NAMES {
         let ran = remake(&cluster, name, &["--force", "--yes"]);
         assert!(ran.status.success(), "{}", ran.stderr);

@@ -13,7 +13,7 @@ use crate::wait;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fourth_counter_joins_under_load() {
     let mut cluster = Cluster::start(Setup::new()).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     cluster.start_counter("c4", &[]);
     cluster.wait_for_state("c4", "complete").await;
     let log = cluster.counter("c4").process.log();
@@ -29,7 +29,7 @@ async fn a_fourth_counter_joins_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_disk_a_purged_and_a_deleted_queue_are_healed() {
     let mut cluster = Cluster::start(Setup::new()).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     cluster.destroy_disk("c1");
     cluster.counter("c1").process.restart();
     load.flows().await;

@@ -14,7 +14,7 @@ const NAMES: [&str; 3] = ["c1", "c2", "c3"];
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_restored_from_an_old_copy_catches_up() {
     let mut cluster = Cluster::start(Setup::new()).await;
-    let mut load = Load::start(&cluster).await;
+    let mut load = Load::light(&cluster).await;
     let dir = cluster.data_dir("c1");
     let copy = cluster.data_dir("copy-of-c1");
     cluster.counter("c1").process.terminate();

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::broker_node::BrokerNode;
 use crate::checker::Ledger;
-use crate::cluster::traffic::{ExactReads, World};
+use crate::cluster::traffic::{ExactReads, LIGHT_PACE, World};
 use crate::cluster::{Cluster, ending};
 use crate::wait;
 
@@ -41,7 +41,16 @@ impl Load {
         Self::of_clients(CLIENTS, cluster).await
     }
 
-    /// The same with a given number of clients.
+    /// Starts the same clients and readers with longer pauses, which saves CPU time. This suits
+    /// faults that last, such as a stall or a move. A kill that must hit a commit needs the full
+    /// load.
+    pub async fn light(cluster: &Cluster) -> Self {
+        let mut world = World::new(cluster.faces(), (0..cluster.faces().len()).collect());
+        world.pace = LIGHT_PACE;
+        Self::in_world(world, CLIENTS).await
+    }
+
+    /// Like [`Self::start`], with a given number of clients.
     pub async fn of_clients(clients: u64, cluster: &Cluster) -> Self {
         let all = (0..cluster.faces().len()).collect();
         Self::of_clients_who_post_to(all, clients, cluster).await
@@ -53,7 +62,11 @@ impl Load {
         clients: u64,
         cluster: &Cluster,
     ) -> Self {
-        let world = Arc::new(World::new(cluster.faces(), post_to));
+        Self::in_world(World::new(cluster.faces(), post_to), clients).await
+    }
+
+    async fn in_world(world: World, clients: u64) -> Self {
+        let world = Arc::new(world);
         let mut tasks = Vec::new();
         for _ in 0..clients {
             tasks.push(tokio::spawn(Arc::clone(&world).post_until_done()));

@@ -42,6 +42,9 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(6);
 /// The pause between two posts of a client, which leaves processor time for other tests.
 const PACE: Duration = Duration::from_millis(12);
 
+/// The same in a light load.
+pub(super) const LIGHT_PACE: Duration = Duration::from_millis(80);
+
 /// The same while the load trickles.
 const TRICKLE_PACE: Duration = Duration::from_millis(600);
 
@@ -85,6 +88,8 @@ pub struct World {
     pub left: Mutex<Vec<Post>>,
     /// Whether clients also post events and read usage.
     pub has_events: AtomicBool,
+    /// The pause between two posts of a client, unless the load trickles.
+    pub(super) pace: Duration,
     /// Whether clients and readers leave the processors to something else.
     pub trickles: AtomicBool,
     pub posts_acknowledged: AtomicU64,
@@ -113,6 +118,7 @@ impl World {
             appeared: AtomicU64::new(TENANTS_HOT),
             left: Mutex::new(Vec::new()),
             has_events: AtomicBool::new(false),
+            pace: PACE,
             trickles: AtomicBool::new(false),
             posts_acknowledged: AtomicU64::new(0),
             exact_reads: Mutex::default(),
@@ -124,7 +130,7 @@ impl World {
     pub(super) fn pace(&self) -> Duration {
         match self.trickles.load(Ordering::SeqCst) {
             true => TRICKLE_PACE,
-            false => PACE,
+            false => self.pace,
         }
     }
 
