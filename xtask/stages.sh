@@ -115,7 +115,7 @@ stage_python() {
 stage_clients() {
     # That also builds the program, and the examples that drive the Rust client.
     stage_build
-    "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider clients/tests
+    "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider --numprocesses "$THREADS" clients/tests
 }
 
 stage_generators() {

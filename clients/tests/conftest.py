@@ -1,5 +1,6 @@
 """Each test gets an empty service, and the clients as their built packages have them."""
 
+import fcntl
 import os
 import shutil
 import tempfile
@@ -10,10 +11,22 @@ from harness import NODE, PYTHON, ROOT, Driver, Proxy, Service, driver_command, 
 
 
 @pytest.fixture(scope="session")
-def app(tmp_path_factory):
+def packages(tmp_path_factory):
+    """A directory with the built packages. Parallel workers share one build."""
+    base = tmp_path_factory.getbasetemp()
+    shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base
+    with open(shared / "packages.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not any(shared.glob("packages/*.tgz")):
+            run("sh", ROOT / "clients/build.sh", shared / "packages")
+    return shared / "packages"
+
+
+@pytest.fixture(scope="session")
+def app(tmp_path_factory, packages):
     """A directory in which both packages can be imported."""
     app = tmp_path_factory.mktemp("app")
-    run("sh", ROOT / "clients/build.sh", app)
+    shutil.copytree(packages, app, dirs_exist_ok=True)
     shutil.unpack_archive(next(app.glob("*.whl")), app, "zip")
     (app / "node_modules/headcount").mkdir(parents=True)
     run("tar", "-xf", next(app.glob("*.tgz")), "--strip-components=1", cwd=app / "node_modules/headcount")
