@@ -1,11 +1,11 @@
 # The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages.rs has their order, levels
 # and tools, and sets $TARGET, $TOOLS, $INSTALL, a free $PORT, $THREADS, and $SKIPPED, the list of what could not run.
 
-# All tests select the whole workspace: the features of dependencies follow from the selected packages, and each new
-# set compiles most of them again.
+# All tests select the whole workspace, so that they share one build.
 tests() { cargo test --locked --workspace "$@"; }
 skipping() { printf -- '--skip %s ' "$@"; }
 clusters() { tests --test cluster -- --test-threads="$THREADS" "$@"; }
+pytest() { "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider --numprocesses "$THREADS" "$@"; }
 
 # Records a check that cannot run on this machine. In CI it fails.
 skip() {
@@ -16,15 +16,32 @@ skip() {
 # The workspaces beside the main one.
 OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
-# The longest tests of a single node: faults at every operation, a thousand hostile clients, and the formula for memory.
-LONGEST='disk::tests::crash::a_fault_at disk::tests::crash::full::a_disk_that hostile::a_good_client memory::memory_is'
+# The lists below have parts of test names. One stage runs each list and the others skip it, so every test has a stage.
+# A test in no list belongs to `unit`, `integration` or `cluster-rest`.
+
+# Crashes, full disks, backups and upgrades of a single node.
+STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
+    storage::upgrade::'
+
+# The longest tests of a single node.
+LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
+    hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::'
 
 # Beside clusters under load, Chromium gets too little processor time.
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
     status::the_status_names_the_counter_and_the_cause'
+MAIN_BROWSER='dashboard::people_see_and_count dashboard::people_sign_in dashboard::people_go_from_a_number
+    dashboard::people_void_erase dashboard::only_pages'
 
-# The four risks, and a cluster each for kills, a lost disk and partitions.
-RISKS='risks:: partitions::risk_4 faults::killing_each_process healing::a_lost_disk'
+RISKS='risks:: partitions::risk_4'
+
+# One cluster for each kind of fault, and the README's.
+FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and_cut faults::swallowed_confirms
+    faults::a_half_open faults::a_killed_and_a_restarted_broker healing::a_lost_disk healing::all_disks_lost
+    restore::a_replaced_broker restore::an_old_copy_alone full_disk::a_counter_with_a_full_disk lagging::a_listing
+    operator::a_counter_that_cannot_read events::events_and_readings_survive events::an_upgraded_cluster
+    missed_moves::the_unread_queue procedures::a_cluster_is_backed_up forgery::forged_and_recorded
+    taking_back::a_counter_from_an_older_copy healing::two_coordinators the_curls_of_the_readme'
 
 # Each repeats a kind of fault that another test brings about, with another layout or in another order.
 VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitions::killing_each
@@ -35,22 +52,38 @@ VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitio
     leaderless::a_new_counter taking_back::a_move testkit::brokers::a_
     ::with_shares_ shares::one_counter shares::the_broker'
 
+# The clients in application servers and task queues, and behind names with several addresses.
+HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py'
+
 stage_build() { tests --no-run --quiet; }
-stage_tidy() { tests --test tidy; }
-stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $LONGEST); }
+stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $STORAGE $LONGEST); }
 stage_corpus() { tests --test corpus; }
-stage_contract() { tests --test contract -- --test-threads="$THREADS"; }
-stage_integration() { tests --test it -- $(skipping $LONGEST $BROWSER); }
-stage_risks() { clusters $RISKS; }
+# These mostly wait for the broker.
+stage_contract() { tests --test contract -- --test-threads=$((THREADS + 1)); }
+stage_integration() { tests --test it -- $(skipping $STORAGE $LONGEST $BROWSER); }
+stage_storage() { tests --lib --test it -- $STORAGE $(skipping $LONGEST); }
 stage_stress() { tests --lib --test it -- $LONGEST; }
-stage_browser() { tests --test it --test cluster -- $BROWSER; }
-stage_cluster() { clusters $(skipping $RISKS $BROWSER $VARIANTS); }
+stage_browser() { tests --test it -- $MAIN_BROWSER; }
+stage_browser_rest() { tests --test it --test cluster -- $BROWSER $(skipping $MAIN_BROWSER); }
+stage_risks() { clusters $RISKS; }
+stage_cluster() { clusters $FAULTS; }
+stage_cluster_rest() { clusters $(skipping $RISKS $FAULTS $BROWSER $VARIANTS); }
 stage_cluster_variants() { clusters $VARIANTS; }
 stage_plain_import() { cargo test --locked --package headcount-import; }
 stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET"; }
 stage_instructions() { cargo xtask instructions; }
 stage_deny() { cargo deny --workspace check bans licenses sources; }
 stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
+
+# A renamed test must not leave its stage unnoticed.
+stage_tidy() {
+    tests --test tidy
+    set +x
+    names=$(tests --quiet --lib --test it --test cluster -- --list)
+    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $RISKS $FAULTS $VARIANTS; do
+        case $names in *"$part"*) ;; *) echo "xtask/stages.sh: no test is named $part" && return 1 ;; esac
+    done
+}
 
 # The examples of the Rust client run against the program.
 stage_doc_tests() {
@@ -73,11 +106,13 @@ stage_fmt() {
     for workspace in $OTHERS; do cargo fmt --manifest-path "$workspace/Cargo.toml" --check; done
 }
 
-# First as users build it: what only tests call is dead there. All in one directory, so that most dependencies are
-# checked once.
+# First as `cargo run` builds it: what only tests call is dead there. The stage `packages` compiles it without
+# testing/features. All in one directory, so that most dependencies are checked once.
 stage_clippy() {
     cargo clippy --locked -- -D warnings
     cargo clippy --workspace --all-targets --locked -- -D warnings
+    # A lint links nothing, so libFuzzer need not be compiled.
+    export CUSTOM_LIBFUZZER_PATH="$TARGET/libfuzzer-unused.a"
     for workspace in $OTHERS; do
         # The tests of the fuzz targets are in the main workspace.
         [ "$workspace" = testing/fuzz ] && targets=--bins || targets=--all-targets
@@ -115,7 +150,12 @@ stage_python() {
 stage_clients() {
     # That also builds the program, and the examples that drive the Rust client.
     stage_build
-    "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider --numprocesses "$THREADS" clients/tests
+    pytest clients/tests $(printf -- '--ignore %s ' $HOSTS)
+}
+
+stage_clients_hosts() {
+    stage_build
+    pytest $HOSTS
 }
 
 stage_generators() {
@@ -124,9 +164,21 @@ stage_generators() {
 }
 
 # Each commit tries other seeds, and always the same ones, so that a failure repeats.
-stage_simulator() {
+sim() {
     base=$(git rev-parse --short=7 HEAD) || base=9e34
-    sim() { cargo xtask sim --seed-base "$((0x$base))" --jobs 2 "$@"; }
+    (cd testing/simulator && cargo run --profile "$profile" --locked --quiet --target-dir "$TARGET/simulator" -- \
+        --seed-base "$((0x$base))" --jobs 2 "$@")
+}
+
+# Optimizing the simulator takes longer than these runs.
+stage_simulator() {
+    profile=dev
+    sim --scenarios --seeds 13
+    sim --readings --seeds 1000000 --limit-s 20
+}
+
+stage_simulator_long() {
+    profile=release
     sim --scenarios --seeds 80
     sim --scenarios --deletions --seeds 40
     sim --seeds 1000000 --limit-s 60

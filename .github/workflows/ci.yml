@@ -15,9 +15,19 @@ permissions:
   contents: read
 
 jobs:
+  # The stages of .ci/run. A test of xtask checks this list, and the weekly one.
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        stages:
+          - fmt,clippy,doc,deny,deploy,web,python
+          - build,tidy,unit,corpus,integration,doc-tests,storage
+          - risks,contract,cluster
+          - clients,browser
+          - simulator
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     # The tests install Debian's packages, and mount file systems.
     container:
       image: rust:1.95.0-bookworm
@@ -30,15 +40,24 @@ jobs:
         with:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+          workspaces: ${{ matrix.stages == 'simulator' && 'testing/simulator -> ../../target/simulator' || '.' }}
+      - run: cargo xtask test --install --only ${{ matrix.stages }}
+      # The cache would keep the tools' directories without their files.
+      - run: rm -rf target/tools
 
-  # Beside `test`, these are all stages. A test of xtask checks that.
   weekly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
         stages:
+          - stress,races,simulator-long
+          - schemathesis,clients-hosts,browser-rest
+          - cluster-rest
           - generators,plain-import,instructions
           - rabbitmq-4,torture
           - cluster-variants

@@ -43,7 +43,7 @@ const SCALE_LIMIT: Duration = Duration::from_secs(10 * 60);
 enum Task {
     /// Build once, and run the main tests; stop at the first failure
     Test(stages::Options),
-    /// Run the rest of CI: lints, clients, browser, more clusters and the simulator
+    /// Run the rest of CI: lints, storage, contracts, clients, browser, faults and the simulator
     Check(stages::How),
     /// Run RabbitMQ, a coordinator and three counters as plain processes, until Ctrl-C
     Cluster(cluster::Options),

@@ -76,37 +76,47 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 /// A stage: its name, its level, and the tools that it needs beside a C compiler.
 type Stage = (&'static str, Level, &'static str);
 
-const STAGES: [Stage; 31] = [
+/// Each level begins with the stages that need no tools, and so run during the installation.
+const STAGES: [Stage; 36] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
     ("corpus", Test, ""),
-    ("contract", Test, "rabbitmq"),
     (
         "integration",
         Test,
-        "http-clients cloudevents syslog-ng faketime restic",
+        "http-clients cloudevents syslog-ng faketime",
     ),
     ("risks", Test, "rabbitmq"),
     ("fmt", Check, ""),
+    ("clippy", Check, ""),
+    ("doc", Check, ""),
+    ("doc-tests", Check, ""),
     ("deny", Check, "cargo-deny"),
     ("deploy", Check, "hadolint promtool"),
     ("web", Check, "web"),
     ("python", Check, "ruff mypy clients"),
+    ("storage", Check, "http-clients restic"),
+    ("contract", Check, "rabbitmq"),
     ("clients", Check, "clients web http-clients"),
+    ("browser", Check, "http-clients playwright"),
+    ("cluster", Check, "rabbitmq http-clients"),
+    ("simulator", Check, ""),
+    ("stress", All, ""),
+    ("races", All, ""),
+    ("simulator-long", All, ""),
+    ("schemathesis", All, "schemathesis"),
+    ("clients-hosts", All, "clients web http-clients"),
     (
-        "browser",
-        Check,
+        "browser-rest",
+        All,
         "http-clients playwright rabbitmq promtool",
     ),
-    ("schemathesis", Check, "schemathesis"),
-    ("cluster", Check, "rabbitmq haproxy promtool"),
-    ("stress", Check, ""),
-    ("clippy", Check, "c++"),
-    ("doc", Check, ""),
-    ("doc-tests", Check, ""),
-    ("races", Check, ""),
-    ("simulator", Check, ""),
+    (
+        "cluster-rest",
+        All,
+        "rabbitmq haproxy promtool http-clients",
+    ),
     ("generators", All, "generators java web"),
     ("plain-import", All, ""),
     ("rabbitmq-4", All, "rabbitmq rabbitmq-4"),
@@ -236,7 +246,7 @@ mod tests {
     fn each_level_has_its_stages_and_the_quick_one_needs_no_tools() {
         assert_eq!(chosen(&["--all"]), STAGES);
         let usual = Vec::from_iter(chosen(&[]).into_iter().map(|(name, ..)| name)).join(" ");
-        assert_eq!(usual, "build tidy unit corpus contract integration risks");
+        assert_eq!(usual, "build tidy unit corpus integration risks");
         assert_eq!(chosen(&["--only", "fuzz"]).len(), 1);
         let quick = chosen(&["--quick"]);
         assert_eq!(quick.len(), QUICK.len());
@@ -272,16 +282,21 @@ mod tests {
     }
 
     #[test]
-    fn the_weekly_jobs_have_every_stage_that_ci_leaves_out() {
+    fn the_jobs_on_github_have_each_stage_once_and_the_long_ones_weekly() {
         let workflow = include_str!("../../.github/workflows/ci.yml");
-        let (_, matrix) = workflow.split_once("  stages:\n").expect("a matrix");
-        let jobs = matrix.lines().map_while(|it| it.trim().strip_prefix("- "));
-        let mut weekly = Vec::from_iter(jobs.flat_map(|job| job.split(',')));
-        let rest = STAGES.iter().filter(|(_, level, _)| *level == All);
-        let mut rest = Vec::from_iter(rest.map(|(name, ..)| *name));
-        weekly.sort_unstable();
-        rest.sort_unstable();
-        assert_eq!(weekly, rest);
+        let matrices = Vec::from_iter(workflow.split("  stages:\n").skip(1));
+        assert_eq!(matrices.len(), 2);
+        for (matrix, is_weekly) in matrices.into_iter().zip([false, true]) {
+            let jobs = matrix.lines().map_while(|it| it.trim().strip_prefix("- "));
+            let mut listed = Vec::from_iter(jobs.flat_map(|job| job.split(',')));
+            let stages = STAGES
+                .iter()
+                .filter(|(_, level, _)| (*level == All) == is_weekly);
+            let mut stages = Vec::from_iter(stages.map(|(name, ..)| *name));
+            listed.sort_unstable();
+            stages.sort_unstable();
+            assert_eq!(listed, stages);
+        }
     }
 
     #[test]
