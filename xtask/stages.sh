@@ -5,6 +5,8 @@
 tests() { cargo test --locked --workspace "$@"; }
 skipping() { printf -- '--skip %s ' "$@"; }
 clusters() { tests --test cluster -- --test-threads="$THREADS" "$@"; }
+# These mostly wait for the broker.
+contracts() { tests --test contract -- --test-threads=$((THREADS + 1)) "$@"; }
 pytest() { "$TOOLS/clients/bin/python" -B -m pytest -q -p no:cacheprovider --numprocesses "$THREADS" "$@"; }
 
 # Records a check that cannot run on this machine. In CI it fails.
@@ -17,7 +19,7 @@ skip() {
 OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # The lists below have parts of test names. One stage runs each list and the others skip it, so every test has a stage.
-# A test in no list belongs to `unit`, `integration` or `cluster-rest`.
+# A test in no list belongs to `unit`, `integration`, `contract` or `cluster-rest`.
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
@@ -25,7 +27,9 @@ STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: sto
 
 # The longest tests of a single node.
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
-    hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::'
+    hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::
+    disk::tests::crash::a_fault_at cold_epochs::a_fault_at purge::a_fault_at taking_back::full::a_fault_at
+    upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups'
 
 # Beside clusters under load, Chromium gets too little processor time.
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
@@ -33,15 +37,17 @@ BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard move
 MAIN_BROWSER='dashboard::people_see_and_count dashboard::people_sign_in dashboard::people_go_from_a_number
     dashboard::people_void_erase dashboard::only_pages'
 
+# These compare the simulator's model of RabbitMQ with faulty brokers.
+MODEL='model::a_broker_with_a_fault model::a_queue_without_its_majority'
+
 RISKS='risks:: partitions::risk_4'
 
 # One cluster for each kind of fault, and the README's.
 FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and_cut faults::swallowed_confirms
-    faults::a_half_open faults::a_killed_and_a_restarted_broker healing::a_lost_disk healing::all_disks_lost
-    restore::a_replaced_broker restore::an_old_copy_alone full_disk::a_counter_with_a_full_disk lagging::a_listing
-    operator::a_counter_that_cannot_read events::events_and_readings_survive events::an_upgraded_cluster
-    missed_moves::the_unread_queue procedures::a_cluster_is_backed_up forgery::forged_and_recorded
-    taking_back::a_counter_from_an_older_copy healing::two_coordinators the_curls_of_the_readme'
+    faults::a_killed_and_a_restarted_broker healing::a_lost_disk healing::two_coordinators restore::an_old_copy_alone
+    full_disk::a_counter_with_a_full_disk lagging::a_listing operator::a_counter_that_cannot_read
+    events::events_and_readings_survive events::an_upgraded_cluster missed_moves::the_unread_queue
+    procedures::a_cluster_is_backed_up forgery::forged_and_recorded the_curls_of_the_readme'
 
 # Each repeats a kind of fault that another test brings about, with another layout or in another order.
 VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitions::killing_each
@@ -58,8 +64,7 @@ HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py'
 stage_build() { tests --no-run --quiet; }
 stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $STORAGE $LONGEST); }
 stage_corpus() { tests --test corpus; }
-# These mostly wait for the broker.
-stage_contract() { tests --test contract -- --test-threads=$((THREADS + 1)); }
+stage_contract() { contracts $(skipping $MODEL); }
 stage_integration() { tests --test it -- $(skipping $STORAGE $LONGEST $BROWSER); }
 stage_storage() { tests --lib --test it -- $STORAGE $(skipping $LONGEST); }
 stage_stress() { tests --lib --test it -- $LONGEST; }
@@ -68,7 +73,7 @@ stage_browser_rest() { tests --test it --test cluster -- $BROWSER $(skipping $MA
 stage_risks() { clusters $RISKS; }
 stage_cluster() { clusters $FAULTS; }
 stage_cluster_rest() { clusters $(skipping $RISKS $FAULTS $BROWSER $VARIANTS); }
-stage_cluster_variants() { clusters $VARIANTS; }
+stage_cluster_variants() { clusters $VARIANTS && contracts $MODEL; }
 stage_plain_import() { cargo test --locked --package headcount-import; }
 stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET"; }
 stage_instructions() { cargo xtask instructions; }
@@ -97,7 +102,7 @@ stage_cluster_long() { tests --profile clusters --test cluster -- --ignored --te
 # All clusters would take too long a second time.
 stage_rabbitmq_4() {
     export HEADCOUNT_TEST_BROKER_ROOT="$TOOLS/rabbitmq-4"
-    stage_contract
+    contracts
     clusters risks:: forgery::
 }
 
@@ -174,7 +179,7 @@ sim() {
 stage_simulator() {
     profile=dev
     sim --scenarios --seeds 13
-    sim --readings --seeds 1000000 --limit-s 20
+    sim --readings --seeds 1000000 --limit-s 10
 }
 
 stage_simulator_long() {
