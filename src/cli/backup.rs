@@ -1,6 +1,6 @@
 //! `headcount backup`, `headcount restore` and `headcount salvage`.
 //!
-//! Invariant: success means that every item of the copy was recounted.
+//! Invariant: success means that every checksum of the copy was verified.
 
 use std::fmt::Write;
 use std::io::{self, IsTerminal};

@@ -350,10 +350,10 @@ Spread the partitions of a counter that will not come back over the others:
     /// Back up a running service or cluster.
     ///
     /// The backup has every item that was acknowledged before the command began. With the URL of a
-    /// coordinator, each partition comes from a complete replica. The command recounts it before it
-    /// replaces the previous backup in the directory, and refuses if that has changes which the
-    /// service lacks. Only files that the previous backup does not have are sent, so give each
-    /// service a directory of its own.
+    /// coordinator, each partition comes from a complete replica. The command verifies all
+    /// checksums and recounts the new files before it replaces the previous backup in the
+    /// directory, and refuses if that has changes which the service lacks. Only missing and damaged
+    /// files are sent, so give each service a directory of its own.
     ///
     /// The cluster's secret is needed. If there is none, run the command on the machine of the
     /// service, as its user or as root.

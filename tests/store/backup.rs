@@ -132,11 +132,6 @@ fn a_damaged_file_of_a_backup_is_received_again() {
             bytes[at] ^= 1;
             std::fs::write(&path, bytes).expect("written");
             let made = back_up(&mut store, &to);
-            // The first one may only notice it.
-            let made = made.or_else(|error| match error {
-                BackupError::Decayed { .. } => back_up(&mut store, &to),
-                other => Err(other),
-            });
             assert_eq!(made.expect("a backup").items, 1_000);
         }
     }

@@ -195,8 +195,9 @@ impl<'a> Run<'a> {
         to: &Path,
         progress: Progress<'_>,
     ) -> Result<Cut, CopyError> {
-        let mut dir = BackupDir::open(to)?.with_origin(source.origin.clone());
-        let (has, before) = (dir.has()?, self.reopenings().await?);
+        let dir = BackupDir::open(to)?.with_origin(source.origin.clone());
+        let (has, mut dir) = checking(move || Ok((dir.has()?, dir))).await?;
+        let before = self.reopenings().await?;
         let mut parts = self.request(source, has).await?;
         let reopenings = [before, self.reopenings().await?];
         while let Some(part) = parts.next().await {
@@ -219,12 +220,7 @@ impl<'a> Run<'a> {
     /// Recounts a backup, while those of other partitions are received.
     async fn finish(&self, dir: BackupDir) -> Result<BackupSummary, CopyError> {
         let _turn = self.recounting.lock().await;
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "one recount, which is awaited here with its panic"
-        )]
-        let finished = tokio::task::spawn_blocking(|| dir.finish(DiskOptions::default())).await;
-        Ok(finished.map_err(|error| unusable("the recount", error))??)
+        checking(|| dir.finish(DiskOptions::default())).await
     }
 
     /// Backs up each partition that can be.
@@ -397,6 +393,18 @@ impl<'a> Run<'a> {
         let reports = urls.into_iter();
         join_all(reports.map(|url| report_backup(url, self.secret, taken_at_ms))).await;
     }
+}
+
+/// Runs a check that reads a whole backup, without holding up the requests of other partitions.
+async fn checking<T: Send + 'static>(
+    check: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
+) -> Result<T, CopyError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "one check, which is awaited here with its panic"
+    )]
+    let checked = tokio::task::spawn_blocking(check).await;
+    Ok(checked.map_err(|error| unusable("the check of the backup", error))??)
 }
 
 fn is_fork(outcome: &Result<Received, Failure>) -> bool {

@@ -1,7 +1,7 @@
 //! How a node serves backups, and what making and restoring one have in common.
 //!
 //! Invariant: a backup replaces an earlier one, and a data directory gets a store, only once
-//! everything in it was recounted.
+//! every checksum in it was verified.
 
 pub(crate) mod client;
 mod cut;
@@ -34,6 +34,10 @@ use headcount_store::disk::{BackupError, BackupSummary, DiskReader};
 /// The file of a backup directory with the name of the counter that was requested. All partitions
 /// of a service that runs alone have the same name in their stores.
 pub(super) const COUNTER_FILE_NAME: &str = ".counter";
+
+/// What to do if a backup can't be restored.
+const AFTER_DAMAGE: &str = "restore another copy. Without one, `headcount salvage --data-dir \
+                            BACKUP --to NEW` keeps everything that can be read";
 
 /// What was backed up or restored.
 #[derive(Debug, Default)]
@@ -85,7 +89,7 @@ pub enum CopyError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     /// The backup itself is damaged.
-    #[error("the backup is damaged, as its copy shows: {0}; restore another one")]
+    #[error("the backup can't be used: {0}; {AFTER_DAMAGE}")]
     Damaged(StoreError),
     /// The data directory is complete, but belongs to root.
     #[error("{}: can't be given to the owner of its place: {source}", dir.display())]

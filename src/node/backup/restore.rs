@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::last::LastBackupFile;
-use super::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
+use super::{AFTER_DAMAGE, COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::config::{DivisionArgs, StoreArgs};
 use crate::node::data_dir::consistency::{
     self, PartitionOf, Piece, WHOLE, is_identified, place_of,
@@ -50,7 +50,8 @@ type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<u8>, CopyError>> + 'a>;
 /// Where the items of a store are.
 enum Content<'a> {
     Dir(PathBuf),
-    Stream(Chunks<'a>),
+    /// The name of a file or a pipe, and its content.
+    Stream(PathBuf, Chunks<'a>),
     Stopped(Source),
 }
 
@@ -332,22 +333,31 @@ fn epoch_of(store: &str, keys: u64) -> Epoch {
 
 /// Makes one store.
 fn make(input: Input<'_>, to: &Piece, memory_bytes: usize) -> Result<BackupSummary, CopyError> {
-    let chunks: Chunks<'_> = match input.content {
+    let (backup, chunks): (_, Chunks<'_>) = match input.content {
         Content::Stopped(source) => return copy(&source, input.label, to, memory_bytes),
-        Content::Dir(dir) => Box::new(BackupDir::read(&dir)?.map(|chunk| Ok(chunk?))),
-        Content::Stream(chunks) => chunks,
+        Content::Dir(dir) => {
+            let chunks = BackupDir::read(&dir).map_err(|error| match error {
+                BackupError::Store(StoreError::Io(failed))
+                    if failed.source.kind() == io::ErrorKind::NotFound =>
+                {
+                    CopyError::Damaged(StoreError::Io(failed))
+                }
+                error => error.into(),
+            })?;
+            (
+                dir,
+                Box::new(chunks.map(|chunk| chunk.map_err(CopyError::Damaged))),
+            )
+        }
+        Content::Stream(name, chunks) => (name, chunks),
     };
     let mut dir = RestoredDir::create(&to.path, now_ms())?;
     dir.keep_origin(&to.origin)?;
     for chunk in chunks {
         dir.push(&chunk?)?;
     }
-    let summary = match dir.finish(options(memory_bytes)) {
-        Err(BackupError::Store(error @ StoreError::Damaged { .. })) => {
-            return Err(CopyError::Damaged(error));
-        }
-        finished => finished?,
-    };
+    let finished = dir.finish(options(memory_bytes));
+    let summary = finished.map_err(|error| blame_backup(&backup, error))?;
     if !is_identified(&to.origin) {
         recount(&to.path, memory_bytes)?;
     }
@@ -355,6 +365,18 @@ fn make(input: Input<'_>, to: &Piece, memory_bytes: usize) -> Result<BackupSumma
         counter: input.label.counter,
         ..summary
     })
+}
+
+/// Reports damage by the file's path in `backup`. The copy in which it was found is removed.
+fn blame_backup(backup: &Path, error: BackupError) -> CopyError {
+    let BackupError::Store(mut error) = error else {
+        return error.into();
+    };
+    let (StoreError::Damaged { path, .. } | StoreError::Version { path, .. }) = &mut error else {
+        return error.into();
+    };
+    *path = backup.join(path.file_name().unwrap_or_default());
+    CopyError::Damaged(error)
 }
 
 /// Makes a store from that of a stopped service.
@@ -446,7 +468,8 @@ fn of_set(set: &Path, part: PartitionOf) -> Result<Input<'static>, CopyError> {
 }
 
 fn of_dir(dir: &Path) -> Result<Option<Input<'static>>, CopyError> {
-    Ok(BackupDir::label(dir)?.map(|mut label| {
+    let label = BackupDir::label(dir).map_err(|error| blame_backup(dir, error))?;
+    Ok(label.map(|mut label| {
         label.counter = fs::read_to_string(dir.join(COUNTER_FILE_NAME)).unwrap_or(label.counter);
         Input {
             label,
@@ -465,7 +488,7 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
             .read_to_end(&mut chunk);
         filled.map(|_| chunk).map_err(|error| unusable(name, error))
     };
-    let damaged = |name: &str, error| unusable(name, format!("{error}; restore another copy"));
+    let damaged = |name: &str, error| unusable(name, format!("{error}; {AFTER_DAMAGE}"));
     let head = read(&name)?;
     let (origin, first) = origin::split(&head)
         .filter(|(_, rest)| !rest.is_empty())
@@ -485,6 +508,7 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
         origin,
         ..label.map_err(|error| damaged(&name, error))?
     };
+    let path = PathBuf::from(&name);
     let mut next = move || {
         let chunk = read(&name)?;
         let checked = match chunk.is_empty() {
@@ -496,7 +520,7 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
     let chunks = std::iter::once(Ok(first)).chain(std::iter::from_fn(move || next().transpose()));
     Ok(Input {
         label,
-        content: Content::Stream(Box::new(chunks)),
+        content: Content::Stream(path, Box::new(chunks)),
     })
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod crash;
+pub(crate) mod damaged_backup;
 pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod full_disk;

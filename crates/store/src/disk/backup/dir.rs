@@ -4,23 +4,22 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
+use super::check::{check, is_damage};
 use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
 use super::index::{self, Index};
 use super::succession::Backup;
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
-use crate::disk::engine::recovery::recover_backup;
-use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::DiskOptions;
 use crate::disk::run::Run;
-use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
-use crate::verify::recount;
-use crate::{StoreError, StoreReader, origin};
+use crate::{StoreError, origin};
 use headcount_model::Origin;
 
 /// Bytes that are written between two syncs.
@@ -112,39 +111,42 @@ impl BackupDir {
         compare(newer, older, |newer, older| newer.check_succeeds(older)).map(drop)
     }
 
-    /// Identifies the runs that the directory has: they need not be sent again. Those of the former
-    /// format are of no use for the next backup, and neither are damaged ones.
+    /// Verifies the checksums of all files, and identifies the intact runs: they need not be sent
+    /// again. Runs of the former format are of no use for the next backup.
     ///
     /// # Errors
-    /// A run can't be read.
+    /// A file can't be read.
     pub fn has(&self) -> Result<Vec<String>, BackupError> {
-        let runs = self
-            .sink
-            .known
-            .iter()
-            .filter(|known| !known.manifest.is_former)
-            .flat_map(|known| &known.manifest.runs);
+        let manifest = self.sink.known.as_ref().map(|known| &known.manifest);
+        let Some(manifest) = manifest.filter(|manifest| !manifest.is_former) else {
+            return Ok(Vec::new());
+        };
         let (files, mut has) = (&self.sink.files, Vec::new());
-        // The epoch file is sent each time, and a damaged copy would look like a fork.
-        let epochs = self
-            .sink
-            .known
-            .as_ref()
-            .map_or(0, |known| known.manifest.epochs);
-        let name = BackupFile::Epochs(epochs).name();
-        if is_usable(&**files, &name)? && EpochFile::open(&**files, epochs, |_, _| {}).is_err() {
-            mark_damaged(&**files, &name)?;
-        }
-        for entry in runs {
-            let name = BackupFile::Run(entry.number).name();
-            if !is_usable(&**files, &name)? {
-                continue;
-            }
-            match Run::open(Arc::clone(files), entry.number, entry.keys) {
-                Ok(run) => has.push(run.fingerprint()),
-                Err(StoreError::Damaged { .. }) => mark_damaged(&**files, &name)?,
-                Err(error) => return Err(error.into()),
-            }
+        // These two are sent each time, and a damaged copy would look like a fork.
+        read_or_mark(&**files, BackupFile::Epochs(manifest.epochs), || {
+            EpochFile::open(&**files, manifest.epochs, |_, _| {})
+        })?;
+        read_or_mark(
+            &**files,
+            BackupFile::Checkpoint(manifest.checkpoint),
+            || {
+                checkpoint::read(
+                    &**files,
+                    manifest.checkpoint,
+                    manifest.commit,
+                    manifest.partitioning,
+                )
+            },
+        )?;
+        for entry in &manifest.runs {
+            has.extend(read_or_mark(
+                &**files,
+                BackupFile::Run(entry.number),
+                || {
+                    let run = Run::open(Arc::clone(files), entry.number, entry.keys)?;
+                    run.verify_checksums().map(|()| run.fingerprint())
+                },
+            )?);
         }
         Ok(has)
     }
@@ -158,16 +160,16 @@ impl BackupDir {
         pushed.inspect_err(|error| give_back_space(&*self.sink.files, error))
     }
 
-    /// Recounts the received backup, then replaces the previous backup with it.
+    /// Checks the received backup, then replaces the previous backup with it.
     ///
     /// # Errors
     /// The stream was truncated, a file is missing or damaged, counts are wrong, or the previous
     /// backup has batches that the new one lacks. The previous backup is unchanged; the next backup
     /// replaces any damaged file in it.
     pub fn finish(self, options: DiskOptions) -> Result<BackupSummary, BackupError> {
-        let (index, _) = self.decoder.finish()?;
+        let (index, received) = self.decoder.finish()?;
         let files = &self.sink.files;
-        let summary = match check(files, &index, options, self.sink.received_bytes) {
+        let summary = match check(files, &index, options, &received, self.sink.received_bytes) {
             Err(BackupError::Store(StoreError::Damaged { path, .. })) => {
                 let name = path.file_name().and_then(|name| name.to_str());
                 if let Some(name) = name.filter(|name| is_of_backup(name)) {
@@ -238,63 +240,24 @@ fn compare<T>(
     judge(newer, older).map(Some)
 }
 
-/// Opens a backup for reading.
-pub(super) fn reader_of(
-    files: &Arc<dyn Files>,
-    index: &Index,
-    options: DiskOptions,
-) -> Result<DiskReader, StoreError> {
-    let recovered = recover_backup(files, &index.manifest, &options)?;
-    let (files, hold) = (Arc::clone(files), Weak::new());
-    let shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
-    Ok(DiskReader {
-        shared: Arc::new(shared),
-    })
-}
-
-/// Reads and recounts a backup whose files are in `files`.
-pub(super) fn check(
-    files: &Arc<dyn Files>,
-    index: &Index,
-    options: DiskOptions,
-    received_bytes: u64,
-) -> Result<BackupSummary, BackupError> {
-    let mut bytes = 0;
-    for file in index.files() {
-        let name = file.name();
-        if !files.has(&name)? {
-            return Err(BackupError::Missing(name));
-        }
-        bytes += files.open_file(&name)?.len()?;
-    }
-    let reader = reader_of(files, index, options)?;
-    let found = recount(&reader)?;
-    if !found.differences.is_empty() {
-        return Err(BackupError::Miscounted(found.differences.len() as u64));
-    }
-    if !reader.committed().complete() {
-        return Err(BackupError::NotComplete);
-    }
-    let erased = Arc::clone(reader.committed().erased());
-    Ok(BackupSummary {
-        erased: (erased.len(), erased.digest()),
-        taken_at_ms: index.taken_at_ms,
-        counter: index.identity.counter.clone(),
-        tenants: found.tenants,
-        items: found.items,
-        sightings: found.sightings,
-        reading_ids: found.reading_ids,
-        bytes,
-        received_bytes,
-    })
-}
-
 /// The name prefix of a marker for a damaged file. The damaged file is kept until it has been
 /// received again.
 const DAMAGED: &str = ".damaged-";
 
 fn mark_damaged(files: &dyn Files, name: &str) -> Result<(), StoreError> {
     files.create_file(&format!("{DAMAGED}{name}")).map(drop)
+}
+
+/// Calls `read`, and marks `file` if that finds damage. `None` if the file is missing or damaged.
+fn read_or_mark<T>(
+    files: &dyn Files,
+    file: BackupFile,
+    read: impl FnOnce() -> Result<T, StoreError>,
+) -> Result<Option<T>, StoreError> {
+    match is_usable(files, &file.name())?.then(read).transpose() {
+        Err(error) if is_damage(&error) => mark_damaged(files, &file.name()).map(|()| None),
+        read => read,
+    }
 }
 
 /// Whether a file is there and was not found to be damaged.

@@ -1,7 +1,7 @@
 //! Backups: a copy of a store's files as of one commit, as a stream and as a directory.
 //!
 //! Invariant: a backup directory always has a whole backup. A new one takes the place of the old
-//! one in one step, after everything in it was read and recounted.
+//! one in one step, after it has passed its [checks](check).
 //!
 //! Runs never change, so a later backup of the same store consists mostly of the same files, and
 //! only the others are sent. A backup has no journal: the store writes a checkpoint first. If
@@ -39,6 +39,7 @@
 //! A backup's [origin](crate::origin) names its service and partition. It is the file `ORIGIN` of a
 //! backup directory, and the bytes before the stream in a single-file backup.
 
+mod check;
 mod decoder;
 mod dir;
 mod encoder;
@@ -120,7 +121,7 @@ pub struct BackupSummary {
     pub counter: String,
     /// Tenants with items.
     pub tenants: u64,
-    /// Items, all of which were recounted.
+    /// Items that count.
     pub items: u64,
     /// Sightings, which are not items.
     pub sightings: u64,

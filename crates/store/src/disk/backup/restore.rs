@@ -5,8 +5,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::check::check;
 use super::decoder::BackupDecoder;
-use super::dir::{FileSink, check};
+use super::dir::FileSink;
 use super::index::Index;
 use super::{BackupError, BackupSummary};
 use crate::StoreError;
@@ -81,17 +82,19 @@ impl RestoredDir {
                 ),
             }));
         }
-        let received_bytes = self.sink.received_bytes;
+        let check_all = |index: &Index| {
+            let all = index.files().collect();
+            check(&files, index, options, &all, self.sink.received_bytes)
+        };
         if manifest.is_former {
             migrate::upgrade_backup(&files, &options, manifest)?;
             let index = Index {
                 manifest: Manifest::read(&*files)?,
                 ..index
             };
-            let checked = check(&files, &index, options, received_bytes);
-            return checked.inspect_err(|_| drop(files.remove(manifest::NAME)));
+            return check_all(&index).inspect_err(|_| drop(files.remove(manifest::NAME)));
         }
-        let summary = check(&files, &index, options, received_bytes)?;
+        let summary = check_all(&index)?;
         let (segment, base) = (manifest.first_segment, manifest.commit.saturating_add(1));
         Journal::create(&*files, segment, base, options.journal_ahead_bytes, None)?;
         manifest.write(&*files)?;

@@ -6,7 +6,7 @@
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use super::dir::reader_of;
+use super::check::{is_damage, reader_of};
 use super::index::Index;
 use super::{BackupError, BackupFile};
 use crate::data_dir::LOCAL_COUNTER;
@@ -62,8 +62,8 @@ impl Backup<'_> {
             contains(newer.snapshot()?, older.snapshot()?)
         };
         match compare() {
-            // The newer backup was just recounted, so `older` is damaged and must stay replaceable.
-            Err(StoreError::Damaged { .. }) => Ok(self.keys() >= older.keys()),
+            // The newer backup was just checked, so `older` is damaged and must stay replaceable.
+            Err(error) if is_damage(&error) => Ok(self.keys() >= older.keys()),
             contains => contains,
         }
     }
@@ -103,7 +103,7 @@ impl Backup<'_> {
             position.whole()
         };
         match read() {
-            Err(StoreError::Damaged { .. } | StoreError::Version { .. }) => Ok(None),
+            Err(error) if is_damage(&error) => Ok(None),
             read => read.map(Some),
         }
     }

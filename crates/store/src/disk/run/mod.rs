@@ -55,6 +55,9 @@ pub(crate) const FOOT_BYTES: u64 = (FOOT_MAGIC.len() + Foot::BYTES + 4) as u64;
 /// Number of bytes per read of a filter: a multiple of its block size.
 pub(crate) const FILTER_READ_BYTES: u64 = 1 << 18;
 
+/// Number of blocks per read while all checksums are verified.
+const VERIFY_READ_BLOCKS: u64 = 64;
+
 /// What is wrong with a damaged block.
 pub(crate) const BAD_BLOCK: &str = "a block does not match its checksum";
 
@@ -267,6 +270,16 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Verifies the checksums that [`Self::open`] leaves out: of every block, and of the filter.
+    pub(crate) fn verify_checksums(&self) -> Result<(), StoreError> {
+        let mut bytes = Vec::new();
+        for first in (0..self.foot.blocks).step_by(VERIFY_READ_BLOCKS as usize) {
+            let count = VERIFY_READ_BLOCKS.min(self.foot.blocks - first);
+            self.read_blocks(first, count, &mut bytes)?;
+        }
+        self.read_filter(0, || false).map(drop)
     }
 
     /// Size of the file in bytes.

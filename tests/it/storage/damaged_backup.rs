@@ -1,0 +1,80 @@
+//! Backups in which a bit has flipped.
+//!
+//! Invariant: no command takes a damaged backup for an intact one, and the next backup repairs it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::backup::{shell, tells};
+use crate::api::meters::{post, reading};
+use crate::node::{Node, items};
+use headcount_model::ItemHash;
+
+const BLOCK_BYTES: usize = 4096;
+const READINGS: u64 = 1_200;
+
+/// A service with every kind of data, and its backup in `dir/backup`.
+async fn backed_up(dir: &Path, flags: &[&str]) -> Node {
+    let node = Node::start(flags);
+    let readings = (0..READINGS).map(|id| {
+        let mut reading = reading(["a", "b"][id as usize % 2], id, 1 + id % 28, id, "large");
+        // Ids that do not compress fill several blocks of each section.
+        let hash = ItemHash::of_id(&id.to_string()).0;
+        reading["id"] = json!(data_encoding::HEXLOWER.encode(&hash));
+        reading
+    });
+    post(&node, "/readings", Value::from_iter(readings)).await;
+    post(&node, "/events", items("a", 0, 400)).await;
+    back_up(dir, &node);
+    node
+}
+
+fn back_up(dir: &Path, node: &Node) -> String {
+    let command = format!("backup --url {} --to backup", node.url());
+    tells(dir, &command, 0, "1200 readings")
+}
+
+fn file_named(dir: &Path, prefix: &str) -> PathBuf {
+    let mut entries = fs::read_dir(dir).expect("listed").flatten();
+    let found = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+    found.expect("a file").path()
+}
+
+/// Flips a bit. Returns the intact content.
+fn flip(file: &Path, offset: usize) -> Vec<u8> {
+    let intact = fs::read(file).expect("read");
+    let mut damaged = intact.clone();
+    damaged[offset] ^= 1;
+    fs::write(file, damaged).expect("written");
+    intact
+}
+
+fn length(file: &Path) -> usize {
+    fs::metadata(file).expect("a file").len() as usize
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_any_block_is_refused_by_name_and_fetched_again() {
+    let dir = TempDir::new().expect("made");
+    let (dir, node) = (
+        dir.path(),
+        backed_up(dir.path(), &["--partitions", "1"]).await,
+    );
+    let run = file_named(&dir.join("backup"), "run-");
+    let name = run.strip_prefix(dir).expect("inside").display().to_string();
+    let in_blocks = (10..length(&run)).step_by(BLOCK_BYTES);
+    for offset in in_blocks.chain([5, length(&run) - 100]) {
+        let intact = flip(&run, offset);
+        let told = tells(dir, "restore --from backup --data-dir new", 1, &name);
+        assert!(told.contains("headcount salvage"), "{told}");
+        assert!(!dir.join("new").exists());
+        back_up(dir, &node);
+        assert!(fs::read(&run).expect("read") == intact, "at byte {offset}");
+    }
+    assert!(back_up(dir, &node).contains("400 items of 1 tenants"));
+    shell(dir, &format!("rm {name}"));
+    tells(dir, "restore --from backup --data-dir new", 1, "salvage");
+}
