@@ -242,7 +242,10 @@ impl<'a> Run<'a> {
         let _lock = set::open(set, of)?;
         for partition in of.all() {
             let dir = set::dir_to_read(set, (partition, of));
-            self.refuse_other_service(&dir, BackupDir::label(&dir)?.as_ref())?;
+            // Opening repairs the files that the label is read from.
+            let repaired = |_| BackupDir::open(&dir).and_then(|_| BackupDir::label(&dir));
+            let label = BackupDir::label(&dir).or_else(repaired)?;
+            self.refuse_other_service(&dir, label.as_ref())?;
         }
         if let Some(division) = &self.division {
             stored_scheme::write(set, division)?;

@@ -78,3 +78,21 @@ async fn damage_in_any_block_is_refused_by_name_and_fetched_again() {
     shell(dir, &format!("rm {name}"));
     tells(dir, "restore --from backup --data-dir new", 1, "salvage");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_small_files_of_a_partition_are_repaired_too() {
+    let dir = TempDir::new().expect("made");
+    let (dir, node) = (
+        dir.path(),
+        backed_up(dir.path(), &["--partitions", "2"]).await,
+    );
+    for prefix in ["BACKUP", "ORIGIN", "checkpoint-"] {
+        let file = file_named(&dir.join("backup/p1of2"), prefix);
+        flip(&file, length(&file) / 2);
+        let name = format!("backup/p1of2/{prefix}");
+        let restore = format!("restore --from backup --data-dir restored-{prefix}");
+        tells(dir, &restore, 1, &name);
+        back_up(dir, &node);
+        tells(dir, &restore, 0, "1200 readings");
+    }
+}

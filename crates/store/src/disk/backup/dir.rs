@@ -37,7 +37,7 @@ pub struct BackupDir {
 }
 
 impl BackupDir {
-    /// Opens the directory, or makes it.
+    /// Opens the directory, or makes it. Repairs a damaged index, and drops a damaged origin.
     ///
     /// # Errors
     /// It is in use, has other files than a backup, or can't be read.
@@ -50,7 +50,13 @@ impl BackupDir {
         }
         let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
-        let known = Index::read(files)?;
+        let known = match Index::read(files) {
+            Err(error) if is_damage(&error) => Some(repair_index(files, &error)?),
+            read => read?,
+        };
+        if origin::read(files).is_err_and(|error| is_damage(&error)) {
+            files.remove_file(origin::NAME)?;
+        }
         // Leftovers of an interrupted backup would take space that the next backup needs.
         remove_unused(files, known.as_ref())?;
         Ok(Self {
@@ -195,6 +201,7 @@ impl BackupDir {
         if let Some(origin) = &self.origin {
             origin::write(&**files, origin)?;
         }
+        files.replace(index::SPARE, &index.encode()?)?;
         Ok(summary)
     }
 
@@ -211,6 +218,17 @@ impl BackupDir {
         })?;
         Ok(BackupEncoder::of_dir(&dir, &index)?)
     }
+}
+
+/// Replaces a damaged index by its spare copy. Without an index, nothing would show whether the
+/// directory has changes that the service lacks.
+fn repair_index(files: &dyn Files, damage: &StoreError) -> Result<Index, StoreError> {
+    let spare = Index::read_spare(files).ok_or_else(|| StoreError::Foreign {
+        path: files.dir_path().to_owned(),
+        detail: format!("{damage}; back up into a new directory"),
+    })?;
+    files.replace(index::NAME, &spare.encode()?)?;
+    Ok(spare)
 }
 
 /// Removes what was received for a backup that has filled its disk. If that fails, the next backup

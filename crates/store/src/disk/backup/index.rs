@@ -13,6 +13,9 @@ use crate::util::bytes::{Format, append_checksum};
 
 /// The name of the file in a backup directory.
 pub(super) const NAME: &str = "BACKUP";
+/// A second copy, without which one flipped bit would make all other files useless. Earlier
+/// releases ignore hidden files.
+pub(super) const SPARE: &str = ".BACKUP-spare";
 const FORMAT: Format = Format {
     magic: b"HCBI",
     version: 1,
@@ -82,11 +85,22 @@ impl Index {
 
     /// Reads the index of a backup directory; `None` if it has none.
     pub(super) fn read(files: &dyn Files) -> Result<Option<Self>, StoreError> {
-        if !files.has(NAME)? {
-            return Ok(None);
-        }
-        let file = files.open_file(NAME)?;
-        file.read_small(&FORMAT, BYTES_MAX, Self::decode).map(Some)
+        let read = || Self::read_file(files, NAME);
+        files.has(NAME)?.then(read).transpose()
+    }
+
+    /// Reads the spare copy. `None` if it is missing, damaged, or left from an earlier backup,
+    /// whose checkpoint is gone.
+    pub(super) fn read_spare(files: &dyn Files) -> Option<Self> {
+        let (spare, names) = (Self::read_file(files, SPARE).ok()?, files.names().ok()?);
+        let is_current = spare.manifest.checkpoint != 0
+            && spare.files().all(|file| names.contains(&file.name()));
+        is_current.then_some(spare)
+    }
+
+    fn read_file(files: &dyn Files, name: &str) -> Result<Self, StoreError> {
+        let file = files.open_file(name)?;
+        file.read_small(&FORMAT, BYTES_MAX, Self::decode)
     }
 
     pub(super) fn label(&self) -> BackupLabel {

@@ -25,7 +25,7 @@
 //! | content: that of the file | |
 //! | CRC-32 (IEEE) of all of the above | 4 |
 //!
-//! The index is also the file `BACKUP` of a backup directory:
+//! The index is also the file `BACKUP` of a backup directory, and its copy `.BACKUP-spare`:
 //!
 //! | field | bytes |
 //! |---|---|
