@@ -1,8 +1,7 @@
-//! `headcount backup`, `headcount restore` and `headcount salvage`.
+//! `headcount backup` and `headcount restore`.
 //!
 //! Invariant: success means that every checksum of the copy was verified.
 
-use std::fmt::Write;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
@@ -11,9 +10,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::print::{print, print_error, print_json};
-use super::{BackupArgs, RestoreArgs, SalvageArgs};
+use super::{BackupArgs, RestoreArgs};
 pub(super) use crate::node::date;
-use crate::node::{self, BackupSummary, Copied, CopyError, NodeError};
+use crate::node::{self, BackupSummary, Copied, CopyError};
 
 /// Standard input or standard output instead of a directory.
 const STREAM: &str = "-";
@@ -169,94 +168,6 @@ pub(super) fn start_of(whole: &Path, count: u16) -> String {
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
 
-const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
-    were any, post all of them again, which is safe.\n";
-
-/// The warning after a loss in a store that has taken something back.
-const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
-                            again. Void and erase them again; to repeat that does no harm.\n";
-
-/// Makes a data directory from what can be read of a damaged one. Returns whether the summary was
-/// written.
-///
-/// # Errors
-/// Nothing can be read, or the new directory is not empty or can't be written.
-pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
-    let (salvaged, found) = node::salvage(&args.store, &args.to)?;
-    let mut text = String::new();
-    for damage in &salvaged.damaged {
-        let _ = writeln!(text, "{damage}. What was committed after that is lost.");
-    }
-    if let Some(damage) = &salvaged.position_lost {
-        let _ = writeln!(
-            text,
-            "{damage}. No item is lost by that, but old tokens may be unknown."
-        );
-    }
-    if salvaged.items_doubled > 0 {
-        let doubled = salvaged.items_doubled;
-        let _ = writeln!(
-            text,
-            "{doubled} items had counted twice, and now count once."
-        );
-    }
-    let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
-    if restored > 0 {
-        let or = if found.voids > 0 { " or voids" } else { "" };
-        let _ = writeln!(
-            text,
-            "{restored} items were restored from their events{or}."
-        );
-    }
-    if events > 0 {
-        let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
-    }
-    if salvaged.may_lack_readings {
-        text.push_str(READINGS_LOST);
-    }
-    let found_again = restored + salvaged.reading_ids_restored;
-    let lost = salvaged.items_lost.saturating_sub(found_again);
-    if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
-        text.push_str(BROUGHT_BACK);
-    }
-    let kind = match salvaged.is_loss_mixed {
-        true if salvaged.has_taken_back => "items, events, voids or erasures",
-        true => "items or events",
-        false => "items",
-    };
-    let others = match (salvaged.may_lack_readings, events) {
-        (true, _) => "readings",
-        (false, 0) => "",
-        (false, _) => "events",
-    };
-    let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
-    let start = match node::whole_of(&args.to) {
-        None => format!("`headcount serve --data-dir {}`", args.to.display()),
-        Some(_) => "the service, with this partition in the place of the damaged one".to_owned(),
-    };
-    let to = args.to.display();
-    let (items, tenants) = (found.items, found.tenants);
-    let readings = and_readings(found.reading_ids);
-    let _ = writeln!(
-        text,
-        "{to} has {items} items of {tenants} tenants{readings}; {loss} {start}."
-    );
-    Ok(print(&text))
-}
-
-/// What a salvaged directory lacks and what to do about it, up to the word "start".
-fn loss(lost: u64, kind: &str, lacks_commits: bool, others: &str) -> String {
-    const LATER: &str = "is lost with what was committed later";
-    let what = match (lost, lacks_commits) {
-        (0, false) if others.is_empty() => return "nothing is missing. Start".to_owned(),
-        (0, false) => format!("only {others} are lost"),
-        (0, true) => format!("an unknown number more {LATER}"),
-        (_, false) => format!("{lost} {kind} could not be read"),
-        (_, true) => format!("{lost} {kind} could not be read, and an unknown number more {LATER}"),
-    };
-    format!("{what}. Post the missing ones again if you can: no item counts twice. Then start")
-}
-
 fn content(copied: &Copied) -> String {
     let items = match &*copied.stores {
         [only] => format!("{} items of {} tenants", only.items, only.tenants),
@@ -284,18 +195,4 @@ fn progress_bar() -> ProgressBar {
     }
     let style = ProgressStyle::with_template("{bytes} received, {bytes_per_sec}");
     ProgressBar::no_length().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::loss;
-
-    #[test]
-    fn salvage_asks_to_post_again_only_if_something_is_lost() {
-        assert_eq!(loss(0, "items", false, ""), "nothing is missing. Start");
-        for (lost, commits, events) in [(5, false, ""), (0, true, ""), (0, false, "events")] {
-            let told = loss(lost, "items", commits, events);
-            assert!(told.contains("Post") && !told.contains("0 items"), "{told}");
-        }
-    }
 }

@@ -19,6 +19,7 @@ use crate::node::NodeError;
 use crate::node::system::{new_epoch, system};
 use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host_among};
 use headcount_log::Deliveries;
+use headcount_model::TenantName;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
@@ -256,6 +257,15 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;
     Ok((salvaged, recount))
+}
+
+/// The tenants of a salvaged data directory that have lost readings, each with their number.
+pub(crate) fn lost_readings(
+    path: &Path,
+    memory_bytes: usize,
+) -> Result<Vec<(TenantName, u64)>, StoreError> {
+    let reader = open_reader(&ReadOnlyDir::open(path)?, options(memory_bytes))?;
+    headcount_store::disk::lost_readings(&reader)
 }
 
 /// Copies the files of a store for backups.

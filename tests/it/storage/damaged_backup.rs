@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::backup::{shell, tells};
 use crate::api::meters::{post, reading};
+use crate::api::reading_list::listed;
 use crate::node::{Node, items};
 use headcount_model::ItemHash;
 
@@ -95,4 +96,49 @@ async fn the_small_files_of_a_partition_are_repaired_too() {
         back_up(dir, &node);
         tells(dir, &restore, 0, "1200 readings");
     }
+}
+
+/// Checks a report of `salvage` against the lists of `data_dir`. Returns the readings lost.
+async fn check_report(report: &str, data_dir: &Path) -> u64 {
+    let (node, mut left) = (Node::start_in(data_dir, &[]), 0);
+    for tenant in ["a", "b"] {
+        let kept = listed(&node, tenant, "limit=1000").await.len() as u64;
+        let line = format!("The tenant {tenant:?} has lost");
+        match READINGS / 2 - kept {
+            0 => assert!(!report.contains(&line), "{report}"),
+            lost => assert!(
+                report.contains(&format!("{line} {lost} readings")),
+                "{report}"
+            ),
+        }
+        left += kept;
+    }
+    assert!(report.contains(&format!("and {left} readings")), "{report}");
+    READINGS - left
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvage_reports_the_readings_that_are_left_and_the_tenants_that_lost_any() {
+    let dir = TempDir::new().expect("made");
+    let (dir, _node) = (
+        dir.path(),
+        backed_up(dir.path(), &["--partitions", "1"]).await,
+    );
+    tells(dir, "restore --from backup --data-dir data", 0, "");
+    let (run, mut losses) = (file_named(&dir.join("data"), "run-"), Vec::new());
+    for percent in [20, 40, 50, 60, 85] {
+        let intact = flip(&run, length(&run) * percent / 100);
+        let report = tells(
+            dir,
+            &format!("salvage --data-dir data --to {percent}"),
+            0,
+            "",
+        );
+        losses.push(check_report(&report, &dir.join(percent.to_string())).await);
+        fs::write(&run, intact).expect("written");
+    }
+    assert!(
+        losses.contains(&0) && losses.iter().any(|lost| *lost > 0),
+        "{losses:?}"
+    );
 }

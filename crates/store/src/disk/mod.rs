@@ -240,6 +240,7 @@ pub use engine::recovery::{check_space_to_convert, is_converted_at_start};
 pub use engine::writer::DiskStore;
 pub use repair::examine::{Examination, examine};
 pub use repair::ledger_check::is_ledger_right;
+pub use repair::lost_readings::lost_readings;
 pub use repair::orphans::count_orphans;
 pub use repair::salvage::{Salvaged, salvage};
 

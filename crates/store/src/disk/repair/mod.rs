@@ -6,6 +6,7 @@ pub(crate) mod examine;
 mod intact_records;
 pub(crate) mod ledger_check;
 mod loss;
+pub(crate) mod lost_readings;
 mod meters_check;
 pub(crate) mod orphans;
 mod restored_ids;

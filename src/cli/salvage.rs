@@ -1,0 +1,141 @@
+//! `headcount salvage`.
+//!
+//! Invariant: the summary counts only what the new directory has, and names every kind of loss.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use super::SalvageArgs;
+use super::backup::and_readings;
+use super::print::print;
+use crate::node::{self, NodeError, Recount, Salvaged};
+
+const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
+    were any, post all of them again, which is safe.\n";
+
+/// The warning after a loss in a store that has taken something back.
+const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
+                            again. Void and erase them again; to repeat that does no harm.\n";
+
+/// Makes a data directory from what can be read of a damaged one. Returns whether the summary was
+/// written.
+///
+/// # Errors
+/// Nothing can be read, or the new directory is not empty or can't be written.
+pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
+    let (salvaged, found) = node::salvage(&args.store, &args.to)?;
+    let summary = summary(&salvaged, &found, &args.to, args.store.memory_mb)?;
+    Ok(print(&format!("{summary}{}", next_step(&args.to))))
+}
+
+fn next_step(to: &Path) -> String {
+    match node::whole_of(to) {
+        None => format!("Start `headcount serve --data-dir {}`.\n", to.display()),
+        Some(_) => {
+            "Start the service, with this partition in the place of the damaged one.\n".into()
+        }
+    }
+}
+
+/// A line for each kind of damage that does not concern readings.
+fn findings(salvaged: &Salvaged, found: &Recount) -> String {
+    let mut text = String::new();
+    for damage in &salvaged.damaged {
+        let _ = writeln!(text, "{damage}. What was committed after that is lost.");
+    }
+    if let Some(damage) = &salvaged.position_lost {
+        let _ = writeln!(
+            text,
+            "{damage}. No item is lost by that, but old tokens may be unknown."
+        );
+    }
+    if salvaged.items_doubled > 0 {
+        let doubled = salvaged.items_doubled;
+        let _ = writeln!(
+            text,
+            "{doubled} items had counted twice, and now count once."
+        );
+    }
+    let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
+    if restored > 0 {
+        let or = if found.voids > 0 { " or voids" } else { "" };
+        let _ = writeln!(
+            text,
+            "{restored} items were restored from their events{or}."
+        );
+    }
+    if events > 0 {
+        let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
+    }
+    text
+}
+
+/// What the store in `to` has, and what it has lost.
+fn summary(
+    salvaged: &Salvaged,
+    found: &Recount,
+    to: &Path,
+    memory_bytes: usize,
+) -> Result<String, NodeError> {
+    let (mut text, mut readings) = (findings(salvaged, found), found.reading_ids);
+    for (tenant, lost) in node::lost_readings(to, memory_bytes)? {
+        let _ = writeln!(
+            text,
+            "The tenant {:?} has lost {lost} readings.",
+            tenant.as_str()
+        );
+        readings = readings.saturating_sub(lost);
+    }
+    let may_lack_readings = salvaged.may_lack_readings || readings < found.reading_ids;
+    if may_lack_readings {
+        text.push_str(READINGS_LOST);
+    }
+    let found_again = salvaged.items_restored + salvaged.reading_ids_restored;
+    let lost = salvaged.items_lost.saturating_sub(found_again);
+    if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
+        text.push_str(BROUGHT_BACK);
+    }
+    let kind = match salvaged.is_loss_mixed {
+        true if salvaged.has_taken_back => "items, events, voids or erasures",
+        true => "items or events",
+        false => "items",
+    };
+    let others = match (may_lack_readings, salvaged.sightings_lost) {
+        (true, _) => "readings",
+        (false, 0) => "",
+        (false, _) => "events",
+    };
+    let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
+    let (to, items, tenants) = (to.display(), found.items, found.tenants);
+    let readings = and_readings(readings);
+    Ok(format!(
+        "{text}{to} has {items} items of {tenants} tenants{readings}; {loss}\n"
+    ))
+}
+
+/// What a salvaged directory lacks and what to do about it.
+fn loss(lost: u64, kind: &str, lacks_commits: bool, others: &str) -> String {
+    const LATER: &str = "is lost with what was committed later";
+    let what = match (lost, lacks_commits) {
+        (0, false) if others.is_empty() => return "nothing is missing.".to_owned(),
+        (0, false) => format!("only {others} are lost"),
+        (0, true) => format!("an unknown number more {LATER}"),
+        (_, false) => format!("{lost} {kind} could not be read"),
+        (_, true) => format!("{lost} {kind} could not be read, and an unknown number more {LATER}"),
+    };
+    format!("{what}. Post the missing ones again if you can: no item counts twice.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::loss;
+
+    #[test]
+    fn salvage_asks_to_post_again_only_if_something_is_lost() {
+        assert_eq!(loss(0, "items", false, ""), "nothing is missing.");
+        for (lost, commits, events) in [(5, false, ""), (0, true, ""), (0, false, "events")] {
+            let told = loss(lost, "items", commits, events);
+            assert!(told.contains("Post") && !told.contains("0 items"), "{told}");
+        }
+    }
+}
