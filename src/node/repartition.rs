@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::data_dir::consistency::{check_dir, is_identified};
+use super::data_dir::last_backup::LastBackupFile;
 use super::data_dir::origins::{new_history, origin_at, service_of};
 use super::data_dir::owner::Owner;
 use super::data_dir::partition_dirs::{
@@ -127,6 +128,7 @@ pub fn repartition(
     )
     .and_then(|found| {
         copy_keys(&from.dir.data_dir, &unfinished).map_err(making(&to.join(KEYS_FILE)))?;
+        LastBackupFile::carry_over(&from.dir.data_dir, &unfinished);
         owner
             .take(&unfinished)
             .and_then(|()| settle(&unfinished, &to))

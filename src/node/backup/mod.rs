@@ -5,7 +5,6 @@
 
 pub(crate) mod client;
 mod cut;
-mod last;
 pub(crate) mod restore;
 pub(crate) mod set;
 
@@ -17,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use super::data_dir::last_backup::LastBackupFile;
 use super::data_dir::origins::union;
 use super::system::{new_epoch, system};
 use super::{NodeError, RepartitionError};
@@ -179,7 +179,7 @@ pub(super) fn serve_backups(
     lender: Option<DiskReader>,
 ) -> Result<Backups, NodeError> {
     let secret = backup_secret(cluster, data_dir, lender)?;
-    Ok(Backups::of_stores(stores, secret).with_last(last::LastBackupFile::open(data_dir)))
+    Ok(Backups::of_stores(stores, secret).with_last(LastBackupFile::open(data_dir)))
 }
 
 /// What a node with the stores of these counters has to back up.

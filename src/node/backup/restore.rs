@@ -7,12 +7,12 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::last::LastBackupFile;
 use super::{AFTER_DAMAGE, COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use crate::config::{DivisionArgs, StoreArgs};
 use crate::node::data_dir::consistency::{
     self, PartitionOf, Piece, WHOLE, is_identified, place_of,
 };
+use crate::node::data_dir::last_backup::LastBackupFile;
 use crate::node::data_dir::origins::{as_history, last_written_ms, origin_at, union};
 use crate::node::data_dir::owner::Owner;
 use crate::node::data_dir::partition_dirs::{is_used, local_dirs, partitioning_of, whole_of};
@@ -175,7 +175,9 @@ fn restore_all(
         DataDir::open(&pieces[at].path, &owner)?;
     }
     // The alert must fire if no backup follows, as when the old directory refuses the new stores.
-    if !is_used(from) && whole_of(data_dir).is_none() {
+    if is_used(from) {
+        LastBackupFile::carry_over(from, data_dir);
+    } else if whole_of(data_dir).is_none() {
         LastBackupFile::open(data_dir).record(copied.total().taken_at_ms);
     }
     made.0.clear();

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::consistency::{check_place, is_identified, place_of};
+use super::last_backup::LastBackupFile;
 use super::owner::Owner;
 use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
 use crate::config::StoreArgs;
@@ -254,6 +255,7 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
         DataDir::open_existing(to)?.keep_origin(&origin)?;
     }
     let recount = recount(&open_reader(&ReadOnlyDir::open(to)?, options)?)?;
+    LastBackupFile::carry_over(from, to);
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;
     Ok((salvaged, recount))

@@ -102,6 +102,30 @@ async fn only_a_complete_backup_is_the_last_one_and_a_restart_keeps_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_succeeds_another_keeps_the_time_of_the_last_backup() {
+    let dir = tempfile::tempdir().expect("made");
+    let dir = dir.path();
+    let mut node = Node::start_in(&dir.join("data"), &[]);
+    node.post(&items("asd", 0, 100)).await;
+    tells(dir, &format!("backup --url {} --to all", node.url()), 0, "");
+    let at_ms = last_backup_ms(&node).await.expect("a time");
+    node.kill();
+    for command in [
+        "restore --from data --data-dir new",
+        "repartition --data-dir data --into 2 --to new",
+        "salvage --data-dir data --to new",
+    ] {
+        tells(dir, command, 0, "");
+        let mut successor = Node::start_in(&dir.join("new"), &["--partitions", "auto"]);
+        assert_eq!(last_backup_ms(&successor).await, Some(at_ms), "{command}");
+        successor.kill();
+        shell(dir, "rm -r new");
+    }
+    tells(dir, "restore --from data --data-dir c1 --name c1", 0, "");
+    shell(dir, &format!("test -e c1/.last-backup-{at_ms}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_url_is_refused_wherever_a_path_is_meant() {
     let (dir, node) = (tempfile::tempdir().expect("made"), Node::start(&[]));
     let (dir, back_up) = (dir.path(), format!("backup --url {} --to", node.url()));

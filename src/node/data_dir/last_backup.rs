@@ -15,16 +15,24 @@ use headcount_http::LastBackup;
 const PREFIX: &str = ".last-backup-";
 
 /// See the module documentation.
-pub(super) struct LastBackupFile {
+pub(crate) struct LastBackupFile {
     data_dir: PathBuf,
     taken_at_ms: Mutex<Option<u64>>,
 }
 
 impl LastBackupFile {
-    pub(super) fn open(data_dir: &Path) -> Self {
+    pub(crate) fn open(data_dir: &Path) -> Self {
         Self {
             data_dir: data_dir.to_owned(),
             taken_at_ms: Mutex::new(times_in(data_dir).max()),
+        }
+    }
+
+    /// Copies the time to a data directory that succeeds `from`. Without a time, the alert for a
+    /// missing backup can't fire.
+    pub(crate) fn carry_over(from: &Path, to: &Path) {
+        if let Some(taken_at_ms) = times_in(from).max() {
+            Self::open(to).record(taken_at_ms);
         }
     }
 
