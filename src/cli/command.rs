@@ -294,9 +294,9 @@ Count a list of ids for one tenant:
     RemakeQueue(RemakeQueueArgs),
     /// Check every file and recount every tenant from the stored items (service stopped).
     ///
-    /// Lists every damaged place, or the tenants whose counts differ. The data directory is that of
-    /// the stopped service, or a copy of it; it is only read. If it has several partitions, each
-    /// one is checked, and so is that its items belong to it.
+    /// Lists every damaged place, or the tenants whose counts differ. --data-dir names the stopped
+    /// service's directory, a copy of it, or a backup; it is only read. If it has several
+    /// partitions, each one is checked, and so is that its items belong to it.
     Verify(StoreArgs),
     /// Make a data directory from what can be read of a damaged one (service stopped).
     ///
@@ -304,6 +304,8 @@ Count a list of ids for one tenant:
     /// backup, this command makes a new one without the items that cannot be read. `headcount
     /// verify` lists them before: how many, and of which tenants at most. If the journal is
     /// damaged, what was committed after the damage is missing, too.
+    ///
+    /// --data-dir may also name a damaged backup, as a directory or a file.
     ///
     /// Post the missing items again if you can: no item counts twice.
     Salvage(SalvageArgs),

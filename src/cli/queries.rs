@@ -14,8 +14,9 @@ use super::print::{print, print_json};
 use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
-use crate::node::{self, NodeError, Recount};
+use crate::node::{self, FoundBackup, NodeError, Recount};
 use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, TenantCount};
+use headcount_model::Partitioning;
 
 /// The counts in JSON.
 #[derive(Serialize)]
@@ -107,8 +108,14 @@ it gets everything from the others. Without either, `headcount salvage` makes a 
 with everything that can be read.
 ";
 
-/// Examines the stores of a data directory, recounts every tenant, and prints the damage or the
-/// differences. Returns whether there are none and the report was written.
+/// What to do about a damaged backup.
+const AFTER_DAMAGE_OF_BACKUP: &str = "\
+Back up again: that replaces the damaged files. Without the service or another copy,
+`headcount salvage` makes a data directory with everything that can be read.
+";
+
+/// Examines the stores of a data directory or a backup, recounts every tenant, and prints the
+/// damage or the differences. Returns whether there are none and the report was written.
 ///
 /// # Errors
 /// The store can't be read.
@@ -125,8 +132,19 @@ pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
 
 fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
     let (data_dir, memory_bytes) = (&store.dir.data_dir, store.memory_mb);
-    let (dirs, Some(count)) = node::stores_in(data_dir)? else {
-        return Ok(verify_store(data_dir, memory_bytes)?.is_some());
+    let backup = FoundBackup::at(data_dir)?;
+    for warning in backup.iter().flat_map(|backup| &backup.warnings) {
+        warn(warning, false);
+    }
+    let (dirs, count) = match &backup {
+        Some(backup) => (
+            backup.stores.clone(),
+            backup.partitioning.map(Partitioning::count),
+        ),
+        None => node::stores_in(data_dir)?,
+    };
+    let Some(count) = count else {
+        return Ok(verify_store(data_dir, backup.as_ref(), memory_bytes)?.is_some());
     };
     let mut found = Vec::new();
     for dir in &dirs {
@@ -134,7 +152,7 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
             "{}: ",
             dir.file_name().unwrap_or_default().display()
         ));
-        match verify_store(dir, memory_bytes) {
+        match verify_store(dir, backup.as_ref(), memory_bytes) {
             Ok(intact) => found.extend(intact),
             Err(error) => drop(print(&format!("{error}\n"))),
         }
@@ -153,11 +171,22 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
 }
 
 /// Verifies one store. Returns its recount if nothing is wrong and the report was written.
-fn verify_store(dir: &Path, memory_bytes: usize) -> Result<Option<Recount>, NodeError> {
-    let report = match node::verify(dir, memory_bytes)? {
+fn verify_store(
+    dir: &Path,
+    backup: Option<&FoundBackup>,
+    memory_bytes: usize,
+) -> Result<Option<Recount>, NodeError> {
+    let (verified, remedy) = match backup {
+        Some(_) => (
+            FoundBackup::verify(dir, memory_bytes)?,
+            AFTER_DAMAGE_OF_BACKUP,
+        ),
+        None => (node::verify(dir, memory_bytes)?, AFTER_DAMAGE),
+    };
+    let report = match verified {
         Ok(report) => report,
         Err(damage) => {
-            let _ = print(&format!("{damage}{AFTER_DAMAGE}"));
+            let _ = print(&format!("{damage}{remedy}"));
             // The size of that loss is unknown, so the report is not the whole result.
             let unknown = damage.journal_damage;
             return unknown.map_or(Ok(None), |error| Err(error.into()));

@@ -6,9 +6,10 @@ use std::fmt::Write;
 use std::path::Path;
 
 use super::SalvageArgs;
-use super::backup::and_readings;
+use super::backup::{and_readings, date, start_of};
 use super::print::print;
-use crate::node::{self, NodeError, Recount, Salvaged};
+use super::retry::warn;
+use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
 
 const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
     were any, post all of them again, which is safe.\n";
@@ -17,15 +18,43 @@ const READINGS_LOST: &str = "Readings, their corrections or their voids may be l
 const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
                             again. Void and erase them again; to repeat that does no harm.\n";
 
-/// Makes a data directory from what can be read of a damaged one. Returns whether the summary was
-/// written.
+/// Makes a data directory from what can be read of a damaged one, or of a backup. Returns whether
+/// the summary was written.
 ///
 /// # Errors
 /// Nothing can be read, or the new directory is not empty or can't be written.
 pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
+    if let Some(backup) = FoundBackup::at(&args.store.dir.data_dir)? {
+        return salvage_backup(&backup, &args.to, args.store.memory_mb);
+    }
     let (salvaged, found) = node::salvage(&args.store, &args.to)?;
     let summary = summary(&salvaged, &found, &args.to, args.store.memory_mb)?;
-    Ok(print(&format!("{summary}{}", next_step(&args.to))))
+    Ok(print(&format!(
+        "{} {}",
+        summary.trim_end(),
+        next_step(&args.to)
+    )))
+}
+
+fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Result<bool, NodeError> {
+    for warning in &backup.warnings {
+        warn(warning, false);
+    }
+    let mut is_written = true;
+    let taken_at_ms = backup.salvage(to, memory_bytes, |salvaged, found, dir| {
+        is_written &= print(&summary(salvaged, found, dir, memory_bytes)?);
+        Ok(())
+    })?;
+    let next_step = match backup.stores.len() {
+        1 => next_step(to),
+        count => format!("Start {}.\n", start_of(to, count as u16)),
+    };
+    Ok(is_written
+        && print(&format!(
+            "The backup began at {}. As after a restore, repeat later voids, erasures and posts, \
+         and put the file KEYS back if the service had one.\n{next_step}",
+            date(taken_at_ms)
+        )))
 }
 
 fn next_step(to: &Path) -> String {

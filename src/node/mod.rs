@@ -17,6 +17,7 @@ mod serve;
 mod system;
 
 pub use backup::client::{back_up, back_up_all, back_up_to};
+pub(crate) use backup::repair::FoundBackup;
 pub use backup::restore::{restore, restore_for, restore_from};
 pub use backup::{Copied, CopyError};
 pub use coordinator::coordinator;

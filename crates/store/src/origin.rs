@@ -30,7 +30,7 @@ const FORMAT: Format = Format {
     what: "an origin",
 };
 /// Size in bytes above which the file is damaged.
-const BYTES_MAX: u64 = 1024;
+pub(crate) const BYTES_MAX: u64 = 1024;
 
 /// The content of the file.
 #[must_use]

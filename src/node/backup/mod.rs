@@ -5,6 +5,7 @@
 
 pub(crate) mod client;
 mod cut;
+pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod set;
 

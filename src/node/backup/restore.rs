@@ -37,8 +37,8 @@ const INPUT_BYTES: usize = 256 * 1024;
 
 const UNIDENTIFIED: &str = "this is of an earlier release, and does not name its service: check \
                             yourself that it is of the right one";
-const TORN: &str = "the last backup did not end, and a tenant was reopened while it ran. That one \
-                    may have items from before and from after: reopen it, and load it again";
+pub(super) const TORN: &str = "the last backup did not end, and a tenant was reopened while it \
+    ran. That one may have items from before and from after: reopen it, and load it again";
 const IS_USED: &str = "is a data directory already; name an empty one. Keep this one: it may have \
                        acknowledged items that the backup lacks";
 

@@ -106,7 +106,7 @@ pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
     match locks.iter().any(is_taken) {
         true => Err(unusable(
             dir.display(),
-            "a backup is being made there; restore it once that has ended",
+            "a backup is being made there; try again once that has ended",
         )),
         false => Ok(locks),
     }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::consistency::{check_place, is_identified, place_of};
+use super::consistency::{PartitionOf, check_place, is_identified, place_of};
 use super::last_backup::LastBackupFile;
 use super::owner::Owner;
 use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
@@ -20,7 +20,7 @@ use crate::node::NodeError;
 use crate::node::system::{new_epoch, system};
 use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host_among};
 use headcount_log::Deliveries;
-use headcount_model::TenantName;
+use headcount_model::{Origin, TenantName};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
@@ -182,13 +182,19 @@ pub fn verify(path: &Path, memory_bytes: usize) -> Result<Result<Recount, Examin
         return Ok(Err(examined));
     }
     let reader = open_reader(&dir, options)?;
-    let mut found = recount_part(&reader, place_of(path))?;
-    found.orphans = count_orphans(&reader)?;
-    found.is_ledger_wrong = !is_ledger_right(&reader)?;
+    let found = recount_fully(&reader, place_of(path))?;
     if found.is_right() {
         refuse_finer(path, &reader)?;
     }
     Ok(Ok(found))
+}
+
+/// Recounts the store of a partition, and checks what is derived from its keys.
+pub(crate) fn recount_fully(reader: &DiskReader, part: PartitionOf) -> Result<Recount, StoreError> {
+    let mut found = recount_part(reader, part)?;
+    found.orphans = count_orphans(reader)?;
+    found.is_ledger_wrong = !is_ledger_right(reader)?;
+    Ok(found)
 }
 
 /// Refuses a store that does not know its origin, if its items are of a smaller partition than its
@@ -247,18 +253,28 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     let options = options(config.memory_mb);
     let new_owner = Owner::of(to);
     let salvaged = salvage_store(&dir, to, &options)?;
-    // Without a readable one, the store gets that of its service when it is opened.
-    if let Ok((_, Some(mut origin))) = origin::of_dir(from) {
-        if let Some(restored) = &mut origin.restored {
-            restored.epoch = new_epoch()?;
-        }
-        DataDir::open_existing(to)?.keep_origin(&origin)?;
-    }
-    let recount = recount(&open_reader(&ReadOnlyDir::open(to)?, options)?)?;
+    let origin = origin::of_dir(from).ok().and_then(|(_, origin)| origin);
+    let recount = finish_salvage(to, origin, options)?;
     LastBackupFile::carry_over(from, to);
     let given = new_owner.take(to);
     given.map_err(|error| system("the owner of the new data directory", &error))?;
     Ok((salvaged, recount))
+}
+
+/// Gives a salvaged store the origin of its source, and recounts it. Without an origin, the store
+/// gets its service's when it is opened.
+pub(crate) fn finish_salvage(
+    dir: &Path,
+    origin: Option<Origin>,
+    options: DiskOptions,
+) -> Result<Recount, NodeError> {
+    if let Some(mut origin) = origin {
+        if let Some(restored) = &mut origin.restored {
+            restored.epoch = new_epoch()?;
+        }
+        DataDir::open_existing(dir)?.keep_origin(&origin)?;
+    }
+    Ok(recount(&open_reader(&ReadOnlyDir::open(dir)?, options)?)?)
 }
 
 /// The tenants of a salvaged data directory that have lost readings, each with their number.

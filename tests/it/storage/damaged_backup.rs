@@ -93,9 +93,33 @@ async fn the_small_files_of_a_partition_are_repaired_too() {
         let name = format!("backup/p1of2/{prefix}");
         let restore = format!("restore --from backup --data-dir restored-{prefix}");
         tells(dir, &restore, 1, &name);
+        tells(dir, "verify --data-dir backup", 1, &name);
+        let salvage = format!("salvage --data-dir backup --to salvaged-{prefix}");
+        tells(dir, &salvage, 0, "serve --partitions 2");
+        let to_cluster = format!(
+            "restore --from salvaged-{prefix} --data-dir c1-{prefix} --name c1 --counters c1 \
+             --replicas 1"
+        );
+        tells(dir, &to_cluster, 0, "400 items in 2 partitions, and 1200");
         back_up(dir, &node);
         tells(dir, &restore, 0, "1200 readings");
     }
+    tells(dir, "verify --data-dir backup", 0, "2 of 2 partitions");
+    let other = Node::start(&["--partitions", "2"]);
+    tells(
+        dir,
+        &format!("backup --url {} --to mixed", other.url()),
+        0,
+        "",
+    );
+    shell(dir, "rm -r mixed/p1of2; cp -R backup/p1of2 mixed");
+    tells(dir, "verify --data-dir mixed", 1, "another service");
+    tells(
+        dir,
+        "salvage --data-dir backup/p1of2 --to part",
+        1,
+        "not a whole service",
+    );
 }
 
 /// Checks a report of `salvage` against the lists of `data_dir`. Returns the readings lost.
@@ -141,4 +165,47 @@ async fn salvage_reports_the_readings_that_are_left_and_the_tenants_that_lost_an
         losses.contains(&0) && losses.iter().any(|lost| *lost > 0),
         "{losses:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_and_a_single_file_are_verified_and_salvaged() {
+    let dir = TempDir::new().expect("made");
+    let (dir, node) = (
+        dir.path(),
+        backed_up(dir.path(), &["--partitions", "1"]).await,
+    );
+    let program = env!("CARGO_BIN_EXE_headcount");
+    shell(
+        dir,
+        &format!("'{program}' backup --url {} --to - > file", node.url()),
+    );
+    shell(dir, "head -c -3 file > cut");
+    tells(dir, "verify --data-dir cut", 1, "truncated");
+    let run = file_named(&dir.join("backup"), "run-");
+    for (backup, file) in [("backup", run), ("file", dir.join("file"))] {
+        let verify = format!("verify --data-dir {backup}");
+        tells(dir, &verify, 0, "400 items: all counts agree");
+        flip(&file, length(&file) / 2);
+        tells(dir, &verify, 1, "1 place is damaged");
+        let to = format!("of-{backup}");
+        tells(
+            dir,
+            &format!("restore --from {backup} --data-dir {to}"),
+            1,
+            "headcount salvage",
+        );
+        let report = tells(
+            dir,
+            &format!("salvage --data-dir {backup} --to {to}"),
+            0,
+            "400 items",
+        );
+        assert!(check_report(&report, &dir.join(&to)).await > 0);
+        tells(
+            dir,
+            &format!("verify --data-dir {to}"),
+            0,
+            "all counts agree",
+        );
+    }
 }

@@ -234,6 +234,7 @@ mod sorter;
 pub use crate::state::epoch_file::COLD_EPOCH_BYTES;
 pub use backup::{
     BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
+    StoredBackup,
 };
 pub use engine::reader::DiskReader;
 pub use engine::recovery::{check_space_to_convert, is_converted_at_start};

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 
 use super::index::{self, Index};
 use super::{
-    BackupError, BackupFile, BackupLabel, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC,
-    PREAMBLE_BYTES, RUN, VERSION,
+    BackupError, BackupFile, BackupLabel, END, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, VERSION,
 };
 use crate::util::bytes::Cursor;
 
@@ -166,13 +165,11 @@ impl BackupDecoder {
             let why = BackupError::Malformed("it does not begin with an index");
             return if is_index { Ok(()) } else { Err(why) };
         };
-        let file = match kind {
-            RUN => BackupFile::Run(number),
-            CHECKPOINT => BackupFile::Checkpoint(number),
-            EPOCHS => BackupFile::Epochs(number),
-            END if number == self.entries && content_bytes == 0 => return Ok(()),
-            _ => return Err(BackupError::Malformed("an entry of an unknown kind")),
-        };
+        if (kind, number, content_bytes) == (END, self.entries, 0) {
+            return Ok(());
+        }
+        let file = BackupFile::of_entry(kind, number);
+        let file = file.ok_or(BackupError::Malformed("an entry of an unknown kind"))?;
         if !index.files().any(|other| other == file) || !self.received.insert(file) {
             return Err(BackupError::Malformed(
                 "a file that its index does not contain",

@@ -39,18 +39,21 @@
 //! A backup's [origin](crate::origin) names its service and partition. It is the file `ORIGIN` of a
 //! backup directory, and the bytes before the stream in a single-file backup.
 
+mod archive;
 mod check;
 mod decoder;
 mod dir;
 mod encoder;
 mod index;
 mod restore;
+mod stored;
 mod succession;
 
 pub use decoder::BackupCheck;
 pub use dir::BackupDir;
 pub use encoder::BackupEncoder;
 pub use restore::RestoredDir;
+pub use stored::StoredBackup;
 
 use std::path::PathBuf;
 
@@ -89,6 +92,16 @@ pub(super) enum BackupFile {
 }
 
 impl BackupFile {
+    /// The file in an entry; `None` for the index, the end and unknown kinds.
+    fn of_entry(kind: u8, number: u64) -> Option<Self> {
+        match kind {
+            RUN => Some(Self::Run(number)),
+            CHECKPOINT => Some(Self::Checkpoint(number)),
+            EPOCHS => Some(Self::Epochs(number)),
+            _ => None,
+        }
+    }
+
     fn name(self) -> String {
         match self {
             Self::Run(number) => super::run::name(number),

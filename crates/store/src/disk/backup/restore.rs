@@ -32,16 +32,7 @@ impl RestoredDir {
     /// # Errors
     /// It is not empty, or can't be made.
     pub fn create(path: &Path, now_ms: u64) -> Result<Self, BackupError> {
-        let owner = ExpectedOwner {
-            cluster: None,
-            counter: LOCAL_COUNTER.to_owned(),
-            adopt: false,
-            partitioning: Partitioning::SINGLE,
-            now_ms,
-        };
-        let mut dir = DataDir::create(path, &owner)?;
-        // Until the manifest is written, no node may take the directory for a new one.
-        dir.note_store_made()?;
+        let dir = create_dir(path, now_ms)?;
         Ok(Self {
             sink: FileSink::new(dir.files(), None, true),
             dir,
@@ -100,4 +91,19 @@ impl RestoredDir {
         manifest.write(&*files)?;
         Ok(summary)
     }
+}
+
+/// Makes a data directory of `headcount serve` whose store is yet to be written.
+pub(super) fn create_dir(path: &Path, now_ms: u64) -> Result<DataDir, StoreError> {
+    let owner = ExpectedOwner {
+        cluster: None,
+        counter: LOCAL_COUNTER.to_owned(),
+        adopt: false,
+        partitioning: Partitioning::SINGLE,
+        now_ms,
+    };
+    let mut dir = DataDir::create(path, &owner)?;
+    // Until the manifest is written, no node may take the directory for a new one.
+    dir.note_store_made()?;
+    Ok(dir)
 }

@@ -97,15 +97,31 @@ pub(crate) fn examine_files(
     files: &Arc<dyn Files>,
     filter_bytes_max: u64,
 ) -> Result<Examination, StoreError> {
-    let mut found = Examination::default();
     if !files.has(crate::disk::files::manifest::NAME)? {
         // The process died before it had made the store.
-        return Ok(found);
+        return Ok(Examination::default());
     }
-    let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
-    found.has_taken_back = manifest.has_deletions;
+    let mut found = examine_manifest(files, &manifest, filter_bytes_max);
+    let mut base = Some(manifest.commit.saturating_add(1));
+    for segment in manifest.first_segment..=last_segment(&**files)?.max(manifest.first_segment) {
+        base = found.examine_segment(&**files, segment, base);
+    }
+    Ok(found)
+}
+
+/// Examines the files that `manifest` lists, which are all but the journal.
+pub(crate) fn examine_manifest(
+    files: &Arc<dyn Files>,
+    manifest: &Manifest,
+    filter_bytes_max: u64,
+) -> Examination {
+    let part_bytes = filter::size_within(filter_bytes_max).max(filter::BLOCK_BYTES as u64);
+    let mut found = Examination {
+        has_taken_back: manifest.has_deletions,
+        ..Examination::default()
+    };
     let mut intact = Intact::default();
     for entry in &manifest.runs {
         match Run::open(Arc::clone(files), entry.number, entry.keys) {
@@ -116,19 +132,15 @@ pub(crate) fn examine_files(
             }
         }
     }
-    let loss = intact.loss(&**files, &manifest);
+    let loss = intact.loss(&**files, manifest);
     (found.items, found.items_lost) = (intact.items, loss.items);
     (found.sightings_lost, found.is_loss_mixed) = (loss.sightings, loss.is_mixed);
-    found.examine_position(&**files, &manifest);
-    let mut base = Some(manifest.commit.saturating_add(1));
-    for segment in manifest.first_segment..=last_segment(&**files)?.max(manifest.first_segment) {
-        base = found.examine_segment(&**files, segment, base);
-    }
-    Ok(found)
+    found.examine_position(&**files, manifest);
+    found
 }
 
 impl Examination {
-    fn note(&mut self, place: impl fmt::Display) {
+    pub(crate) fn note(&mut self, place: impl fmt::Display) {
         self.damaged += 1;
         if self.places.len() < DESCRIBED_MAX {
             self.places.push(place.to_string());

@@ -98,12 +98,38 @@ pub fn salvage(
 
 pub(crate) fn salvage_files(
     from: &Arc<dyn Files>,
-    mut manifest: Manifest,
+    manifest: Manifest,
     to: &Arc<dyn Files>,
     options: &DiskOptions,
 ) -> Result<Salvaged, StoreError> {
     let mut journaled = Journaled::default();
     let of_journal = copy_journal(&**from, &**to, &manifest, options, &mut journaled)?;
+    Ok(Salvaged {
+        damaged: of_journal.into_iter().collect(),
+        ..salvage_runs(from, manifest, journaled, to, options)?
+    })
+}
+
+/// Salvages the files of a backup.
+pub(crate) fn salvage_without_journal(
+    from: &Arc<dyn Files>,
+    manifest: Manifest,
+    to: &Arc<dyn Files>,
+    options: &DiskOptions,
+) -> Result<Salvaged, StoreError> {
+    let (segment, base) = (manifest.first_segment, manifest.commit.saturating_add(1));
+    Journal::create(&**to, segment, base, options.journal_ahead_bytes, None)?;
+    salvage_runs(from, manifest, Journaled::default(), to, options)
+}
+
+/// Completes a store whose journal is in `to` already.
+fn salvage_runs(
+    from: &Arc<dyn Files>,
+    mut manifest: Manifest,
+    journaled: Journaled,
+    to: &Arc<dyn Files>,
+    options: &DiskOptions,
+) -> Result<Salvaged, StoreError> {
     let mut copies = Copies::new(journaled.keys, &manifest);
     let filters = Filters::new(options.filters_bytes_max());
     for entry in &manifest.runs {
@@ -152,7 +178,7 @@ pub(crate) fn salvage_files(
         reading_ids_restored,
         items_doubled,
         position_lost,
-        damaged: of_journal.into_iter().collect(),
+        damaged: Vec::new(),
     })
 }
 

@@ -1,0 +1,120 @@
+//! The backup of one store, in a directory or a single file, opened to examine or salvage it.
+//!
+//! Invariant: the backup is only read, and only its index must be intact.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::BackupLabel;
+use super::archive::Archive;
+use super::check::reader_of;
+use super::index::{self, Index};
+use super::restore::create_dir;
+use crate::disk::repair::examine::{Examination, examine_manifest};
+use crate::disk::repair::salvage::{Salvaged, salvage_without_journal};
+use crate::disk::{DiskOptions, DiskReader};
+use crate::fs::open_dir::{Access, OpenDir};
+use crate::fs::vfs::Files;
+use crate::{StoreError, origin};
+
+/// See the module documentation.
+pub struct StoredBackup {
+    files: Arc<dyn Files>,
+    /// The same files, if the backup is a single file.
+    archive: Option<Arc<Archive>>,
+    index: Index,
+}
+
+impl StoredBackup {
+    /// Whether `path` looks like the backup of one store.
+    #[must_use]
+    pub fn is_at(path: &Path) -> bool {
+        path.join(index::NAME).is_file()
+            || path.is_file() && Archive::open(path).is_ok_and(|archive| archive.is_some())
+    }
+
+    /// Opens the backup at `path`.
+    ///
+    /// # Errors
+    /// There is no backup, its index can't be read, or it has the format of the first release.
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        let refused = |detail: &str| StoreError::Foreign {
+            path: path.to_owned(),
+            detail: detail.to_owned(),
+        };
+        let archive = path.is_file().then(|| Archive::open(path)).transpose();
+        let archive = archive
+            .map_err(StoreError::io("read", path))?
+            .flatten()
+            .map(Arc::new);
+        let files: Arc<dyn Files> = match &archive {
+            Some(archive) => archive.clone(),
+            None => {
+                let dir = OpenDir::open(path, Access::ReadOnly);
+                Arc::new(dir.map_err(StoreError::io("open directory", path))?)
+            }
+        };
+        let index = match Index::read(&*files) {
+            Ok(index) => {
+                index.ok_or_else(|| refused("has no index of a backup; use another copy"))?
+            }
+            Err(damage) => Index::read_spare(&*files).ok_or(damage)?,
+        };
+        if index.manifest.is_former {
+            return Err(refused(
+                "the first release wrote this backup; headcount restore checks and converts it",
+            ));
+        }
+        Ok(Self {
+            files,
+            archive,
+            index,
+        })
+    }
+
+    /// The metadata, without the origin if that is damaged.
+    #[must_use]
+    pub fn label(&self) -> BackupLabel {
+        BackupLabel {
+            origin: origin::read(&*self.files).ok().flatten(),
+            ..self.index.label()
+        }
+    }
+
+    /// Examines all files, like [`examine`](crate::disk::examine).
+    #[must_use]
+    pub fn examine(&self, options: &DiskOptions) -> Examination {
+        let files = &self.files;
+        let mut found = examine_manifest(files, &self.index.manifest, options.filters_bytes_max());
+        let damage = [Index::read(&**files).err(), origin::read(&**files).err()];
+        damage.iter().flatten().for_each(|error| found.note(error));
+        // The stream would only report the damage of a file once more.
+        let archive = self.archive.as_ref().filter(|_| found.damaged == 0);
+        if let Some(Err(error)) = archive.map(|archive| archive.check()) {
+            found.note(format_args!("{}: {error}", files.dir_path().display()));
+        }
+        found
+    }
+
+    /// Opens the backed-up store for reading.
+    ///
+    /// # Errors
+    /// A file is damaged, or can't be read.
+    pub fn reader(&self, options: DiskOptions) -> Result<DiskReader, StoreError> {
+        reader_of(&self.files, &self.index, options)
+    }
+
+    /// Makes a data directory for `headcount serve` with everything that can be read.
+    ///
+    /// # Errors
+    /// `to` is not empty, or can't be written.
+    pub fn salvage(
+        &self,
+        to: &Path,
+        now_ms: u64,
+        options: &DiskOptions,
+    ) -> Result<Salvaged, StoreError> {
+        let (dir, manifest) = (create_dir(to, now_ms)?, self.index.manifest.clone());
+        salvage_without_journal(&self.files, manifest, &dir.files(), options)
+    }
+}

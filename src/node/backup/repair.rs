@@ -1,0 +1,129 @@
+//! `verify` and `salvage` of a backup.
+//!
+//! Invariant: the backup is only read, and no other backup replaces its files meanwhile.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use super::restore::TORN;
+use super::{CopyError, set};
+use crate::node::data_dir::consistency::{self, PartitionOf, Piece, check_place, place_of};
+use crate::node::data_dir::last_backup::LastBackupFile;
+use crate::node::data_dir::owner::Owner;
+use crate::node::data_dir::partition_dirs::{is_used, local_dirs, named_dirs, whole_of};
+use crate::node::data_dir::stores::{finish_salvage, options, recount_fully, refuse_file};
+use crate::node::system::system;
+use crate::node::{NodeError, Recount};
+use headcount_http::LastBackup;
+use headcount_model::Partitioning;
+use headcount_runtime::clock::now_ms;
+use headcount_store::disk::{Examination, Salvaged, StoredBackup};
+
+/// The backup of one store or of all partitions.
+pub(crate) struct FoundBackup {
+    /// The backup of each store, in the order of their partitions.
+    pub stores: Vec<PathBuf>,
+    /// The partitioning, if this is a directory of all partitions.
+    pub partitioning: Option<Partitioning>,
+    /// The warnings that a restore would give.
+    pub warnings: Vec<String>,
+    _locks: Vec<File>,
+}
+
+impl FoundBackup {
+    /// The backup at `path`; `None` for a data directory or anything else. Partitions that do not
+    /// fit together are refused.
+    pub(crate) fn at(path: &Path) -> Result<Option<Self>, NodeError> {
+        let mut places = named_dirs(path).chain([path.to_owned()]);
+        if !places.any(|place| StoredBackup::is_at(&place)) || is_used(path) {
+            return Ok(None);
+        }
+        let refused = |error: CopyError| NodeError::Setting {
+            key: "data-dir",
+            detail: error.to_string(),
+        };
+        let _locks = set::hold(path).map_err(refused)?;
+        let partitioning = set::partitioning(path).map_err(refused)?;
+        let stores = match partitioning {
+            Some(of) => Vec::from_iter(of.all().map(|part| set::dir_to_read(path, (part, of)))),
+            None => vec![path.to_owned()],
+        };
+        let piece = |store: &PathBuf| {
+            Some(Piece {
+                origin: StoredBackup::open(store).ok()?.label().origin?,
+                path: store.clone(),
+                is_of_counter: false,
+            })
+        };
+        let pieces = Vec::from_iter(stores.iter().filter_map(piece));
+        if partitioning.is_some() {
+            consistency::check(&pieces, false)?;
+        }
+        let mut warnings = Vec::from_iter(consistency::different_backups(&pieces));
+        warnings.extend(set::is_torn(path).then(|| TORN.to_owned()));
+        Ok(Some(Self {
+            warnings,
+            stores,
+            partitioning,
+            _locks,
+        }))
+    }
+
+    /// Examines and recounts one of the [`Self::stores`].
+    pub(crate) fn verify(
+        store: &Path,
+        memory_bytes: usize,
+    ) -> Result<Result<Recount, Examination>, NodeError> {
+        let (backup, options) = (StoredBackup::open(store)?, options(memory_bytes));
+        let (examined, partition) = (backup.examine(&options), partition_of(&backup, store));
+        if examined.damaged > 0 {
+            return Ok(Err(examined));
+        }
+        Ok(Ok(recount_fully(&backup.reader(options)?, partition)?))
+    }
+
+    /// Makes the data directory `to` with everything that can be read, and calls `report` for each
+    /// new store. Returns when the oldest part of the backup began, in Unix milliseconds.
+    pub(crate) fn salvage(
+        &self,
+        to: &Path,
+        memory_bytes: usize,
+        mut report: impl FnMut(&Salvaged, &Recount, &Path) -> Result<(), NodeError>,
+    ) -> Result<u64, NodeError> {
+        refuse_file(to, "--to")?;
+        let targets = match self.partitioning {
+            Some(partitioning) => local_dirs(to, partitioning)?,
+            None => vec![to.to_owned()],
+        };
+        let mut backups = Vec::new();
+        for (store, target) in self.stores.iter().zip(&targets) {
+            let backup = StoredBackup::open(store)?;
+            check_place(target, partition_of(&backup, store))?;
+            backups.push(backup);
+        }
+        let (owner, options, mut taken_at_ms) = (Owner::of(to), options(memory_bytes), u64::MAX);
+        for (backup, target) in backups.iter().zip(&targets) {
+            let (salvaged, label) = (backup.salvage(target, now_ms(), &options)?, backup.label());
+            report(
+                &salvaged,
+                &finish_salvage(target, label.origin, options)?,
+                target,
+            )?;
+            taken_at_ms = taken_at_ms.min(label.taken_at_ms);
+        }
+        if whole_of(to).is_none() {
+            LastBackupFile::open(to).record(taken_at_ms);
+        }
+        let given = owner.take(to);
+        given.map_err(|error| system("the owner of the new data directory", &error))?;
+        Ok(taken_at_ms)
+    }
+}
+
+/// A backup without an origin is taken for the partition that its path names.
+fn partition_of(backup: &StoredBackup, path: &Path) -> PartitionOf {
+    let origin = backup.label().origin;
+    origin.map_or(place_of(path), |origin| {
+        (origin.partition, origin.partitioning)
+    })
+}
