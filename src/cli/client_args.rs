@@ -15,8 +15,7 @@ use headcount_net::SocketAddress;
 #[derive(Debug, Clone, Args)]
 pub struct UrlArgs {
     /// URL of the node: HOST:PORT, http://…, https://… or unix:/path.
-    #[arg(long, env, value_name = "URL",
-          default_value = own_url(std::env::var("HEADCOUNT_LISTEN").ok().as_deref()))]
+    #[arg(long, env, value_name = "URL", default_value = default_url())]
     pub url: String,
 }
 
@@ -36,8 +35,17 @@ pub struct KeyArgs {
     pub key: String,
 }
 
-/// The URL of a node on this machine that has `listen` in its environment, for example in the same
-/// container.
+/// The URL of a node on this machine with the same environment, for example in the same container.
+fn default_url() -> String {
+    let url = own_url(std::env::var("HEADCOUNT_LISTEN").ok().as_deref());
+    let has_tls = std::env::var_os("HEADCOUNT_TLS_CERT_FILE").is_some_and(|file| !file.is_empty());
+    match url.strip_prefix("http://") {
+        Some(address) if has_tls => format!("https://{address}"),
+        _ => url,
+    }
+}
+
+/// The URL without TLS of a node on this machine that listens at `listen`.
 fn own_url(listen: Option<&str>) -> String {
     const DEFAULT: &str = "http://localhost:3000";
     let listen = listen.unwrap_or_default();

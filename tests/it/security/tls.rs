@@ -273,3 +273,22 @@ fn what_openssl_makes_is_used_or_refused_with_its_cause() {
         "{told}"
     );
 }
+
+/// The backup timer has the service's environment, and no `--url`.
+#[test]
+fn a_command_in_the_environment_of_a_service_with_tls_uses_https() {
+    let (certificate, dir) = (Certificate::new(), tempfile::tempdir().expect("made"));
+    let node = start(&certificate);
+    let mut backup = headcount();
+    backup
+        .args(["backup", "--to"])
+        .arg(dir.path())
+        .env(
+            "HEADCOUNT_LISTEN",
+            node.url().trim_start_matches("https://"),
+        )
+        .env("HEADCOUNT_TLS_CERT_FILE", certificate.path())
+        .env("SSL_CERT_FILE", certificate.path());
+    let ran = process::run(&mut backup, "");
+    assert!(ran.stdout.starts_with("Backed up"), "{ran:?}");
+}
