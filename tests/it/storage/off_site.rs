@@ -46,7 +46,15 @@ async fn a_lost_machine_is_restored_from_restic_with_its_keys() {
         docs::try_run(&script).unwrap_or_else(|told| panic!("{script}\n{told}"))
     };
     let node = Node::start_in(Path::new(&data_dir), &[]);
-    follow(&format!("headcount add acme ann bob\n{copy}"), node.url());
+    // Some releases of restic always keep the oldest copy, and all keep the last one of an hour.
+    let at =
+        |minute| format!("restic backup --time '2025-05-01 10:0{minute}:00' --host host-{minute}");
+    let oldest = format!("{} --tag headcount {data_dir}/KEYS", at(0));
+    let lost = copy.replace("restic backup", &at(1));
+    follow(
+        &format!("headcount add acme ann bob\n{oldest}\n{lost}"),
+        node.url(),
+    );
     drop(node);
     fs::remove_dir_all(dir.path().join("machine")).expect("removed");
 
@@ -55,6 +63,15 @@ async fn a_lost_machine_is_restored_from_restic_with_its_keys() {
     assert_eq!(node.get("/items/acme/count").await.status, 401);
     let counted = follow("headcount count acme", node.url()).stdout;
     assert_eq!(counted, "acme\t2\n");
+
+    let later = copy
+        .replace("restic backup", &at(2))
+        .replace("/backups/headcount", "/backups/new");
+    let kept = follow(&format!("({later}) >&2; restic snapshots"), node.url()).stdout;
+    assert!(
+        kept.contains("host-2") && !kept.contains("host-1"),
+        "{kept}"
+    );
 }
 
 /// The time of the last backup by the metric, which `status` must tell too.
