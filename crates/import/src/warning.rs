@@ -93,7 +93,7 @@ const UNCALCULATED_AMOUNTS: &str = "has only formulas whose stored result is 0, 
 const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong, correct it and \
     load the file with --revision";
 const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
-    events. To take them for readings, add --readings";
+    events. To take them for readings, add --readings, or --value-column to load a table";
 const GARBLED: &str = "looks like UTF-8 that --encoding garbles; omit the flag for this file";
 const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
     one of the load, the ids are others: add the load's --time-column";
@@ -177,7 +177,7 @@ pub enum Warning {
     GuessedHeader,
     /// A file without rows.
     Empty,
-    /// A first row that looks like a posted reading, in a load of items or events.
+    /// A posted reading, or the header of exported readings, in a load of items or events.
     UnusedValues,
 }
 

@@ -223,7 +223,7 @@ impl<'a> Cutter<'a> {
     fn warn(&mut self, line: u64, kind: Warning, example: &str) {
         let file = Arc::clone(&self.file);
         match kind {
-            // A void has no time.
+            // A void has no time, and its own warning.
             Warning::UnusedTimes | Warning::Undated if self.load.target.is_void() => {}
             Warning::Empty if self.progress.is_part => {
                 self.argument

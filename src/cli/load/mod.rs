@@ -17,6 +17,7 @@ mod source;
 mod step;
 mod summary;
 mod survey;
+mod voids;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -146,6 +147,14 @@ impl Load {
             stop: AtomicBool::new(false),
             failure: Mutex::default(),
         })
+    }
+
+    /// Fails once the reader is told to end.
+    fn check_stop(&self) -> Result<(), ReadError> {
+        if self.stop.load(Ordering::Relaxed) {
+            return Err(ReadError::Stopped);
+        }
+        Ok(())
     }
 
     fn fail(&self, error: LoadError) {

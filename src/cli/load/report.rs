@@ -91,11 +91,17 @@ impl Report {
 
     /// Tells the first warning of its kind; but each file without rows.
     pub(super) fn warning(&self, file: &str, line: u64, kind: Warning, example: &str) {
-        let mut warned = self.warned.lock();
-        if kind == Warning::Empty || !warned.contains(&kind) {
-            warned.push(kind);
+        if kind == Warning::Empty || self.is_first(kind) {
             self.caution(&format!("{file}, line {line}: {}", kind.message(example)));
         }
+    }
+
+    /// Notes a warning. Returns whether it is the first of its kind.
+    pub(super) fn is_first(&self, kind: Warning) -> bool {
+        let mut warned = self.warned.lock();
+        let is_first = !warned.contains(&kind);
+        warned.extend(is_first.then_some(kind));
+        is_first
     }
 
     pub(super) fn rejected(&self, file: &str, line: u64, kind: &str, detail: &str) {

@@ -1,11 +1,10 @@
-//! Reads the times of files without loading them: to check `--time-format`, or to suggest one.
+//! Reads files without loading them, as to check `--time-format` or to suggest one.
 //!
 //! Invariant: it posts nothing, and leaves each file where it was. Pipes are passed over.
 
 use std::io::{Seek, SeekFrom};
-use std::sync::atomic::Ordering;
 
-use headcount_import::{Input, ReadError, Survey};
+use headcount_import::{Event, Input, ReadError, Survey};
 
 use super::Load;
 use super::files::Named;
@@ -17,26 +16,33 @@ pub(super) fn add_files<'f>(
     files: impl Iterator<Item = &'f Named>,
     load: &Load,
 ) -> Result<Survey, ReadError> {
-    let go_on = || match load.stop.load(Ordering::Relaxed) {
-        true => Err(ReadError::Stopped),
-        false => Ok(()),
-    };
     for named in files {
-        let Some(mut file) = named.open_regular() else {
-            continue;
+        let (part, mut sink) = (named.part.as_ref(), |_: Event<'_>| load.check_stop());
+        let add = |input: Input<'_>| {
+            headcount_import::survey(survey.clone(), input, part, &load.options, &mut sink)
         };
-        let start = file.stream_position()?;
-        let input = Input {
-            name: &named.name,
-            bytes: Box::new(Polled::new(&file, true, load, &go_on)),
-            file: Some(&file),
-        };
-        let part = named.part.as_ref();
-        survey = headcount_import::survey(survey, input, part, &load.options, &mut |_| go_on());
-        // Standard input shares its position with the descriptor that loads it.
-        file.seek(SeekFrom::Start(start))?;
-        go_on()?;
+        survey = read_ahead(named, load, add)?.unwrap_or(survey);
     }
-    load.report.progress.reset();
     Ok(survey)
+}
+
+/// Lets `read` read a file before it is loaded; `None` if the file can't be read twice.
+pub(super) fn read_ahead<T>(
+    named: &Named,
+    load: &Load,
+    read: impl FnOnce(Input<'_>) -> T,
+) -> Result<Option<T>, ReadError> {
+    let Some(mut file) = named.open_regular() else {
+        return Ok(None);
+    };
+    let (start, check_stop) = (file.stream_position()?, || load.check_stop());
+    let outcome = read(Input {
+        name: &named.name,
+        bytes: Box::new(Polled::new(&file, true, load, &check_stop)),
+        file: Some(&file),
+    });
+    // Standard input shares its position with the descriptor that loads it.
+    file.seek(SeekFrom::Start(start))?;
+    load.report.progress.reset();
+    load.check_stop().map(|()| Some(outcome))
 }

@@ -25,6 +25,9 @@ const EXTENSIONS: [&str; 13] = [
     "zst",
 ];
 
+/// An export of one meter or period does not show what else its ids have.
+const ALL_METERS: &str = "a void removes all meters of an id, in every period and revision";
+
 /// The arguments of `headcount void`.
 #[derive(Debug, Args)]
 #[command(
@@ -152,12 +155,12 @@ pub async fn void(args: &VoidArgs) -> Result<(), VoidError> {
     } else {
         Target::Voids
     };
-    if let Some((tenant, ids)) = named_ids(args)? {
-        return void_ids(tenant, ids, &args.load, target).await;
+    let named = named_ids(args)?;
+    if args.readings {
+        warn(ALL_METERS, args.load.json);
     }
-    if args.load.time_column.is_some() && !args.load.id_from_row {
-        let text = "a voided id leaves every period, not only that of its row";
-        warn(text, args.load.json);
+    if let Some((tenant, ids)) = named {
+        return void_ids(tenant, ids, &args.load, target).await;
     }
     Ok(post_files(&args.load, target).await?)
 }

@@ -139,7 +139,8 @@ fn unused_times_and_zones_are_pointed_out_where_they_matter() {
             .stderr
     };
     assert!(told("load local").ends_with("add --time-column \"at\"\n"));
-    assert_eq!(told("void local"), "");
+    let voided = told("void local");
+    assert!(voided.contains("every period") && !voided.contains("--time-column"));
     let zoned = "load --time-column at --tz Asia/Tokyo unix";
     assert!(told(zoned).contains("\"Asia/Tokyo\" of --tz applies to no row"));
     assert_eq!(told(&format!("{zoned} local")), "");

@@ -53,7 +53,11 @@ fn a_load_tells_what_repeated_ids_leave_out_and_is_corrected_by_a_revision() {
         assert!(output(node.url(), erase).contains("0 (has readings)"));
     }
     assert_eq!(total(&node, "units"), "1137");
-    assert_eq!(at(node.url(), "void --readings a 7").stderr, "");
+    let told = at(node.url(), "void --readings a 7").stderr;
+    assert!(
+        told.lines().count() == 1 && told.contains("all meters"),
+        "{told}"
+    );
     assert_eq!(total(&node, "units"), "0");
     let mistyped = at(node.url(), "void --readings b 7");
     assert!(mistyped.stderr.contains("had no readings"), "{mistyped:?}");

@@ -113,6 +113,52 @@ fn void_takes_back_what_load_posted_with_the_same_arguments() {
 }
 
 #[test]
+fn void_refuses_an_export_of_readings_before_it_voids_any_item() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    user.ok("add a 1 2");
+    user.write("items", "id,tenant\n2,a\n");
+    user.types(
+        "load --value-column n",
+        "id,tenant,time,n\n1,a,1746100800,5\n",
+    );
+    for format in ["ndjson", "json", "csv"] {
+        let export = user.ok(&format!("readings a --format {format}"));
+        let piped = user.run(["void"], &export);
+        assert_eq!(piped.status.code(), Some(1), "{piped:?}");
+        user.write("export", &export);
+        for args in ["items export", "export --dry-run", "export --skip-invalid"] {
+            user.fails(&format!("void {args}"), "add --readings");
+        }
+        assert_eq!(user.ok("count a"), "a\t2\n", "{format}");
+    }
+    let told = user.types("void export --readings --dry-run", "").stderr;
+    assert!(told.contains("all meters"), "{told}");
+    user.ok("void export --id-column id");
+    assert_eq!(user.ok("count a"), "a\t1\n");
+}
+
+#[test]
+fn void_says_once_that_times_do_not_limit_it() {
+    let user = User::of("");
+    let cloud_event = json!({
+        "specversion": "1.0", "id": "1", "source": "s", "type": "t", "subject": "a",
+        "time": "2025-06-01T00:00:00Z",
+    });
+    for rows in [
+        "id,tenant,seen_at\n1,a,2025-06-01\n2,a,2025-06-02\n",
+        r#"{"id":1,"tenant":"a","time":1748736000}"#,
+        &cloud_event.to_string(),
+    ] {
+        user.write("june", rows);
+        for (line, input) in [("void --dry-run june", ""), ("void --dry-run", rows)] {
+            let told = user.types(line, input).stderr;
+            assert_eq!(told.matches("every period").count(), 1, "{rows}: {told}");
+        }
+    }
+}
+
+#[test]
 fn void_sends_nothing_if_its_arguments_are_unclear() {
     let fake = server(|(_, body), _| accepted(body));
     let user = User::of(&fake.url);

@@ -108,7 +108,7 @@ impl Fields {
         }
         if rows.options.as_posted() {
             return posted::take(line, object, &values[..keys], rows);
-        } else if !rows.has_any && rows.options.readings.is_none() && posted::has_values(object) {
+        } else if rows.options.readings.is_none() && posted::has_values(object) {
             rows.warn(line, Warning::UnusedValues, b"values")?;
         }
         // The messages are expensive to build, and the read-ahead pass discards them.

@@ -147,12 +147,16 @@ impl<'a> Rows<'a> {
         self.options.has_id_from_row() && self.wanted[1..].iter().all(|it| self.path.has(it))
     }
 
-    /// Warns if the column names show that the table holds CloudEvents.
+    /// Warns if the column names show that the table holds CloudEvents or exported readings.
     pub(crate) fn check_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
-        match names.iter().any(|name| name == "specversion") {
-            true => self.warn(line, Warning::CloudEvent, b"specversion"),
-            false => Ok(()),
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        if has("specversion") {
+            self.warn(line, Warning::CloudEvent, b"specversion")?;
         }
+        if self.options.readings.is_none() && has("meter") && has("value") {
+            self.warn(line, Warning::UnusedValues, b"value")?;
+        }
+        Ok(())
     }
 
     /// Whether the file has a plain row, see [`Earlier`]; `None` if that can't be known.
