@@ -94,6 +94,9 @@ const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong
     load the file with --revision";
 const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
     events. To take them for readings, add --readings, or --value-column to load a table";
+const ESCAPED: &str = "is read with its apostrophe, which a CSV export may have added to keep \
+    spreadsheets from computing the cell; it then differs from the original. To load or void an \
+    export, write it with --format ndjson";
 const GARBLED: &str = "looks like UTF-8 that --encoding garbles; omit the flag for this file";
 const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
     one of the load, the ids are others: add the load's --time-column";
@@ -179,6 +182,8 @@ pub enum Warning {
     Empty,
     /// A posted reading, or the header of exported readings, in a load of items or events.
     UnusedValues,
+    /// `'-a` in a table, as a CSV export writes `-a`.
+    Escaped,
 }
 
 impl Warning {
@@ -314,6 +319,7 @@ impl Warning {
             Self::NoField => NO_FIELD,
             Self::GuessedHeader => GUESSED_HEADER,
             Self::UnusedValues => UNUSED_VALUES,
+            Self::Escaped => ESCAPED,
             Self::Empty => "has no rows",
         }
     }

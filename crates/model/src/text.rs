@@ -47,15 +47,26 @@ pub fn csv_field(text: &str) -> Cow<'_, str> {
         });
         return csv_field(&String::from_iter(escaped)).into_owned().into();
     }
-    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
-    let start = text.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
-    let is_formula = start.starts_with(FORMULA_SIGNS);
+    let is_formula = is_like_formula(text);
     // Spreadsheets in many locales split at semicolons, and a formula could follow one.
     if !is_formula && !text.contains([',', ';', '"']) && text.trim() == text {
         return text.into();
     }
     let mark = if is_formula { "'" } else { "" };
     format!("\"{mark}{}\"", text.replace('"', "\"\"")).into()
+}
+
+/// Whether [`csv_field`] may have added the apostrophe with which `cell` begins.
+#[inline]
+#[must_use]
+pub fn is_csv_escaped(cell: &str) -> bool {
+    cell.starts_with('\'') && is_like_formula(cell)
+}
+
+fn is_like_formula(text: &str) -> bool {
+    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
+    let start = text.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
+    start.starts_with(FORMULA_SIGNS)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ mod reading;
 
 use std::borrow::{Borrow, Cow};
 
-use headcount_model::{CheckedTenant, Decimal, NameError, check_item_id};
+use headcount_model::{CheckedTenant, Decimal, NameError, check_item_id, is_csv_escaped};
 
 pub(crate) use self::reading::NO_DIMENSION;
 use crate::names::{is_named, parts};
@@ -307,7 +307,7 @@ impl<'a> Rows<'a> {
 
     #[inline]
     pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
-        match Warning::of(value).or_else(|| self.garbled(value)) {
+        match Warning::of(value).or_else(|| self.altered(value)) {
             // An export from the service has ids and tenants exactly as they were counted.
             Some(kind) if kind != Warning::Garbled && self.options.as_posted() => Ok(()),
             Some(kind) => self.warn(line, kind, value.as_bytes()),
@@ -384,6 +384,15 @@ impl<'a> Rows<'a> {
                 }
             }
         }
+    }
+
+    /// Detects text that has changed on its way into the file or out of it.
+    fn altered(&self, value: &str) -> Option<Warning> {
+        let json = [Format::Json.name(), Format::Ndjson.name()];
+        if is_csv_escaped(value) && !json.contains(&self.detected.format) {
+            return Some(Warning::Escaped);
+        }
+        self.garbled(value)
     }
 
     /// Detects UTF-8 that was decoded as a single-byte encoding. Real text in such an encoding is

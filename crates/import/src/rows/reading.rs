@@ -66,7 +66,7 @@ impl Rows<'_> {
             self.warn_of_label(line, text.as_bytes())?;
         }
         for text in &dimensions {
-            if let Some(kind) = Warning::of_label(text).or_else(|| self.garbled(text)) {
+            if let Some(kind) = Warning::of_label(text).or_else(|| self.altered(text)) {
                 self.warn(line, kind, text.as_bytes())?;
             }
         }

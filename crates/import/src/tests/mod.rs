@@ -185,6 +185,8 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
         ("1,000", "Grouped"),
         ("=\"05\"", "Formula"),
         ("5\u{a0}", "Padded"),
+        ("'-Nx3_a", "Escaped"),
+        ("''=1", "Escaped"),
         ("Total", "Total"),
         ("#NUM!", "Null(\"#NUM!\")"),
         ("#SPILL!", "ErrorCell"),

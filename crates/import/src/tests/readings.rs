@@ -395,3 +395,14 @@ fn a_row_in_the_form_of_a_post_is_read_whole_or_not_at_all() {
     check(undated, "", &["1? UnusedValues", "1@t"]);
     check("id,tenant\n1,t\n", WORDS, &["! --readings takes JSON…"]);
 }
+
+#[test]
+fn only_an_apostrophe_that_a_csv_export_adds_gets_a_warning() {
+    check(
+        "id,n,m\na,1,'@b\n",
+        "for=t value=n by=m",
+        &["2? Escaped", "a@t 1 ['@b]"],
+    );
+    check("id\n'tis\n", "for=t", &["'tis@t"]);
+    check(r#"{"id":"'-a"}"#, "for=t", &["'-a@t"]);
+}
