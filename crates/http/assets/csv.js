@@ -11,7 +11,7 @@ const SAVE_MS = 60_000;
  */
 export function csvField(text) {
   const mark = /^['\p{White_Space}]*[=+\-@＝＋－＠]/u.test(text) ? "'" : "";
-  const isQuoted = mark || /[,;"\r\n]|^\p{White_Space}|\p{White_Space}$/u.test(text);
+  const isQuoted = mark || /[,;"\r\n\ufeff]|^\p{White_Space}|\p{White_Space}$/u.test(text);
   return isQuoted ? `"${mark}${text.replaceAll('"', '""')}"` : text;
 }
 

@@ -184,6 +184,8 @@ pub enum Warning {
     UnusedValues,
     /// `'-a` in a table, as a CSV export writes `-a`.
     Escaped,
+    /// A byte order mark at the start of a value, but not of its row.
+    Marked,
 }
 
 impl Warning {
@@ -320,6 +322,7 @@ impl Warning {
             Self::GuessedHeader => GUESSED_HEADER,
             Self::UnusedValues => UNUSED_VALUES,
             Self::Escaped => ESCAPED,
+            Self::Marked => "begins with an invisible byte order mark; it counts as written",
             Self::Empty => "has no rows",
         }
     }

@@ -48,8 +48,9 @@ pub fn csv_field(text: &str) -> Cow<'_, str> {
         return csv_field(&String::from_iter(escaped)).into_owned().into();
     }
     let is_formula = is_like_formula(text);
-    // Spreadsheets in many locales split at semicolons, and a formula could follow one.
-    if !is_formula && !text.contains([',', ';', '"']) && text.trim() == text {
+    // Spreadsheets in many locales split at semicolons, and a formula could follow one. Importers
+    // drop a byte order mark outside quotes.
+    if !is_formula && !text.contains([',', ';', '"', '\u{feff}']) && text.trim() == text {
         return text.into();
     }
     let mark = if is_formula { "'" } else { "" };

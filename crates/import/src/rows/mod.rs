@@ -7,7 +7,9 @@ mod reading;
 
 use std::borrow::{Borrow, Cow};
 
-use headcount_model::{CheckedTenant, Decimal, NameError, check_item_id, is_csv_escaped};
+use headcount_model::{
+    BYTE_ORDER_MARK, CheckedTenant, Decimal, NameError, check_item_id, is_csv_escaped,
+};
 
 pub(crate) use self::reading::NO_DIMENSION;
 use crate::names::{is_named, parts};
@@ -391,6 +393,9 @@ impl<'a> Rows<'a> {
         let json = [Format::Json.name(), Format::Ndjson.name()];
         if is_csv_escaped(value) && !json.contains(&self.detected.format) {
             return Some(Warning::Escaped);
+        }
+        if value.starts_with(BYTE_ORDER_MARK) {
+            return Some(Warning::Marked);
         }
         self.garbled(value)
     }

@@ -94,6 +94,7 @@ impl Parser<'_> {
             Some([b'"', ..]) => BYTE_ORDER_MARK.len(),
             _ => 0,
         };
+        record.is_marked = self.text[at..].starts_with(BYTE_ORDER_MARK.as_bytes());
         loop {
             let start = self.after_spaces(at);
             record.trimmed |= start > at;

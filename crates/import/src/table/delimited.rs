@@ -7,11 +7,11 @@ use std::io::BufRead;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::Record;
 use super::csv::{self, Dialect, Extent, Fault};
 use super::detect::{Layout, allowed, announced, line_end};
 use super::directives;
 use super::header::{Header, has_columns};
+use super::{Record, without_marks};
 use crate::buffer::{Buffer, line_ends};
 use crate::rows::Rows;
 use crate::value::Value;
@@ -82,7 +82,7 @@ impl Layout {
         let is_sep = text.get(3) == Some(&b'=') && announced(raw).is_some();
         let is_title =
             |title: &Record| title.text == text && title.cells().skip(1).eq(record.cells().skip(1));
-        if is_sep || self.titles.iter().any(is_title) {
+        if text.is_empty() || is_sep || self.titles.iter().any(is_title) {
             return Ok(());
         }
         if self.is_one_name && (record.len() == 1 || !raw.trim_ascii().starts_with(b"\"")) {
@@ -90,6 +90,11 @@ impl Layout {
                 record.cell(0)
             } else {
                 raw.trim_ascii()
+            };
+            let id = if record.is_marked {
+                without_marks(id)
+            } else {
+                id
             };
             return rows.row(record.line, |_| Value::Joined(id.to_vec()));
         }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::Record;
+use super::{Record, without_marks};
 use crate::columns::{ColumnMap, is_among};
 use crate::hint::find_columns;
 use crate::names::parts;
@@ -200,8 +200,16 @@ impl Header {
                 Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, Role::Id))));
             rows.search_times(line, others.into_iter())?;
         }
+        // The hash above keeps a byte order mark: ids from rows must never change.
         rows.table_row(line, places, |index| {
-            cell(places.cells[index], places.roles[index])
+            match cell(places.cells[index], places.roles[index]) {
+                Value::Text(Cow::Borrowed(text))
+                    if record.is_marked && places.cells[index] == 0 =>
+                {
+                    Value::Text(without_marks(text).into())
+                }
+                value => value,
+            }
         })
     }
 

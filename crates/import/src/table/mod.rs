@@ -8,6 +8,16 @@ pub(crate) mod detect;
 mod directives;
 pub(crate) mod header;
 
+use headcount_model::BYTE_ORDER_MARK;
+
+/// Removes the byte order marks that concatenated or appended files have before a row.
+fn without_marks(mut cell: &[u8]) -> &[u8] {
+    while let Some(rest) = cell.strip_prefix(BYTE_ORDER_MARK.as_bytes()) {
+        cell = rest.trim_ascii_start();
+    }
+    cell
+}
+
 /// One row of a table. Its memory is reused for the next one.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Record {
@@ -19,6 +29,8 @@ pub(crate) struct Record {
     pub line: u64,
     /// Whether spaces around a cell were removed.
     trimmed: bool,
+    /// Whether the first cell begins with a byte order mark outside quotes.
+    is_marked: bool,
 }
 
 impl Record {

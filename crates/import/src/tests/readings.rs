@@ -406,3 +406,27 @@ fn only_an_apostrophe_that_a_csv_export_adds_gets_a_warning() {
     check("id\n'tis\n", "for=t", &["'tis@t"]);
     check(r#"{"id":"'-a"}"#, "for=t", &["'-a@t"]);
 }
+
+#[test]
+fn a_byte_order_mark_before_a_row_is_only_in_its_hash() {
+    for content in [
+        "\u{feff}tenant,id\r\n\u{feff}café,1\r\ncafé,2\r\n",
+        "id,tenant\n\u{feff}\u{feff} 1,café\n\u{feff}\n\u{feff}\"2\",café\n",
+    ] {
+        check(content, "", TWO);
+    }
+    check("n,id\n\u{feff}5,a\n", "for=t value=n", &["a@t 5"]);
+    check(
+        "id,tenant\n1,\u{feff}a\n",
+        "",
+        &["2? Marked", "1@\u{feff}a"],
+    );
+    let exported = format!("tenant,id\n{},1\n", headcount_model::csv_field("\u{feff}a"));
+    check(exported, "", &["2? Marked", "1@\u{feff}a"]);
+    let hash = blake3::hash("1:n1:56:tenant4:\u{feff}t".as_bytes()).to_hex();
+    check(
+        "tenant,n\n\u{feff}t,5\n",
+        "row value=n",
+        &[&format!("{}@t 5", &hash[..32])],
+    );
+}
