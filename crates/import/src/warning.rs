@@ -97,6 +97,10 @@ const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken
 const ESCAPED: &str = "is read with its apostrophe, which a CSV export may have added to keep \
     spreadsheets from computing the cell; it then differs from the original. To load or void an \
     export, write it with --format ndjson";
+const SUM_OF_ROWS: &str = "in the last row is the sum of the rows above, and counts like any \
+    other amount. If the row is their total, remove it from the file, and void it if it was loaded";
+const QUOTED_ROWS: &str = "is one quoted field, but its lines look like rows; if they are, remove \
+    the stray quote and load the file again";
 const GARBLED: &str = "looks like UTF-8 that --encoding garbles; omit the flag for this file";
 const GUESSED_HEADER: &str = "is taken for the header, as no flag names a column; if it is not the \
     one of the load, the ids are others: add the load's --time-column";
@@ -186,6 +190,8 @@ pub enum Warning {
     Escaped,
     /// A byte order mark at the start of a value, but not of its row.
     Marked,
+    /// A last row whose amount is the sum of the others. Reported at the end of the file.
+    SumOfRows,
 }
 
 impl Warning {
@@ -290,10 +296,7 @@ impl Warning {
             Self::Title => {
                 "is above the header and not loaded; if it is a row, move the header to the top"
             }
-            Self::QuotedRows => {
-                "is one quoted field, but its lines look like rows; if they are, remove the stray \
-                 quote and load the file again"
-            }
+            Self::QuotedRows => QUOTED_ROWS,
             Self::Float => {
                 "is a column of floating-point numbers; whole ones count as their digits, without \
                  a decimal part"
@@ -323,6 +326,7 @@ impl Warning {
             Self::UnusedValues => UNUSED_VALUES,
             Self::Escaped => ESCAPED,
             Self::Marked => "begins with an invisible byte order mark; it counts as written",
+            Self::SumOfRows => SUM_OF_ROWS,
             Self::Empty => "has no rows",
         }
     }

@@ -3,6 +3,7 @@
 //! Invariant: ids and tenants keep the bytes of their cells, except that composite ids are joined,
 //! and the service would accept every item.
 
+mod last_row;
 mod reading;
 
 use std::borrow::{Borrow, Cow};
@@ -11,6 +12,7 @@ use headcount_model::{
     BYTE_ORDER_MARK, CheckedTenant, Decimal, NameError, check_item_id, is_csv_escaped,
 };
 
+use self::last_row::RunningSum;
 pub(crate) use self::reading::NO_DIMENSION;
 use crate::names::{is_named, parts};
 use crate::path_columns::PathColumns;
@@ -71,6 +73,8 @@ pub(crate) struct Rows<'a> {
     pub searches_left: u8,
     /// One for each meter.
     spellings: Vec<Spelling>,
+    /// One for each meter.
+    sums: Vec<RunningSum>,
     /// With `--id-from-row`, the hash of the current row.
     pub row_hash: Value<'static>,
     /// Whether the current row is a CloudEvent that is read as a reading.
@@ -105,6 +109,7 @@ impl<'a> Rows<'a> {
             times: (options.time.as_ref()).map(|it| Times::new(it, options.readings.is_some())),
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             spellings: vec![Spelling::default(); options.meters()],
+            sums: vec![RunningSum::default(); options.meters()],
             row_hash: Value::Missing,
             is_cloud_event: false,
             own_revision: Ok(None),
@@ -490,6 +495,7 @@ impl<'a> Rows<'a> {
             read = self.warn(last, Warning::Empty, self.name.as_bytes());
         }
         read = read.and_then(|()| self.check_points());
+        read = read.and_then(|()| self.check_last_row());
         let zone = self.times.as_ref().and_then(Times::unused_zone);
         if let Some(zone) = zone.filter(|_| read.is_ok() && self.has_items) {
             read = self.warn(last, Warning::UnusedZone, zone.as_bytes());

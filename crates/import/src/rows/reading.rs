@@ -9,6 +9,7 @@ use headcount_calendar::parse_time_us;
 use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
 use super::Rows;
+use super::last_row::RunningSum;
 use crate::quote::shown;
 use crate::time::without_format;
 use crate::value::Value;
@@ -71,6 +72,9 @@ impl Rows<'_> {
             }
         }
         self.note_valid(line, tenant)?;
+        for (sum, value) in self.sums.iter_mut().zip(&values) {
+            sum.push(line, value.unwrap_or_default());
+        }
         let posted = std::mem::take(&mut self.posted);
         let mut reading = Reading {
             id,
@@ -185,6 +189,16 @@ impl Rows<'_> {
         };
         check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
         Ok(text)
+    }
+
+    /// Warns of a last row that is the sum of the others, unless a label has caused a warning.
+    pub(crate) fn check_last_row(&mut self) -> Result<(), ReadError> {
+        match self.sums.iter().find_map(RunningSum::total) {
+            Some((line, total)) if !self.warned.contains(&Warning::Subtotal) => {
+                self.warn(line, Warning::SumOfRows, total.to_string().as_bytes())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Warns of an amount column in which every point could be a thousands separator.

@@ -430,3 +430,20 @@ fn a_byte_order_mark_before_a_row_is_only_in_its_hash() {
         &[&format!("{}@t 5", &hash[..32])],
     );
 }
+
+#[test]
+fn a_last_row_that_sums_the_others_gets_a_warning() {
+    for (amounts, warning) in [
+        ("40 2.5 -1 41.5", Some("5? SumOfRows")),
+        ("33.33 33.33 33.33 100", Some("5? SumOfRows")),
+        ("40 2 42 7", None),
+        ("40 2 43", None),
+        ("0 5 5", None),
+        ("5 -5 0", None),
+    ] {
+        let rows = String::from_iter(amounts.split(' ').map(|amount| format!("a,{amount}\n")));
+        let told = events(format!("id,n\n{rows}").as_bytes(), "for=t value=n");
+        let found = told.iter().find(|event| event.contains('?'));
+        assert_eq!(found.map(String::as_str), warning, "{amounts}");
+    }
+}
