@@ -32,7 +32,9 @@ const ASKS_FOR_PASSWORD: &str = ". A proxy asks for basic authentication. If the
     API key, put the right user and password into the URL. A request can't have both a password \
     and a key, so otherwise have the proxy let requests with Authorization: Bearer pass, or use an \
     address behind it.";
-/// Words of that text, and of a coordinator's answer to a password. Another key would not help.
+/// The code of a coordinator's answer to a password. Another key would not help.
+const PASSWORD_SENT: &str = "password-sent";
+/// Words of [`ASKS_FOR_PASSWORD`], and of that answer in releases without the code.
 const BASIC: &str = "basic authentication";
 /// The statuses with which a proxy refuses a request for its size, as a coordinator may.
 const TOO_LARGE: [u16; 3] = [413, 414, 431];
@@ -170,6 +172,9 @@ impl ClientError {
 struct Problem {
     #[serde(default, rename = "type")]
     kind: Option<String>,
+    /// Other servers have numbers here.
+    #[serde(default)]
+    code: serde_json::Value,
     detail: String,
     #[serde(default)]
     errors: Vec<ItemError>,
@@ -198,6 +203,7 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
     }
     let problem: Problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {
         kind: None,
+        code: serde_json::Value::Null,
         detail: reason.to_owned(),
         errors: Vec::new(),
         request_id: None,
@@ -224,9 +230,12 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
             detail += ASKS_FOR_PASSWORD;
         }
     }
+    if problem.code != PASSWORD_SENT {
+        detail = ClientError::with_remedy(status, detail);
+    }
     ClientError::Refused {
         status,
-        detail: ClientError::with_remedy(status, detail),
+        detail,
         item_errors: by_index(problem.errors),
     }
 }
@@ -287,6 +296,16 @@ mod tests {
             let error = refusal(status, "Why", &HeaderMap::new(), b"<html>");
             assert_eq!(error.is_retryable(), again, "{error}");
             assert!(error.to_string().contains(&status.to_string()), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_password_is_recognized_by_its_code_in_any_wording() {
+        for (code, advises_a_key) in [(Some(PASSWORD_SENT), false), (None, true)] {
+            let kind = format!("{TYPE_PREFIX}key-required");
+            let body = serde_json::json!({"type": kind, "detail": "No.", "code": code}).to_string();
+            let error = refusal(401, "", &HeaderMap::new(), body.as_bytes());
+            assert_eq!(error.to_string().contains("HEADCOUNT_KEY"), advises_a_key);
         }
     }
 

@@ -45,6 +45,11 @@ pub(crate) struct Problem {
     status: u16,
     /// What happened, and what to do.
     detail: String,
+    /// Narrows the kind, for programs: `password-sent` if a request has a password in place of its
+    /// API key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false, value_type = String)]
+    code: Option<Code>,
     /// The errors of the first 100 invalid items of the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -62,6 +67,13 @@ pub(crate) struct Problem {
     is_refusal: bool,
 }
 
+/// A case within a kind of problem, whose `type` must not change.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Code {
+    PasswordSent,
+}
+
 /// Declares the kinds of problems, each as a constructor that takes the detail: the status, the end
 /// of the `type`, and the title.
 macro_rules! problems {
@@ -73,6 +85,7 @@ macro_rules! problems {
                     title: $title,
                     status: $status,
                     detail: detail.into(),
+                    code: None,
                     errors: Vec::new(),
                     request_id: None,
                     header: None,
@@ -137,6 +150,11 @@ impl Problem {
 
     pub(crate) fn status(&self) -> u16 {
         self.status
+    }
+
+    pub(crate) fn with_code(mut self, code: Code) -> Self {
+        self.code = Some(code);
+        self
     }
 
     /// Adds sentences to the detail.
@@ -248,6 +266,7 @@ impl From<ParseError> for Problem {
                     index,
                     pointer: String::new(),
                     detail,
+                    code: ItemError::INVALID,
                 });
                 Self {
                     errors: error.into_iter().collect(),

@@ -10,12 +10,12 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::Reason;
 use crate::collector::Shape;
 use crate::faults::{Faults, ItemLocation, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
+use crate::{ItemError, Reason};
 use headcount_calendar::{
     Numbers, TimeError, event_quarter, parse_instant_in, parse_instant_ms, parse_unix,
 };
@@ -118,8 +118,10 @@ impl Clock<'_> {
                 .seconds(json)
                 .and_then(|it| Ok(event_quarter(it, self.now)?)),
         };
-        if matches!(quarter, Err(TimeFault::Time(TimeError::NoOffset))) {
-            faults.because(Reason::OFFSET);
+        match quarter {
+            Err(TimeFault::Time(TimeError::NoOffset)) => faults.because(Reason::OFFSET),
+            Err(TimeFault::Time(TimeError::Late)) => faults.next_code = ItemError::TIME_AHEAD,
+            _ => {}
         }
         faults.checked(place, "time", quarter)
     }

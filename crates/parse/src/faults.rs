@@ -60,6 +60,8 @@ pub(crate) struct Faults<'r> {
     findings: Option<&'r mut Findings>,
     /// Why the current item is invalid.
     reason: Option<Reason>,
+    /// The [`ItemError::code`] of the next error that is added.
+    pub(crate) next_code: &'static str,
 }
 
 /// Which time an item gets.
@@ -83,6 +85,7 @@ impl<'r> Faults<'r> {
             layout: None,
             findings: rules.findings,
             reason: None,
+            next_code: ItemError::INVALID,
         };
         // The findings may be left over from an earlier parse of the body.
         faults.clear();
@@ -156,6 +159,7 @@ impl<'r> Faults<'r> {
     ) -> Option<CheckedTenant<'i>> {
         if self.erased.is_some_and(|it| it.contains(tenant.as_str())) {
             self.because(Reason::ERASED);
+            self.next_code = ItemError::TENANT_ERASED;
             self.of_field(place, name, &ERASED);
             return None;
         }
@@ -276,11 +280,13 @@ impl<'r> Faults<'r> {
                 has_room
             }
         };
+        let code = std::mem::replace(&mut self.next_code, ItemError::INVALID);
         if is_named {
             self.errors.push(ItemError {
                 index,
                 pointer,
                 detail,
+                code,
             });
         }
     }

@@ -23,6 +23,19 @@ pub struct ItemError {
     pub pointer: String,
     /// What is wrong.
     pub detail: String,
+    /// The kind of error, for programs: `time-ahead`, `tenant-erased` or `invalid`. Later releases
+    /// may add kinds.
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub code: &'static str,
+}
+
+impl ItemError {
+    /// The code of a time that is too far ahead of the service's clock.
+    pub const TIME_AHEAD: &str = "time-ahead";
+    /// The code of an item whose tenant is erased.
+    pub const TENANT_ERASED: &str = "tenant-erased";
+    /// The code of any other error.
+    pub const INVALID: &str = "invalid";
 }
 
 /// Why a body is rejected.

@@ -155,7 +155,7 @@ impl<'a> Poster<'a> {
             .refused
             .add(indexes(item_errors).len() as u64);
         for (index, detail) in item_errors {
-            let (line, detail) = (part.lines[*index], without_index(detail));
+            let line = part.lines[*index];
             self.load
                 .report
                 .rejected(&part.file, line, "rejected by the service", detail);
@@ -176,19 +176,16 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
         &mut error
     {
         // The service speaks of one request, and other requests have counted.
-        *detail = detail.replace("No items were accepted", "These lines were not accepted");
+        detail.push_str(" (This concerns only these lines; the summary has the others.)");
     }
     let mut item_errors = String::new();
     if let ClientError::Refused {
-        detail,
-        item_errors: named,
-        ..
-    } = &mut error
+        item_errors: named, ..
+    } = &error
     {
-        *detail = without_index(detail).to_owned();
         for (index, detail) in named.iter().take(SHOWN_ROWS_MAX as usize) {
             if let Some(line) = part.lines.get(*index) {
-                item_errors.push_str(&format!("\n  line {line}: {}", without_index(detail)));
+                item_errors.push_str(&format!("\n  line {line}: {detail}"));
             }
         }
         if named.len() as u64 > SHOWN_ROWS_MAX {
@@ -201,17 +198,5 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
         last_line: part.lines.last().copied().unwrap_or_default(),
         error,
         item_errors,
-    }
-}
-
-/// A detail without the index of the line in the request, which would be confused with the line in
-/// the file.
-fn without_index(detail: &str) -> &str {
-    let rest = detail
-        .strip_prefix("line index ")
-        .and_then(|rest| rest.split_once(": "));
-    match rest {
-        Some((index, rest)) if index.bytes().all(|byte| byte.is_ascii_digit()) => rest,
-        _ => detail,
     }
 }

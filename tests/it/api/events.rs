@@ -11,7 +11,7 @@ use reqwest::{Body, Method};
 use serde_json::{Value, json};
 
 use super::faults;
-use crate::node::{ApiResponse, Node};
+use crate::node::{ApiResponse, Node, run};
 use crate::security::keys::add;
 
 const NOON: &str = "2025-05-01T12:00:00Z";
@@ -319,4 +319,39 @@ async fn the_data_of_a_binary_cloud_event_may_be_anything_unless_a_path_reads_it
     }
     let reading = node.get("/items/a/meters/bytes?from=2025-05-01").await;
     assert_eq!(reading.json["total"], "4");
+}
+
+#[tokio::test]
+async fn each_error_of_an_item_has_a_code() {
+    let node = Node::start(&[]);
+    let erased = run(&["erase", "gone", "--yes", "--url", node.url()]);
+    assert!(erased.status.success(), "{erased:?}");
+    let rows = [
+        ("a", "2200-01-01T00:00:00Z"),
+        ("a", "never"),
+        ("gone", NOON),
+    ];
+    let plain = ("content-type", "application/json");
+    let cloud_event = json!({"specversion": "1.0", "source": "s", "type": "t"});
+    for (path, header, tenant_field, base) in [
+        ("/events", plain, "tenant", json!({})),
+        ("/events?partial=true", plain, "tenant", json!({})),
+        ("/readings", plain, "tenant", json!({"values": {"n": 1}})),
+        ("/events", BATCH, "subject", cloud_event),
+    ] {
+        let [ahead, invalid, erased] = rows.map(|(tenant, time)| {
+            let mut row = base.clone();
+            (row["id"], row[tenant_field], row["time"]) = (json!("1"), json!(tenant), json!(time));
+            row
+        });
+        for (body, expected) in [
+            (json!([ahead, invalid]), json!(["time-ahead", "invalid"])),
+            (json!([erased]), json!(["tenant-erased"])),
+        ] {
+            let answer = send(&node, path, &[header], body.to_string()).await;
+            let errors = answer.json["errors"].as_array().expect("errors").iter();
+            let codes = Value::from_iter(errors.map(|error| error["code"].clone()));
+            assert_eq!(codes, expected, "{path}: {}", answer.text);
+        }
+    }
 }

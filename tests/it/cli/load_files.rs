@@ -144,7 +144,10 @@ fn a_load_that_fails_awaits_its_requests_and_tells_what_is_in_doubt() {
         let loaded = load(&server.url, &flags, &path);
         let taken = 10 * (server.requests.lock().len() as u64 - 1);
         assert_eq!(totals(loaded.stdout)[1..5], [taken, 0, 0, doubted]);
-        assert!(!loaded.stderr.contains("No items"), "{}", loaded.stderr);
+        // Other requests have counted, so the service's sentence must not stand alone.
+        let scoped = "No items were accepted (This concerns only these lines";
+        let rest = loaded.stderr.replace(scoped, "");
+        assert!(!rest.contains("No items"), "{}", loaded.stderr);
     }
     let unreachable = load(&format!("http://{}", free_address()), &flags[..3], &path);
     assert_eq!(totals(unreachable.stdout), [40, 0, 0, 0, 0, 40]);

@@ -56,6 +56,7 @@ pub(super) enum PostProblems {
             "index": 1,
             "pointer": "/1/id",
             "detail": "id must be a string or an integer, not null",
+            "code": "invalid",
         }],
     }))]
     Invalid(Problem),

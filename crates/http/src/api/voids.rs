@@ -121,6 +121,7 @@ pub(super) async fn void_one(
             index: 0,
             pointer: "/tenant".to_owned(),
             detail: format!("tenant {ERASED}"),
+            code: ItemError::TENANT_ERASED,
         };
         return Err(ParseError::Invalid(vec![error]).into());
     }

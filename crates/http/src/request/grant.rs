@@ -15,7 +15,7 @@ use axum::http::request::Parts;
 use super::headers::{bearer, has_basic, page_place, session_keys, sign_in_key};
 use super::params::tenant;
 use crate::body::memory_budget::{Client, network};
-use crate::error::Problem;
+use crate::error::{Code, Problem};
 use headcount_keys::{AccessKey, ActiveKey, Keys, Scope};
 use headcount_model::{CheckedTenant, TenantName};
 use headcount_runtime::clock::now_ms;
@@ -61,7 +61,8 @@ fn without_key(headers: &HeaderMap) -> Problem {
             "The header Authorization has a password for basic authentication, so it can't have \
              the API key too. Send only Authorization: Bearer KEY, with no password in the URL, \
              and have the proxy let such requests pass. In a browser, sign in to the dashboard.",
-        ),
+        )
+        .with_code(Code::PasswordSent),
     }
 }
 

@@ -74,6 +74,7 @@ pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, 
                 index: 0,
                 pointer: format!("/{name}"),
                 detail: format!("{name} {fault}"),
+                code: ItemError::INVALID,
             }])
         })?;
         members.push(format!("{}:{}", Value::from(name), Value::from(text)));

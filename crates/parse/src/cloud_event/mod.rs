@@ -183,6 +183,7 @@ pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> 
         index: 0,
         pointer: String::new(),
         detail: detail.to_owned(),
+        code: ItemError::INVALID,
     }]))
 }
 
@@ -220,7 +221,11 @@ impl CloudEventShape {
         let id = faults.checked(place, "id", id).flatten();
         let tenant = faults.checked(place, "subject", event.tenant());
         let tenant = tenant.and_then(|tenant| faults.unless_erased(place, "subject", tenant));
-        let quarter = faults.checked(place, "time", event.quarter(self.now));
+        let quarter = event.quarter(self.now);
+        if matches!(quarter, Err(Fault::Time(TimeError::Late))) {
+            faults.next_code = ItemError::TIME_AHEAD;
+        }
+        let quarter = faults.checked(place, "time", quarter);
         version.and(kind).and(id).and(tenant).zip(quarter)
     }
 
