@@ -71,6 +71,22 @@ async fn a_queue_that_is_declared_again_behind_a_counter_s_look_is_a_loss() {
     assert_eq!(counter.takes(1).await, [appended]);
 }
 
+/// No marker and no missing queue shows this loss, only the end of the consumer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_that_an_operator_replaces_under_its_consumer_is_a_loss() {
+    let cluster = Cluster::new();
+    let (store, relay) = (with_history(&cluster).await, cluster.relay());
+    let mut counter = cluster.counter_by(&relay, "c1", store);
+    counter.consumes().await;
+    relay.hold_at(&cluster.question_for("founding.c1"));
+    cluster.delete_queue("c1").await;
+    relay.held().await;
+    cluster.create_queue("c1").await;
+    relay.up();
+    counter.is_told_of_loss("counter c1").await;
+    consumes_as_incomplete(&mut counter).await;
+}
+
 /// The counter has just reported that its store is complete.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_that_vanishes_behind_a_first_start_is_a_loss() {

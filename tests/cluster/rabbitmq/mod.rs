@@ -2,6 +2,7 @@
 //!
 //! Invariant: a test that damages a broker has its own.
 
+pub(crate) mod consumer_timeout;
 pub(crate) mod founded_alone;
 pub(crate) mod leaderless;
 pub(crate) mod limits;

@@ -10,7 +10,7 @@ use lapin::options::{
     QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions,
 };
 use lapin::protocol::AMQPSoftError;
-use lapin::types::{FieldTable, ShortString};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, Connection, Consumer, ExchangeKind, Queue};
 
 use super::connection::{Link, timed, timed_on};
@@ -24,6 +24,12 @@ use headcount_model::CounterName;
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest wait for a lock: longer than the broker needs to close a connection that hangs.
 const LOCK_MAX: Duration = Duration::from_secs(60);
+
+/// How long a delivery may stay unacknowledged: 24 days. On RabbitMQ 4.3 this overrides the
+/// broker's `consumer_timeout` and policies. That release ends a late consumer with `basic.cancel`,
+/// which is also the only sign of a queue that somebody deleted and declared again. A timeout would
+/// gain nothing: no other consumer could take the delivery.
+const CONSUMER_TIMEOUT_MS: i64 = i32::MAX as i64;
 
 /// Operations on the broker over one connection. A refusal closes the channel, so each operation
 /// asks for an open one.
@@ -204,7 +210,11 @@ impl Broker {
     ) -> Result<(Channel, Consumer), BrokerError> {
         let channel = self.fresh_channel().await?;
         timed(channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
-        let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+        let (options, mut arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+        arguments.insert(
+            "x-consumer-timeout".into(),
+            AMQPValue::LongLongInt(CONSUMER_TIMEOUT_MS),
+        );
         let consumer = channel.basic_consume(queue.into(), tag.into(), options, arguments);
         let consumer = timed_on(queue, consumer).await?;
         Ok((channel, consumer))
