@@ -23,7 +23,7 @@ use super::flow::{Closed, Flow, Outbox, SessionItem, flowing, given_back};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
 use super::startup::{Decision, decide};
-use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names};
+use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names, ReadWindow};
 use crate::identity::bootstrap::{self, Creation};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::layout;
@@ -61,6 +61,9 @@ enum End {
     Broken(BrokerError),
     /// The connection was lost or is not usable.
     Lost,
+    /// The connection ended while its socket was not read, because the store took no deliveries.
+    /// The broker's heartbeats wait behind them.
+    Stalled,
     /// The broker cancelled a consumer.
     Cancelled,
     /// An operator must intervene.
@@ -69,6 +72,16 @@ enum End {
     GivenBack,
     /// The receiver of the deliveries was dropped.
     Dropped,
+}
+
+impl End {
+    /// Attributes a failed connection to the store, if `window` kept the socket from being read.
+    fn or_stalled(self, window: &ReadWindow) -> Self {
+        match self {
+            Self::Broken(_) | Self::Lost if window.is_exhausted() => Self::Stalled,
+            end => end,
+        }
+    }
 }
 
 impl From<BrokerError> for End {
@@ -199,6 +212,13 @@ impl ConsumerSession {
             End::Lost => {
                 tracing::warn!(%counter, "connection for consuming lost; reconnecting");
             }
+            End::Stalled => {
+                tracing::warn!(
+                    %counter,
+                    "connection for consuming ended while deliveries waited for the store; \
+                     reconnecting. If this repeats, check for a slow disk"
+                );
+            }
             End::Cancelled => {
                 tracing::error!(%counter, "broker cancelled the consumer");
                 self.cancelled = true;
@@ -253,7 +273,7 @@ impl ConsumerSession {
                 if since.elapsed() >= LASTED_MIN {
                     dialer.worked();
                 }
-                end
+                end.or_stalled(&broker.window)
             }
             Err(end) => end,
         }
@@ -476,5 +496,21 @@ async fn refused(broker: &mut Broker, why: String) -> End {
     match cluster_probe::refuse_isolated(broker).await {
         Ok(()) => End::Failed(DeliveryError::Refused(why)),
         Err(error) => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_that_fails_unread_is_attributed_to_the_store() {
+        let broken = || End::Broken(BrokerError::undone("no heartbeat"));
+        let window = ReadWindow::default();
+        window.renew();
+        assert!(matches!(broken().or_stalled(&window), End::Broken(_)));
+        window.spend(usize::MAX);
+        assert!(matches!(broken().or_stalled(&window), End::Stalled));
+        assert!(matches!(End::Cancelled.or_stalled(&window), End::Cancelled));
     }
 }
