@@ -194,6 +194,32 @@ fn each_store_needs_a_backup_directory_of_its_own() {
     }
 }
 
+#[test]
+fn a_damaged_run_is_not_replaced_by_another_history() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [data, copy, to] = ["data", "copy", "backup"].map(|name| dir.path().join(name));
+    open(&data, "c1").close().expect("closed");
+    copy_files(&data, &copy);
+    let mut store = open(&data, "c1");
+    commit(&mut store, "a", 0..10);
+    back_up(&mut store, &to).expect("a backup");
+    let mut all = files(&to).into_iter();
+    let run = all.find(|(path, _)| path.to_string_lossy().contains("/run-"));
+    let (run, mut damaged) = run.expect("a run");
+    damaged[4_100] ^= 1;
+    std::fs::write(&run, &damaged).expect("written");
+
+    let mut fork = open(&copy, "c1");
+    commit(&mut fork, "a", 100..110);
+    let refused = back_up(&mut fork, &to);
+    assert!(
+        matches!(refused, Err(BackupError::Forked { .. })),
+        "{refused:?}"
+    );
+    assert!(std::fs::read(&run).expect("kept") == damaged);
+    assert_eq!(back_up(&mut store, &to).expect("repaired").items, 10);
+}
+
 fn copy_files(from: &Path, to: &Path) {
     std::fs::create_dir(to).expect("made");
     for (path, content) in files(from) {

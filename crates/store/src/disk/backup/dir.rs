@@ -13,7 +13,7 @@ use super::index::{self, Index};
 use super::succession::Backup;
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
 use crate::disk::DiskOptions;
-use crate::disk::run::Run;
+use crate::disk::run::{Foot, Run};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
@@ -415,21 +415,25 @@ impl Sink for FileSink {
             return Ok(());
         };
         let temporary = format!("{}{TEMPORARY}", writing.name);
+        let forked = || BackupError::Forked {
+            path: self.files.path(&writing.name),
+        };
         if !writing.is_known {
+            let mark = format!("{DAMAGED}{}", writing.name);
+            // The intact blocks of a damaged run may be the only copy of another history.
+            let before = self.files.open_file(&writing.name).ok();
+            let foot = before.as_ref().and_then(Foot::read);
+            if self.files.has(&mark)? && foot.is_some() && foot != Foot::read(&writing.file) {
+                return Err(forked());
+            }
             writing.file.sync()?;
             self.files.rename_file(&temporary, &writing.name)?;
-            let mark = format!("{DAMAGED}{}", writing.name);
-            if self.files.has(&mark)? {
-                self.files.remove_file(&mark)?;
-            }
-            return Ok(());
+            return Ok(self.files.remove_if_there(&mark)?);
         }
         // Only a store that went back to an earlier state writes other content under that name.
         let before = self.files.open_file(&writing.name)?;
         if !have_same_content(&writing.file, &before)? {
-            return Err(BackupError::Forked {
-                path: self.files.path(&writing.name),
-            });
+            return Err(forked());
         }
         Ok(self.files.remove_file(&temporary)?)
     }

@@ -111,6 +111,14 @@ impl Foot {
         Self::decode(&mut cursor).filter(|_| cursor.remaining() == 0)
     }
 
+    /// The footer of a file; `None` if it is damaged, or the file is no run.
+    pub(crate) fn read(file: &DiskFile) -> Option<Self> {
+        let mut bytes = [0; FOOT_BYTES as usize];
+        let offset = file.len().ok()?.checked_sub(FOOT_BYTES)?;
+        file.read_at(&mut bytes, offset).ok()?;
+        Self::unseal(&bytes)
+    }
+
     /// The offset of the index.
     pub(crate) fn index_at(&self) -> Option<u64> {
         self.blocks.checked_add(1)?.checked_mul(BLOCK_BYTES as u64)
