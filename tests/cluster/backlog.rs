@@ -50,9 +50,8 @@ async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
     let alone = process.peak_anonymous_bytes();
     process.terminate();
     (2..=BATCHES).for_each(publish);
-    // Each of glibc's arenas keeps what was freed in it, so with several the peak would depend on
-    // which threads happen to decode the batches.
-    process.command.env("MALLOC_ARENA_MAX", "1");
+    // As on a larger machine: glibc keeps freed memory for each thread.
+    process.command.env("TOKIO_WORKER_THREADS", "8");
     process.restart();
 
     for applied in [3, 6] {

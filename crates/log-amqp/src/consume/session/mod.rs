@@ -8,6 +8,7 @@
 //! A delivery that does not decode ends the session, and nothing behind it is delivered.
 
 mod checks;
+mod decoder;
 mod restored_history;
 mod stream;
 
@@ -18,6 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use self::decoder::Decoder;
 use self::stream::{DeliveryStream, StreamItem, discarding};
 use super::flow::{Closed, Flow, Outbox, SessionItem, flowing, given_back};
 use super::peer_wait;
@@ -29,7 +31,7 @@ use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::layout;
 use crate::options::AmqpOptions;
 use crate::peers::Nodes;
-use headcount_log::{Delivered, DeliveryError, StoreStatus, wire};
+use headcount_log::{Delivered, DeliveryError, StoreStatus};
 use headcount_model::{CounterName, KeptGeneration};
 
 /// The longest wait for the last acknowledgements at shutdown.
@@ -103,6 +105,7 @@ pub(super) struct ConsumerSession {
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
     nodes: watch::Receiver<Arc<Nodes>>,
     outbox: Outbox,
+    decoder: Decoder,
     status: watch::Sender<ConsumerStatus>,
     cancelled: bool,
     vanished: bool,
@@ -183,6 +186,7 @@ impl ConsumerSession {
             store_status,
             nodes,
             outbox,
+            decoder: Decoder::default(),
             status,
             cancelled: false,
             vanished: false,
@@ -381,10 +385,11 @@ impl ConsumerSession {
                     return End::Lost;
                 }
             };
-            let Ok(reserved) = self.outbox.reserve(delivery.data.len()).await else {
+            let bytes = delivery.data.len();
+            let Ok(reserved) = self.outbox.reserve(bytes).await else {
                 return End::Dropped;
             };
-            let batch = match wire::decode_of(partition, &delivery.data) {
+            let batch = match self.decoder.decode(partition, delivery.data).await {
                 Ok(batch) => Arc::new(batch),
                 Err(error) => {
                     return End::Failed(DeliveryError::Undecodable {
@@ -395,7 +400,7 @@ impl ConsumerSession {
             };
             let item = SessionItem::Batch {
                 batch,
-                bytes: delivery.data.len(),
+                bytes,
                 acker: delivery.acker,
                 _reserved: reserved,
             };
