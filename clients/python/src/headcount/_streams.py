@@ -63,8 +63,13 @@ class Stream(httpcore.NetworkStream):
     def start_tls(
         self, ssl_context: ssl.SSLContext, server_hostname: str | None = None, timeout: float | None = None
     ) -> Stream:
-        limit = _use(self.address).deadline.cap(timeout)
-        return Stream(self._inner.start_tls(ssl_context, server_hostname, limit), self.address)
+        try:
+            limit = _use(self.address).deadline.cap(timeout)
+            return Stream(self._inner.start_tls(ssl_context, server_hostname, limit), self.address)
+        except BaseException:
+            # httpcore leaves the socket of a cancelled handshake open.
+            self.close()
+            raise
 
     def close(self) -> None:
         self._inner.close()
@@ -87,8 +92,13 @@ class AsyncStream(httpcore.AsyncNetworkStream):
     async def start_tls(
         self, ssl_context: ssl.SSLContext, server_hostname: str | None = None, timeout: float | None = None
     ) -> AsyncStream:
-        limit = _use(self.address).deadline.cap(timeout)
-        return AsyncStream(await self._inner.start_tls(ssl_context, server_hostname, limit), self.address)
+        try:
+            limit = _use(self.address).deadline.cap(timeout)
+            return AsyncStream(await self._inner.start_tls(ssl_context, server_hostname, limit), self.address)
+        except BaseException:
+            # httpcore leaves the socket of a cancelled handshake open.
+            await self.aclose()
+            raise
 
     async def aclose(self) -> None:
         await self._inner.aclose()

@@ -15,13 +15,15 @@ import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from email.utils import mktime_tz, parsedate_tz
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 import httpx
 
 from . import _addresses, _endpoints
 from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
+from ._pool import AsyncPool, Pool
 from ._routes import explain
 from ._session import Session
 from ._streams import Attempt
@@ -39,6 +41,7 @@ PASSWORD_REQUIRED = (
 )
 
 Json = dict[str, Any]
+T = TypeVar("T")
 
 
 class Transport:
@@ -113,7 +116,7 @@ class Transport:
     ) -> Json:
         loop = asyncio.get_running_loop()
         if (pools := self._async_pools.get(loop)) is None:
-            pools = [httpx.AsyncClient(**it) for it in self._settings(_addresses.async_transport)]
+            pools = [httpx.AsyncClient(**it) for it in self._settings(AsyncPool, _addresses.async_transport)]
             self._async_pools = {loop: pools}
         errors: dict[int, RequestError] = {}
         attempts = self._attempts(errors, False, deadline)
@@ -149,15 +152,19 @@ class Transport:
             await pool.aclose()
 
     def _new_pools(self) -> list[httpx.Client]:
-        return [httpx.Client(**it) for it in self._settings(_addresses.transport)]
+        return [httpx.Client(**it) for it in self._settings(Pool, _addresses.transport)]
 
-    def _settings(self, transport: Callable[[_addresses.Addresses, ssl.SSLContext, str | None], object]) -> list[Json]:
+    def _settings(
+        self,
+        pool: Callable[[Callable[[], T]], object],
+        transport: Callable[[_addresses.Addresses, ssl.SSLContext, str | None], T],
+    ) -> list[Json]:
         # gevent replaces the class when it patches a worker, and a context from before that cannot wrap its sockets.
         if not self._is_tls_given and not isinstance(self._tls, ssl.SSLContext):
             self._tls = httpx.create_ssl_context()
         common = {"headers": self._headers, "timeout": self.timeout, "trust_env": False}
         return [
-            {**common, "auth": it.auth, "transport": transport(addresses, self._tls, it.proxy)}
+            {**common, "auth": it.auth, "transport": pool(partial(transport, addresses, self._tls, it.proxy))}
             for it, addresses in zip(self._endpoints, self._addresses)
         ]
 
