@@ -385,6 +385,21 @@ def test_only_what_is_ahead_by_both_clocks_leaves(start, proxy, service):
     assert client("count", "a") == 2 and len(client("readings", "a", {})) == 2
 
 
+@pytest.mark.parametrize(
+    ("error", "stays"),
+    [
+        ({"code": "time-ahead", "detail": "reworded"}, True),
+        ({"code": "invalid", "detail": 'the id "ahead of the clock" is invalid'}, False),
+        ({"detail": "the time is ahead of the clock"}, True),
+    ],
+)
+def test_the_code_of_an_error_overrides_its_text(start, proxy, error, stays):
+    client = start()
+    proxy.faults = [lambda forward: httpx.Response(200, json={"accepted": 0, "errors": [{"index": 0, **error}]})] * 100
+    client("add", "a", "now", int(time.time()))
+    assert client("flush") == ({"kept": ["now"]} if stays else {"undelivered": [["now", False]]})
+
+
 def test_a_full_disk_and_a_forbidden_tenant_block_no_other(launch, language, spool, proxy, service):
     files = {f"items.1-ab-{n}": [record(tenant=tenant, id=f"{tenant}{n}") for tenant in "ab"] for n in range(3)}
     leave(spool, proxy, {**files, "items.open": [record(tenant="a", id="alone")]})

@@ -4,15 +4,18 @@
 
 import type { Failure } from "./errors.js";
 
-/** How far the service lets a time be ahead of its clock, and how every release says that one is further. */
+/** How far the service lets a time be ahead of its clock. */
 const AHEAD_MAX_MS = 86_400_000;
-const AHEAD = "ahead of the clock";
+/** How the service refuses a later time. Older releases send only the text. */
+const AHEAD_CODE = "time-ahead";
+const AHEAD_TEXT = "ahead of the clock";
 /** A greater Unix time is in a smaller unit. */
 const UNIX_SECONDS_MAX = 1e11;
 
 /** Whether the service calls an item ahead that is not so by this machine's clock. */
 export function isServiceBehind({ item: { time }, error }: Failure): boolean {
-  return time !== undefined && error.message.includes(AHEAD) && !(unixMs(time) > Date.now() + AHEAD_MAX_MS);
+  const isCalledAhead = error.code === undefined ? error.message.includes(AHEAD_TEXT) : error.code === AHEAD_CODE;
+  return time !== undefined && isCalledAhead && !(unixMs(time) > Date.now() + AHEAD_MAX_MS);
 }
 
 /** NaN if the form is unknown. */

@@ -15,7 +15,7 @@ const REFUSALS_MAX = 32;
 
 interface Receipt extends Written {
   accepted?: number;
-  errors?: { index: number; detail: string }[];
+  errors?: { index: number; detail: string; code?: string }[];
   warnings?: string[];
 }
 
@@ -137,9 +137,9 @@ async function post(transport: Transport, batch: Item[], { voidAt, once }: Mode)
   transport.session.record(held, receipt);
   const { accepted, errors = [], warnings = [] } = receipt;
   if (warnings.length > 0) transport.warnings.warn(`the service warns: ${warnings.join("; ")}`);
-  const invalid = [...new Map(errors.map((it) => [it.index, it.detail]))].flatMap(([index, detail]) => {
+  const invalid = [...new Map(errors.map((error) => [error.index, error]))].flatMap(([index, { detail, code }]) => {
     const item = batch[index];
-    return item ? [{ item, error: new RequestError(detail, { status: 422 }) }] : [];
+    return item ? [{ item, error: new RequestError(detail, { status: 422, code }) }] : [];
   });
   if (accepted !== batch.length - invalid.length) {
     const message = "the response does not account for every item; check the URL";

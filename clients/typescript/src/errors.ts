@@ -19,12 +19,18 @@ export class RequestError extends HeadcountError {
   readonly type: string | undefined;
   /** Whether the response was not Headcount's, but a proxy's. */
   readonly foreign: boolean;
+  /** Why an item is invalid, such as `time-ahead`. Older releases of the service send no code. */
+  readonly code?: string | undefined;
 
-  constructor(message: string, options: { status?: number; type?: string; foreign?: boolean; cause?: unknown } = {}) {
+  constructor(
+    message: string,
+    options: { status?: number; type?: string; foreign?: boolean; code?: string; cause?: unknown } = {},
+  ) {
     super(message, options);
     this.status = options.status;
     this.type = options.type;
     this.foreign = options.foreign ?? false;
+    this.code = options.code;
   }
 
   /** Whether the same request may succeed later. */

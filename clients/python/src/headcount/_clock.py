@@ -13,9 +13,11 @@ from ._readings import Amounts
 from ._reads import instant
 from ._types import RequestError
 
-# How far the service lets a time be ahead of its clock, and how every release says that one is further.
+# How far the service lets a time be ahead of its clock.
 AHEAD_MAX_S = 86400
-AHEAD = "ahead of the clock"
+# How the service refuses a later time. Older releases send only the text.
+AHEAD_CODE = "time-ahead"
+AHEAD_TEXT = "ahead of the clock"
 # A greater Unix time is in a smaller unit.
 UNIX_SECONDS_MAX = 10**11
 
@@ -23,7 +25,8 @@ UNIX_SECONDS_MAX = 10**11
 def is_service_behind(row: Row, error: RequestError) -> bool:
     """Return whether the service calls an item ahead that is not so by this machine's clock."""
     at = row[2].time if isinstance(row[2], Amounts) else row[2]
-    if at is None or AHEAD not in error.detail:
+    is_called_ahead = AHEAD_TEXT in error.detail if error.code is None else error.code == AHEAD_CODE
+    if at is None or not is_called_ahead:
         return False
     try:
         return _unix_seconds(at) <= time.time() + AHEAD_MAX_S

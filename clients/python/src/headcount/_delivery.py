@@ -169,7 +169,7 @@ def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) 
         transport.session.record(headers, receipt)
     if warnings := receipt.get("warnings"):
         transport.warnings.warn("the service warns: " + "; ".join(map(str, warnings)))
-    invalid = {error["index"]: error["detail"] for error in receipt.get("errors", ())}
+    invalid = {error["index"]: error for error in receipt.get("errors", ())}
     if receipt["accepted"] != len(batch) - len(invalid):
         raise RequestError("the response does not account for every item; check the URL", 200, foreign=True)
-    return [(batch[index], RequestError(detail, 422)) for index, detail in invalid.items()]
+    return [(batch[n], RequestError(error["detail"], 422, code=error.get("code"))) for n, error in invalid.items()]

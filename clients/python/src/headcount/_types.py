@@ -197,16 +197,24 @@ class RequestError(HeadcountError):
     """A request was refused, or failed for as long as it was retried.
 
     `status` is None if there was no response. `foreign` is true if the response was not Headcount's, but a proxy's.
+    `code` says why an item is invalid, such as `time-ahead`. Older releases of the service send no code.
     """
 
     def __init__(
-        self, detail: str, status: int | None = None, type: str | None = None, *, foreign: bool = False
+        self,
+        detail: str,
+        status: int | None = None,
+        type: str | None = None,
+        *,
+        foreign: bool = False,
+        code: str | None = None,
     ) -> None:
         super().__init__(detail, status, type)
         self.detail = detail
         self.status = status
         self.type = type
         self.foreign = foreign
+        self.code = code
 
     @property
     def retryable(self) -> bool:
