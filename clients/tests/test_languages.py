@@ -5,7 +5,7 @@ import os
 import re
 
 import pytest
-from harness import EXAMPLES, PYTHON, ROOT, TARGET, Proxy, run
+from harness import EXAMPLES, NODE, PYTHON, ROOT, TARGET, Proxy, run
 from httpx import Response
 
 
@@ -25,7 +25,7 @@ def test_readme_of_typescript(app, proxy, tmp_path):
     (app / "readme.mts").write_text(code)
     flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext"]
     run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, "readme.mts", cwd=app)
-    printed = run("node", app / "readme.mjs", cwd=tmp_path).stdout.splitlines()
+    printed = run(NODE, app / "readme.mjs", cwd=tmp_path).stdout.splitlines()
     assert printed == re.findall(r"// prints (.*)", code)
 
 
@@ -261,12 +261,41 @@ def test_typescript_loads_as_commonjs(app, proxy, service):
         (app / "old.cts").write_text(f'import {{ Client }} from "headcount"; (async () => {{ {use(resolution)} }})();')
         flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2020", "--module", module]
         run(tools / "tsc", *flags, "--moduleResolution", resolution, "old.cts", cwd=app)
-        run("node", "old.cjs", cwd=app)
+        run(NODE, "old.cjs", cwd=app)
     (app / "a.test.js").write_text(
         f'const {{ Client }} = require("headcount"); test("adds", async () => {{ {use("jest")} }}, 300_000);'
     )
     run(tools / "jest", "--config", '{"transform": {}}', "--no-cache", "--no-watchman", cwd=app)
     assert service.count("a") == 3
+
+
+def test_typescript_reads_are_callbacks(app, proxy):
+    (app / "callbacks.mts").write_text(f"""
+        import {{ Client, type Id, type ReadOptions }} from "headcount";
+        const client = new Client("{proxy.url}"), names = ["a", "b"];
+        await client.add("b", 1);
+        await client.addReading({{ tenant: "a", id: 0, values: {{ tokens: 1 }} }});
+        const counts: number[] = await Promise.all(names.map(client.count, client));
+        console.log([
+            counts,
+            (await Promise.all([names].map(client.counts, client))).flat().map((row) => row.count),
+            (await Promise.all(names.map(client.meters.bind(client)))).map((meters) => meters.length),
+            (await Promise.all(names.map(client.lookup, client))).map((found) => found.counted),
+            (await Promise.all(names.map(client.lookupReading, client))).map((found) => "tokens" in found.meters),
+            await Promise.all([0, 1].map(client.lookup.bind(client, "b"))).then((all) => all.map((it) => it.counted)),
+            await client.count("b", {{ flush: false }}),
+        ].join(" "));
+        class Derived extends Client {{
+            override lookup(tenant: string, id: Id, options?: ReadOptions) {{
+                return super.lookup.call(this, tenant, id, options);
+            }}
+        }}
+        // @ts-expect-error A number is not a deadline.
+        void (() => client.count("a", 250));
+    """)
+    flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16"]
+    run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, "callbacks.mts", cwd=app)
+    assert run(NODE, "callbacks.mjs", cwd=app).stdout == "0,1 0,1 1,0 false,true true,false false,true 1\n"
 
 
 def test_python_takes_uuids_and_integers_of_numpy_and_voids_only_values(python):

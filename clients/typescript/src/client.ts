@@ -4,6 +4,9 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+/* eslint-disable @typescript-eslint/unified-signatures --
+   The overloads without options let a read be a callback, as in `names.map(client.count, client)`. */
+
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
@@ -49,6 +52,9 @@ const NAMES_BYTES_MAX = 3500;
 const PAGE_SIZE_MAX = 10_000;
 
 type Answer<T> = T & { exact: boolean };
+
+/** `bind` with a tenant keeps only the last overload, which must accept the index of `map`. A number is ignored. */
+type OptionsOrIndex = ReadOptions | number;
 
 /** The service omits `warnings` if there are none. */
 type Warned<T> = Omit<T, "warnings"> & { warnings?: string[] };
@@ -172,6 +178,9 @@ export class Client {
   }
 
   /** Returns the number of distinct ids of a tenant. */
+  count(tenant: string): Promise<number>;
+  /** Returns the number of distinct ids of a tenant. */
+  count(tenant: string, options?: ReadOptions): Promise<number>;
   async count(tenant: string, options?: ReadOptions): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
     const call = begin(is(tenant), options);
@@ -180,6 +189,9 @@ export class Client {
   }
 
   /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
+  counts(tenants: readonly string[]): Promise<TenantCount[]>;
+  /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
+  counts(tenants: readonly string[], options?: ReadOptions): Promise<TenantCount[]>;
   async counts(tenants: readonly string[], options?: ReadOptions): Promise<TenantCount[]> {
     const names = tenants.map(encodable);
     if (names.length === 0) return [];
@@ -194,6 +206,9 @@ export class Client {
   }
 
   /** Looks up an id. */
+  lookup(tenant: string, id: Id): Promise<Lookup>;
+  /** Looks up an id. */
+  lookup(tenant: string, id: Id, options?: OptionsOrIndex): Promise<Lookup>;
   async lookup(tenant: string, id: Id, options?: ReadOptions): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
@@ -239,6 +254,9 @@ export class Client {
   }
 
   /** Returns what counts of the readings with an id. */
+  lookupReading(tenant: string, id: Id): Promise<ReadingLookup>;
+  /** Returns what counts of the readings with an id. */
+  lookupReading(tenant: string, id: Id, options?: OptionsOrIndex): Promise<ReadingLookup>;
   async lookupReading(tenant: string, id: Id, options?: ReadOptions): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
@@ -265,6 +283,9 @@ export class Client {
   }
 
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
+  meters(tenant: string): Promise<MeterNames[]>;
+  /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
+  meters(tenant: string, options?: ReadOptions): Promise<MeterNames[]>;
   async meters(tenant: string, options?: ReadOptions): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
     const call = begin(is(tenant), options);
