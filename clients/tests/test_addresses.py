@@ -49,10 +49,31 @@ const count = await client.count("a").catch((error) => error.message);
 console.log(JSON.stringify([count, (performance.now() - start) / 1000]));
 process.exit();
 """
+# Records in `hosts` where each request of an `Agent` goes.
+WITH_DISPATCHER = f"""
+let addresses = {[HANGING, LIVE]}, onRequest;
+(await import("node:dns")).default.lookup = (_, {{ all }}, done) => setImmediate(
+    done, null, ...(all ? [addresses.map((address) => ({{ address, family: 4 }}))] : [addresses[0], 4]));
+new Headers();
+const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${{version}}`)).find((key) => globalThis[key]);
+const Agent = globalThis[key].constructor, {{ dispatch }} = Agent.prototype, hosts = [];
+Agent.prototype.dispatch = function (request, handler) {{
+    hosts.push(new URL(request.origin).hostname);
+    onRequest?.(request);
+    return dispatch.call(this, request, handler);
+}};
+// On a busy machine, a deadline can pass before the request begins.
+async function missDeadline(client) {{
+    for (const before = hosts.length; hosts.length === before; ) {{
+        await assert.rejects(client.count("a", {{ deadlineMs: 200 }}), {{ name: "DeadlineError" }});
+    }}
+}}
+"""
 
 
 class Count(BaseHTTPRequestHandler):
     def do_GET(self):
+        self.server.seen.append(self.headers)
         body = json.dumps({"tenant": "a", "count": 7, "exact": True}).encode()
         self.send_response_only(200)
         self.send_header("Content-Length", str(len(body)))
@@ -82,6 +103,7 @@ def server(cert):
     At HANGING only the kernel accepts.
     """
     with ThreadingHTTPServer((LIVE, 0), Count) as server, contextlib.ExitStack() as stack:
+        server.seen = []
         server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.tls.load_cert_chain(cert)
         stack.enter_context(socket.create_server((SILENT, server.server_port), backlog=0))
@@ -143,11 +165,9 @@ def test_a_deadline_that_passes_sends_later_reads_to_the_next_address(python, no
             assert await aclient.count("a", deadline=10) == 7
         asyncio.run(main())
     """)
-    node(f"""
-        const dns = (await import("node:dns")).default;
-        dns.lookup = (_, __, done) => done(null, {[HANGING, LIVE]}.map((address) => ({{ address, family: 4 }})));
+    node(f"""{WITH_DISPATCHER}
         const named = new Client("{url}");
-        await assert.rejects(named.count("a", {{ deadlineMs: 300 }}), {{ name: "DeadlineError" }});
+        await missDeadline(named);
         assert.equal(await named.count("a", {{ deadlineMs: 10_000 }}), 7);
     """)
 
@@ -192,21 +212,47 @@ def test_slow_addresses_get_longer_turns_within_one_timeout(python):
     """)
 
 
-def test_only_an_old_node_with_its_own_dispatcher_gets_another(node):
-    node("""
-        const key = Symbol.for("undici.globalDispatcher.1");
-        const Agent = new Headers() && globalThis[key].constructor;
-        const dispatcher = async (release, agent) => {
-            Object.defineProperty(process.versions, "node", { value: release });
-            globalThis[key] = agent;
-            let given;
-            globalThis.fetch = async (_, init) => (given = init.dispatcher, Response.json({ count: 7, exact: true }));
-            assert.equal(await client.count("a"), 7);
-            return given;
-        };
-        assert.ok((await dispatcher("18.18.0", new Agent())) instanceof Agent);
-        assert.equal(await dispatcher("20.0.0", new Agent()), undefined);
-        for (const own of [new Agent({ connect: { ca: "mine" } }), new Agent({ factory() {} }), { dispatch() {} }]) {
-            assert.equal(await dispatcher("18.18.0", own), undefined);
-        }
+def test_failover_keeps_the_name_and_the_settings_of_the_dispatcher(node, server, cert):
+    get_plain = server.get_request
+    server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+    node(f"""{WITH_DISPATCHER}
+        globalThis[key] = new Agent({{ connect: {{ ca: {cert.read_text()!r} }} }});
+        const count = async (name) => {{
+            const named = new Client(`https://${{name}}:{server.server_port}`, {{ key: "k", retryForMs: 0 }});
+            addresses = {[HANGING, LIVE]};
+            await missDeadline(named);
+            return named.count("a");
+        }};
+        assert.equal(await count("{NAME}"), 7);
+        onRequest = ({{ origin }}) => origin.includes("{LIVE}") && (addresses = ["{LIVE}"]);
+        await assert.rejects(count("other.test"), (error) => error.cause.cause.code === "ERR_TLS_CERT_ALTNAME_INVALID");
+        process.exit();
+    """)
+    assert [(seen["Host"], seen["Authorization"]) for seen in server.seen] == [
+        (f"{NAME}:{server.server_port}", "Bearer k")
+    ]
+
+
+def test_failover_follows_a_change_of_the_name(node, server):
+    node(f"""{WITH_DISPATCHER}
+        const named = new Client("http://{NAME}:{server.server_port}");
+        await missDeadline(named);
+        await named.count("a");
+        addresses = ["{LIVE}"];
+        await named.count("a");
+        const now = performance.now.bind(performance);
+        performance.now = () => now() + 3_600_000;
+        await named.count("a");
+        assert.deepEqual(hosts.slice(-3), {[LIVE, LIVE, NAME]});
+    """)
+
+
+def test_a_dispatcher_for_a_proxy_always_gets_the_name(node, server):
+    node(f"""{WITH_DISPATCHER}
+        globalThis[key] = new (class ProxyAgent extends Agent {{}})();
+        const named = new Client("http://{NAME}:{server.server_port}");
+        await missDeadline(named);
+        await missDeadline(named);
+        assert.deepEqual([...new Set(hosts)], ["{NAME}"]);
+        process.exit();
     """)

@@ -1,70 +1,101 @@
 // Lets the `fetch` of Node.js try all addresses of a name. Release 18 tries only the first, and later ones stay with
 // one that accepts and then hangs.
 //
-// Invariant: no setting of the process changes, and a dispatcher that the program has configured stays in use.
+// Invariant: no setting of the process changes, and every request passes through the program's dispatcher.
 
-// Without `node:`, so that `browser` in package.json can take it out of bundles for other runtimes.
+// Without `node:`, so that `browser` in package.json can take them out of bundles for other runtimes.
 import dns from "dns";
+import net from "net";
 
-/**
- * How long each address but the last may take to connect. It is then given up for good, so the 250 ms of Node.js 20
- * would cut off a distant service that Node.js 18 reaches without this module.
- */
-const ADDRESS_TIMEOUT_MS = 1000;
-const NODE_TRIES_ALL_SINCE = 20;
-/** Where `fetch` has its dispatcher. Node.js exports neither that nor its class. */
-const GLOBAL_DISPATCHER = Symbol.for("undici.globalDispatcher.1");
-/** How long a name may take to resolve after a request has hung. */
+/** How long an address may take to connect. The 250 ms of Node.js 20 would skip a distant service. */
+const PROBE_TIMEOUT_MS = 1000;
+/** How many addresses are probed for one route. */
+const PROBES_MAX = 8;
 const LOOKUP_TIMEOUT_MS = 1000;
+/** How long a route is used before the name is resolved again. */
+const ROUTE_AGE_MAX_MS = 30_000;
+const NODE_TRIES_ALL_SINCE = 20;
+const UNDICI_DISPATCHER_2_SINCE = 8;
 const IS_ADDRESS = /^[\d.]+$|^\[/;
 
-interface Agent {
-  close(): Promise<void>;
+/** The documented interface of undici, which implements `fetch` in Node.js. */
+interface Dispatcher {
+  dispatch(request: { origin: string; servername?: string; headers?: object }, handler: unknown): boolean;
 }
 
-type Lookup = typeof dns.lookup;
+/** How requests reach a URL. */
+export interface Route {
+  /** The number of addresses that the route was chosen from. */
+  readonly choices: number;
+  /** What to add to the options of `fetch`. */
+  readonly options?: { dispatcher: Dispatcher };
+  readonly address?: string;
+}
 
-let dispatcher: Agent | undefined;
+/** Leaves the choice of an address to `fetch`. */
+export const BY_NAME: Route = { choices: 1 };
 
-/** Which address of one URL is tried first. */
+/** Chooses among the addresses of one URL. */
 export class Addresses {
-  readonly #host: string;
-  /** Both are set once a request has hung. */
-  #preferred: string | undefined;
-  #agent: Agent | undefined;
+  readonly #url: URL;
+  #route = BY_NAME;
+  #expiresAt = 0;
+  #choosing: Promise<Route> | undefined;
+  /** Whether a request on the current route has failed. */
+  #hasFailed = false;
 
   constructor(url: string) {
-    this.#host = new URL(url).hostname;
+    this.#url = new URL(url);
   }
 
-  /** What to add to the options of the global `fetch`. */
-  options(): { dispatcher?: object } {
-    if (!(this.#agent || nodeRelease() < NODE_TRIES_ALL_SINCE) || !defaultAgent()) return {};
-    return { dispatcher: this.#agent ?? (dispatcher ??= newAgent()) };
+  async route(): Promise<Route> {
+    const needsChoice = this.#hasFailed || this.#route !== BY_NAME || release("node") < NODE_TRIES_ALL_SINCE;
+    if (!needsChoice || IS_ADDRESS.test(this.#url.hostname) || !isDirect()) return BY_NAME;
+    if (!this.#hasFailed && performance.now() < this.#expiresAt) return this.#route;
+    return (this.#choosing ??= this.#choose().then((route) => {
+      this.#choosing = undefined;
+      this.#hasFailed = false;
+      this.#expiresAt = performance.now() + ROUTE_AGE_MAX_MS;
+      return (this.#route = route);
+    }));
   }
 
-  /** Prefers the next address, because a request with these options has hung. Returns how many there are. */
-  async moveOn(used: { dispatcher?: object }): Promise<number> {
-    if (IS_ADDRESS.test(this.#host) || !defaultAgent()) return 1;
-    const found = await resolve(this.#host);
-    // Requests that hang together move on once.
-    if (found.length < 2 || (this.#agent && used.dispatcher !== this.#agent)) return found.length;
+  /** Notes that a request got no response. Requests that fail together move on once. */
+  moveOn(used: Route, hasHung: boolean): void {
+    if (used === this.#route && (hasHung || used !== BY_NAME)) this.#hasFailed = true;
+  }
+
+  /** Finds the first address that accepts a connection, from the current address or, after a failure, the next. */
+  async #choose(): Promise<Route> {
+    const found = await resolve(this.#url.hostname).catch((): string[] => []);
+    const choices = found.length;
+    if (choices < 2) return BY_NAME;
     // Sorted, because a name server may rotate them.
     const sorted = [...found].sort();
-    const preferred = sorted[(sorted.indexOf(this.#preferred ?? found[0] ?? "") + 1) % sorted.length];
-    this.#preferred = preferred;
-    this.#agent?.close().catch(() => undefined);
-    this.#agent = newAgent((host, options, done) => {
-      dns.lookup(host, options, (error, all) => {
-        const rank = ({ address }: { address: string }) => Number(address !== preferred);
-        done(error, error ? all : [...all].sort((a, b) => rank(a) - rank(b)));
-      });
-    });
-    return found.length;
+    const start = sorted.indexOf(this.#route.address ?? found[0] ?? "") + Number(this.#hasFailed);
+    const port = Number(this.#url.port || (this.#url.protocol === "https:" ? 443 : 80));
+    for (const address of [...sorted.slice(start), ...sorted.slice(0, start)].slice(0, PROBES_MAX)) {
+      if (!(await accepts(address, port).catch(() => false))) continue;
+      const isNameEnough = address === found[0] && !this.#hasFailed && !this.#route.options;
+      return { choices, address, options: isNameEnough ? undefined : { dispatcher: pinned(this.#url, address) } };
+    }
+    // Not `BY_NAME` itself, so that any failure repeats the choice.
+    return { choices: 1 };
   }
 }
 
-/** It has no addresses if the lookup fails. */
+/** Sends to one address. The `Host` header and the check of the certificate keep the name. */
+function pinned({ protocol, host, hostname, port }: URL, address: string): Dispatcher {
+  const origin = `${protocol}//${address.includes(":") ? `[${address}]` : address}${port && `:${port}`}`;
+  return {
+    dispatch(request, handler) {
+      const headers = { ...request.headers, host };
+      return globalDispatcher()?.dispatch({ ...request, origin, headers, servername: hostname }, handler) ?? false;
+    },
+  };
+}
+
+/** Returns no addresses if the lookup fails. */
 function resolve(host: string): Promise<string[]> {
   return new Promise((settle) => {
     const timer = setTimeout(settle, LOOKUP_TIMEOUT_MS, []);
@@ -75,33 +106,32 @@ function resolve(host: string): Promise<string[]> {
   });
 }
 
-/** NaN in other runtimes. */
-function nodeRelease(): number {
-  return typeof process === "undefined" ? NaN : parseInt(process.versions?.node ?? "");
+function accepts(host: string, port: number): Promise<boolean> {
+  return new Promise((settle) => {
+    const socket = net.connect({ host, port, timeout: PROBE_TIMEOUT_MS });
+    for (const event of ["connect", "timeout", "error"] as const) {
+      socket.on(event, () => {
+        socket.destroy();
+        settle(event === "connect");
+      });
+    }
+  });
 }
 
-/** The dispatcher of `fetch`, unless the program has configured it. */
-function defaultAgent(): object | undefined {
-  if (Number.isNaN(nodeRelease())) return undefined;
+/** NaN in other runtimes. */
+function release(part: "node" | "undici"): number {
+  return parseInt(globalThis.process?.versions?.[part] ?? "");
+}
+
+/** Node.js does not export `getGlobalDispatcher`. All copies of undici share the dispatcher through this symbol. */
+function globalDispatcher(): Dispatcher | undefined {
   // The first use of this class loads `fetch`, which makes the dispatcher.
   Reflect.get(globalThis, "Headers");
-  const agent = Reflect.get(globalThis, GLOBAL_DISPATCHER) as object | undefined;
-  return agent && hasDefaults(agent) ? agent : undefined;
+  const version = release("undici") >= UNDICI_DISPATCHER_2_SINCE ? "2" : "1";
+  return Reflect.get(globalThis, Symbol.for(`undici.globalDispatcher.${version}`)) as Dispatcher | undefined;
 }
 
-function newAgent(lookup?: Lookup): Agent | undefined {
-  const Class = defaultAgent()?.constructor as (new (options: object) => Agent) | undefined;
-  const connect = { autoSelectFamily: true, autoSelectFamilyAttemptTimeout: ADDRESS_TIMEOUT_MS, lookup };
-  return Class && new Class({ connect });
-}
-
-/** Whether a new agent would lose no proxy, certificate or mock. */
-function hasDefaults(agent: object): boolean {
-  const field = (name: string): unknown => {
-    const key = Object.getOwnPropertySymbols(agent).find(({ description }) => description === name);
-    return key && Reflect.get(agent, key);
-  };
-  const [options, factory] = [field("options"), field("factory")];
-  if (agent.constructor.name !== "Agent" || typeof factory !== "function" || !options) return false;
-  return factory.name === "defaultFactory" && Object.values(options).every((it) => it === undefined);
+/** Whether `fetch` connects to the service itself. A proxy or a mock needs the name. */
+function isDirect(): boolean {
+  return !Number.isNaN(release("node")) && globalDispatcher()?.constructor.name === "Agent";
 }

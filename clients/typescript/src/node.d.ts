@@ -38,15 +38,25 @@ declare module "fs" {
   function writeSync(fd: number, data: string): number;
 }
 
+declare module "net" {
+  interface Socket {
+    on(event: "connect" | "timeout" | "error", listener: () => void): void;
+    destroy(): void;
+  }
+  const net: { connect(options: { host: string; port: number; timeout: number }): Socket };
+  export default net;
+}
+
 declare module "path" {
   function resolve(path: string): string;
 }
 
 /** Other runtimes lack it, or a part of it. */
-declare const process:
+// eslint-disable-next-line no-var -- Only `var` declares a property of `globalThis`.
+declare var process:
   | {
       platform?: string;
-      versions?: { node?: string };
+      versions?: { node?: string; undici?: string };
       on?(event: "beforeExit" | "exit", listener: () => void): void;
     }
   | undefined;

@@ -2,7 +2,7 @@
 //
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
-import { Addresses } from "./addresses.js";
+import { Addresses, BY_NAME } from "./addresses.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { RequestError } from "./errors.js";
@@ -21,7 +21,7 @@ const PASSWORD_REQUIRED =
   "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; " +
   "put them into the URL, percent-encoded";
 /** How many addresses of a URL may hang, each for a whole timeout, before an attempt fails. */
-const HANGS_MAX = 4;
+const TURNS_MAX = 4;
 
 interface Coordinator extends Endpoint {
   readonly addresses: Addresses;
@@ -51,7 +51,7 @@ interface Attempt {
   readonly deadline: Deadline;
 }
 
-type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number; hasHung?: boolean };
+type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
 
 export class Transport {
   readonly session = new Session();
@@ -130,21 +130,28 @@ export class Transport {
     if (error.status !== 429) this.demote(this.coordinators.indexOf(node));
   }
 
-  /** Gives the addresses of a URL a turn each, for as long as they hang. */
+  /** Gives the addresses of a URL a turn each, until one responds. */
   async #attempt(node: Coordinator, attempt: Attempt): Promise<Outcome> {
     const { deadline } = attempt;
-    for (let hangs = 1; ; hangs++) {
-      const options = this.#fetch ? {} : node.addresses.options();
-      const moveOn = () => (this.#fetch ? Promise.resolve(1) : node.addresses.moveOn(options));
+    // After a missed deadline the next read begins elsewhere, but nobody is paused.
+    const demote = () => {
+      this.demote(this.coordinators.indexOf(node));
+    };
+    const nextRoute = () => (this.#fetch ? BY_NAME : deadline.bound(node.addresses.route(), demote));
+    let route = await nextRoute();
+    for (let turns = 1; ; turns++) {
       const timeout = new AbortController();
-      const outcome = await deadline.bound(this.#exchange(node.url, attempt, options, timeout), () => {
+      const outcome = await deadline.bound(this.#exchange(node.url, attempt, route.options ?? {}, timeout), () => {
         timeout.abort();
-        // The next read begins elsewhere, but nobody is paused.
-        this.demote(this.coordinators.indexOf(node));
-        void moveOn();
+        demote();
+        node.addresses.moveOn(route, true);
       });
-      if ("answer" in outcome || !outcome.hasHung) return outcome;
-      if (hangs >= Math.min(await deadline.bound(moveOn()), HANGS_MAX)) return outcome;
+      if ("answer" in outcome || outcome.error.status !== undefined) return outcome;
+      const hasHung = timeout.signal.aborted;
+      node.addresses.moveOn(route, hasHung);
+      if (!hasHung && !route.address) return outcome;
+      route = await nextRoute();
+      if (turns >= Math.min(route.choices, TURNS_MAX)) return outcome;
     }
   }
 
@@ -171,7 +178,7 @@ export class Transport {
       };
     } catch (cause) {
       const error = new RequestError(`no response: ${String(cause)}`, { cause });
-      return { error, retryAfterMs: 0, hasHung: timeout.signal.aborted };
+      return { error, retryAfterMs: 0 };
     } finally {
       clearTimeout(timer);
     }
