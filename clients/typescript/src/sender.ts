@@ -193,8 +193,7 @@ export abstract class Sender {
   static #watchExit(): Set<Sender> {
     if (Sender.#busy) return Sender.#busy;
     const busy = (Sender.#busy = new Set<Sender>());
-    if (typeof process === "undefined") return busy;
-    process.on?.("beforeExit", () => {
+    onProcess("beforeExit", () => {
       for (const sender of busy) {
         // One last round. The event comes again after it.
         if (sender.isExiting) continue;
@@ -203,11 +202,19 @@ export abstract class Sender {
         sender.#plan(0);
       }
     });
-    process.on?.("exit", () => {
+    onProcess("exit", () => {
       const lost = [...busy].reduce((sum, sender) => sum + sender.atRisk(), 0);
       const remedy = "await close() first, or use a spool";
       if (lost > 0) log("error", `${String(lost)} item(s) not delivered, because the process exits; ${remedy}`);
     });
     return busy;
+  }
+}
+
+function onProcess(event: "beforeExit" | "exit", listener: () => void): void {
+  try {
+    globalThis.process?.on?.(event, listener);
+  } catch {
+    // The edge runtime of Next.js has no exit, and a `process.on` that throws.
   }
 }

@@ -87,7 +87,7 @@ export class Spool {
       throw new SpoolError("spool must name a folder on this machine, not a URL");
     }
     if (!(bytesMax >= 1)) throw new RangeError("spoolMaxBytes must be positive");
-    if (typeof process === "undefined" || process.platform === "win32") {
+    if (typeof globalThis.process?.platform !== "string" || globalThis.process.platform === "win32") {
       throw new SpoolError("a spool needs Node.js on a POSIX system; use keepTrying instead");
     }
     this.folder = paths.resolve(folder);

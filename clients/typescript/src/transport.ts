@@ -3,6 +3,7 @@
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
 import { Addresses, BY_NAME } from "./addresses.js";
+import { isRenderSignal, uncached } from "./caching.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { RequestError } from "./errors.js";
@@ -97,7 +98,8 @@ export class Transport {
       await sleepUntil(node.readyAt);
 
       const authorization = node.authorization ?? this.#bearer;
-      const request = { method, body, headers: authorization ? { ...headers, Authorization: authorization } : headers };
+      const authorized = authorization ? { ...headers, Authorization: authorization } : headers;
+      const request = { method, body, headers: authorized, ...uncached(node.url, method) };
       const timeoutMs = this.#timeoutMs + extraTimeMs;
       const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline });
       if ("answer" in outcome) return outcome.answer;
@@ -177,6 +179,7 @@ export class Transport {
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
       };
     } catch (cause) {
+      if (isRenderSignal(cause)) throw cause;
       const error = new RequestError(`no response: ${String(cause)}`, { cause });
       return { error, retryAfterMs: 0 };
     } finally {
