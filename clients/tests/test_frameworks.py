@@ -1,6 +1,10 @@
 """The TypeScript client among imitations of Next.js and Cloudflare Workers. clients/runtimes tests the real ones."""
 
 from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from harness import NODE, Proxy, run
 
 Script = Callable[[str], object]
 
@@ -38,3 +42,27 @@ def test_process_on_may_throw(node: Script) -> None:
         await client.add("a", 1);
         assert.equal(await client.count("a"), 1);
     """)
+
+
+@pytest.mark.parametrize("is_only_late", [False, True])
+def test_a_worker_replaces_a_round_that_ended_with_its_request(app: Path, proxy: Proxy, is_only_late: bool) -> None:
+    code = f"""
+        globalThis.WebSocketPair = class {{}};
+        const {{ Client }} = await import("headcount");
+        const client = new Client("{proxy.url}"), real = {{ fetch, setTimeout, setInterval }};
+        // The timers of the first request never fire, and its post gets no response.
+        const respond = await new Promise((posted) => {{
+            Object.assign(globalThis, {{ fetch: () => new Promise(posted), setTimeout() {{}}, setInterval() {{}} }});
+            client.add("a", 1);
+            client.flush();
+        }});
+        Object.assign(globalThis, real);
+        globalThis.fetch = (...request) => {{
+            if ({int(is_only_late)}) respond(new Response("", {{ status: 400 }}));
+            return real.fetch(...request);
+        }};
+        await client.add("a", 2);
+        await client.flush();
+    """
+    run(NODE, "--input-type=module", "-e", code, cwd=app)
+    assert proxy.service.count("a") == 2

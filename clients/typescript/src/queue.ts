@@ -15,7 +15,7 @@ export class Queue extends Sender {
   readonly keeps: boolean;
   readonly #block: boolean;
   #items: Item[] = [];
-  #inFlight = 0;
+  #inFlight: Item[] = [];
   /** The tenants that were erased while the running round had their items. */
   readonly #erased = new Set<string>();
 
@@ -45,23 +45,25 @@ export class Queue extends Sender {
   }
 
   protected needsRound(): boolean {
-    return this.#items.length > 0 || (this.keeps && this.#inFlight > 0);
+    return this.#items.length > 0 || (this.keeps && this.#inFlight.length > 0);
   }
 
   protected atRisk(): number {
-    return this.#items.length + this.#inFlight;
+    return this.#items.length + this.#inFlight.length;
   }
 
   protected async round(): Promise<Outcome> {
-    const items = this.#items;
+    // Items are still in flight if this round replaces a lost one.
+    const items = this.#inFlight.filter((item) => !this.#erased.has(item.tenant)).concat(this.#items);
     this.#items = [];
-    this.#inFlight = items.length;
+    this.#inFlight = items;
     this.#erased.clear();
     // `close`, the exit and an `add` at a full queue wait for this round, so it must come to an end.
     const mustEnd = this.isClosed || this.isExiting || (this.#block && items.length >= this.maxPending);
     const once = this.keeps && !mustEnd;
     const result = await deliver(this.transport, items, this.batchSize, { once });
-    this.#inFlight = 0;
+    if (this.#inFlight !== items) return {};
+    this.#inFlight = [];
     const { error } = result;
     if (!(once && error && (error.retryable || error.foreign))) {
       this.giveUp(failuresOf(result));

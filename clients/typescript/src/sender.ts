@@ -1,12 +1,14 @@
 // Delivers in rounds, and settles the calls that wait for them. Subclasses hold the items.
 //
 // Invariant: one round runs at a time, and waiting for a retry keeps the process alive only if a call waits too.
+// In a Cloudflare Worker, a round that has ended with its request is replaced.
 
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { DeliveryError, KeptError, RequestError, type Failure, type HeadcountError } from "./errors.js";
 import { log, Throttle } from "./log.js";
 import { backoffMs, type Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
+import { Heartbeat, IS_WORKER, relay, startTimer } from "./workers.js";
 
 /** The most kept items that an error lists. */
 export const KEPT_LISTED_MAX = 1000;
@@ -55,8 +57,8 @@ export abstract class Sender {
   #due = Infinity;
   #pausedUntil = 0;
   #errorsInARow = 0;
-  #timer: ReturnType<typeof setTimeout> | undefined;
-  #isRunning = false;
+  #cancelTimer: (() => void) | undefined;
+  #running: Heartbeat | undefined;
   #roundsBegun = 0;
   #drains: Drain[] = [];
   #flushes = 0;
@@ -86,17 +88,19 @@ export abstract class Sender {
   /** Waits until everything added so far has been tried, and leaves the failures to a flush. */
   drain(deadline = new Deadline()): Promise<Outcome> {
     const needsRound = this.needsRound();
-    if (!needsRound && !this.#isRunning) return Promise.resolve({});
+    if (!needsRound && !this.#running) return Promise.resolve({});
     let drain: Drain;
     const drained = new Promise<Outcome>((resolve) => {
       const retryUntil = performance.now() + this.transport.retryForMs;
-      drain = { round: this.#roundsBegun + Number(needsRound), retryUntil, resolve };
+      const poll = this.#plan.bind(this, Infinity);
+      drain = { round: this.#roundsBegun + Number(needsRound), retryUntil, resolve: relay(resolve, poll) };
       this.#drains.push(drain);
       if (needsRound) this.#plan(0);
     });
     // Callers that have left must neither pile up during an outage, nor keep the process alive.
     return deadline.bound(drained, () => {
       this.#drains = this.#drains.filter((it) => it !== drain);
+      drain.resolve({});
       this.#plan(Infinity);
     });
   }
@@ -151,8 +155,9 @@ export abstract class Sender {
 
   #plan(due: number): void {
     this.#due = Math.min(this.#due, due);
-    if (this.#isRunning) return;
-    clearTimeout(this.#timer);
+    if (this.#running?.isLost) this.#due = 0;
+    else if (this.#running) return;
+    this.#cancelTimer?.();
     if (this.#due === Infinity) {
       Sender.#busy?.delete(this);
       return;
@@ -164,17 +169,18 @@ export abstract class Sender {
       return;
     }
     // Timers can fire early, so this one only looks again.
-    this.#timer = setTimeout(this.#plan.bind(this, Infinity), Math.min(wait, TIMER_MAX_MS));
-    if (this.keeps && this.#drains.length === 0) (this.#timer as { unref?: () => void }).unref?.();
+    this.#cancelTimer = startTimer(this.#plan.bind(this, Infinity), wait, !this.keeps || this.#drains.length > 0);
   }
 
   async #run(): Promise<void> {
-    this.#isRunning = true;
+    const heartbeat = (this.#running = new Heartbeat());
     // Calls that are not awaited share a round, and `add` returns first.
     await Promise.resolve();
     this.#due = Infinity;
     const round = ++this.#roundsBegun;
     const outcome = await this.round(this.#drains.length > 0);
+    heartbeat.stop();
+    if (this.#running !== heartbeat) return;
     const { error, note, due = Infinity } = outcome;
     if (note) this.#keptLog.warn(note);
     const retryAt = Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt());
@@ -186,8 +192,10 @@ export abstract class Sender {
       if (!goesOn) drain.resolve(outcome);
       return goesOn;
     });
-    this.#isRunning = false;
-    this.#plan(this.#drains.length > 0 ? 0 : due);
+    this.#running = undefined;
+    // The request of this round may be about to end, so a waiting request begins the next round.
+    if (IS_WORKER && this.#drains.length > 0) this.#due = 0;
+    else this.#plan(this.#drains.length > 0 ? 0 : due);
   }
 
   static #watchExit(): Set<Sender> {
