@@ -114,6 +114,11 @@ def server(cert):
         server.shutdown()
 
 
+def use_tls(server):
+    get_plain = server.get_request
+    server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+
+
 @pytest.fixture
 def count(app, cert):
     """Returns the count or the error's message, and the seconds that it took."""
@@ -132,8 +137,7 @@ def count(app, cert):
 @pytest.mark.parametrize("kind", ["Client", "AsyncClient", "typescript"])
 def test_a_silent_address_costs_a_short_delay(count, server, kind, scheme):
     if scheme == "https":
-        get_plain = server.get_request
-        server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+        use_tls(server)
     counted, seconds = count(kind, f"{scheme}://{NAME}:{server.server_port}", [SILENT, REFUSING, LIVE])
     assert counted == 7 and seconds < TIMEOUT_S
 
@@ -141,8 +145,7 @@ def test_a_silent_address_costs_a_short_delay(count, server, kind, scheme):
 @pytest.mark.parametrize(("kind", "scheme"), [("Client", "https"), ("AsyncClient", "http"), ("typescript", "https")])
 def test_an_address_that_accepts_and_hangs_costs_a_timeout(count, server, kind, scheme):
     if scheme == "https":
-        get_plain = server.get_request
-        server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+        use_tls(server)
     assert count(kind, f"{scheme}://{NAME}:{server.server_port}", [HANGING, LIVE], timeout=0.75)[0] == 7
 
 
@@ -213,8 +216,7 @@ def test_slow_addresses_get_longer_turns_within_one_timeout(python):
 
 
 def test_failover_keeps_the_name_and_the_settings_of_the_dispatcher(node, server, cert):
-    get_plain = server.get_request
-    server.get_request = lambda: (server.tls.wrap_socket(get_plain()[0], server_side=True), None)
+    use_tls(server)
     node(f"""{WITH_DISPATCHER}
         globalThis[key] = new Agent({{ connect: {{ ca: {cert.read_text()!r} }} }});
         const count = async (name) => {{
@@ -231,6 +233,15 @@ def test_failover_keeps_the_name_and_the_settings_of_the_dispatcher(node, server
     assert [(seen["Host"], seen["Authorization"]) for seen in server.seen] == [
         (f"{NAME}:{server.server_port}", "Bearer k")
     ]
+
+
+def test_failover_follows_the_connect_timeout_of_fetch(node, server, cert):
+    use_tls(server)
+    node(f"""{WITH_DISPATCHER}
+        globalThis[key] = new Agent({{ connect: {{ timeout: 100 }} }});
+        onRequest = () => (globalThis[key] = new Agent({{ connect: {{ ca: {cert.read_text()!r} }} }}));
+        assert.equal(await new Client("https://{NAME}:{server.server_port}", {{ retryForMs: 0 }}).count("a"), 7);
+    """)
 
 
 def test_failover_follows_a_change_of_the_name(node, server):

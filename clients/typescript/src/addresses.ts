@@ -51,7 +51,7 @@ export class Addresses {
   async route(): Promise<Route> {
     const needsChoice = this.#hasFailed || this.#route !== BY_NAME || release("node") < NODE_TRIES_ALL_SINCE;
     if (!needsChoice || IS_ADDRESS.test(this.#url.hostname) || !isDirect()) return BY_NAME;
-    if (!this.#hasFailed && performance.now() < this.#expiresAt) return this.#route;
+    if (performance.now() < this.#expiresAt) return this.#route;
     return (this.#choosing ??= this.#choose().then((route) => {
       this.#choosing = undefined;
       this.#hasFailed = false;
@@ -62,7 +62,9 @@ export class Addresses {
 
   /** Notes that a request got no response. Requests that fail together move on once. */
   moveOn(used: Route, hasHung: boolean): void {
-    if (used === this.#route && (hasHung || used !== BY_NAME)) this.#hasFailed = true;
+    if (used !== this.#route) return;
+    this.#expiresAt = 0;
+    if (hasHung || used !== BY_NAME) this.#hasFailed = true;
   }
 
   /** Finds the first address that accepts a connection, from the current address or, after a failure, the next. */
@@ -82,6 +84,11 @@ export class Addresses {
     // Not `BY_NAME` itself, so that any failure repeats the choice.
     return { choices: 1 };
   }
+}
+
+/** Whether `fetch` itself gave up on a connection or a TLS handshake, as it does after 10 s. */
+export function isConnectTimeout(error: unknown): boolean {
+  return (error as { cause?: { code?: unknown } } | undefined)?.cause?.code === "UND_ERR_CONNECT_TIMEOUT";
 }
 
 /** Sends to one address. The `Host` header and the check of the certificate keep the name. */

@@ -2,7 +2,7 @@
 //
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
-import { Addresses, BY_NAME } from "./addresses.js";
+import { Addresses, BY_NAME, isConnectTimeout } from "./addresses.js";
 import { isRenderSignal, uncached } from "./caching.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
@@ -149,7 +149,7 @@ export class Transport {
         node.addresses.moveOn(route, true);
       });
       if ("answer" in outcome || outcome.error.status !== undefined) return outcome;
-      const hasHung = timeout.signal.aborted;
+      const hasHung = timeout.signal.aborted || isConnectTimeout(outcome.error.cause);
       node.addresses.moveOn(route, hasHung);
       if (!hasHung && !route.address) return outcome;
       route = await nextRoute();
