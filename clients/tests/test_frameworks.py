@@ -45,7 +45,7 @@ def test_process_on_may_throw(node: Script) -> None:
 
 
 @pytest.mark.parametrize("is_only_late", [False, True])
-def test_a_worker_replaces_a_round_that_ended_with_its_request(app: Path, proxy: Proxy, is_only_late: bool) -> None:
+def test_typescript_in_a_worker_replaces_a_lost_round(app: Path, proxy: Proxy, is_only_late: bool) -> None:
     code = f"""
         globalThis.WebSocketPair = class {{}};
         const {{ Client }} = await import("headcount");

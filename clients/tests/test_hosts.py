@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 import redis
-from harness import ROOT, WAIT_MAX_S, run, until
+from harness import NODE, ROOT, WAIT_MAX_S, run, until
 
 USERS = [f"user-{n}" for n in range(6)]
 GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
@@ -173,12 +173,12 @@ def test_node_at_sigterm(recipe, service):
     recipe("counting.mjs", lambda code: code.replace("retryForMs", "maxAgeMs: 3_600_000, retryForMs"))
     stop = """import { client } from "./counting.mjs"; await client.add("acme", 1);
         setInterval(() => {}, 1000); process.kill(process.pid, "SIGTERM");"""
-    done = subprocess.run(["node", "--input-type=module", "-e", stop], capture_output=True, timeout=WAIT_MAX_S)
+    done = subprocess.run([NODE, "--input-type=module", "-e", stop], capture_output=True, timeout=WAIT_MAX_S)
     assert (done.returncode, service.count("acme")) == (128 + signal.SIGTERM, 1)
 
 
 def test_node(recipe, service):
     recipe("counting.mjs")
     crash = 'import { client } from "./counting.mjs"; await client.add("acme", 1); setImmediate(() => null.crash);'
-    done = subprocess.run(["node", "--input-type=module", "-e", crash], capture_output=True, timeout=WAIT_MAX_S)
+    done = subprocess.run([NODE, "--input-type=module", "-e", crash], capture_output=True, timeout=WAIT_MAX_S)
     assert (done.returncode, service.count("acme")) == (1, 1) and b"TypeError" in done.stderr
