@@ -59,7 +59,7 @@ const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${{versi
 const Agent = globalThis[key].constructor, {{ dispatch }} = Agent.prototype, hosts = [];
 Agent.prototype.dispatch = function (request, handler) {{
     hosts.push(new URL(request.origin).hostname);
-    onRequest?.(request);
+    onRequest?.();
     return dispatch.call(this, request, handler);
 }};
 // On a busy machine, a deadline can pass before the request begins.
@@ -76,6 +76,7 @@ class Count(BaseHTTPRequestHandler):
         self.server.seen.append(self.headers)
         body = json.dumps({"tenant": "a", "count": 7, "exact": True}).encode()
         self.send_response_only(200)
+        self.send_header("Connection", "close")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -221,12 +222,10 @@ def test_failover_keeps_the_name_and_the_settings_of_the_dispatcher(node, server
         globalThis[key] = new Agent({{ connect: {{ ca: {cert.read_text()!r} }} }});
         const count = async (name) => {{
             const named = new Client(`https://${{name}}:{server.server_port}`, {{ key: "k", retryForMs: 0 }});
-            addresses = {[HANGING, LIVE]};
             await missDeadline(named);
             return named.count("a");
         }};
         assert.equal(await count("{NAME}"), 7);
-        onRequest = ({{ origin }}) => origin.includes("{LIVE}") && (addresses = ["{LIVE}"]);
         await assert.rejects(count("other.test"), (error) => error.cause.cause.code === "ERR_TLS_CERT_ALTNAME_INVALID");
         process.exit();
     """)
@@ -244,17 +243,19 @@ def test_failover_follows_the_connect_timeout_of_fetch(node, server, cert):
     """)
 
 
-def test_failover_follows_a_change_of_the_name(node, server):
+def test_failover_outlasts_a_reset_and_follows_a_change_of_the_name(node, server):
     node(f"""{WITH_DISPATCHER}
         const named = new Client("http://{NAME}:{server.server_port}");
         await missDeadline(named);
+        onRequest = () => {{ onRequest = undefined; throw new Error("reset"); }};
         await named.count("a");
         addresses = ["{LIVE}"];
         await named.count("a");
         const now = performance.now.bind(performance);
-        performance.now = () => now() + 3_600_000;
-        await named.count("a");
-        assert.deepEqual(hosts.slice(-3), {[LIVE, LIVE, NAME]});
+        Object.defineProperty(performance, "now", {{ value: () => now() + 3_600_000 }});
+        await new Promise((resolve) => {{ onRequest = resolve; named.count("a"); }});
+        assert.deepEqual(hosts, {[NAME, LIVE, LIVE, LIVE, NAME]});
+        process.exit();
     """)
 
 

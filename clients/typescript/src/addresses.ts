@@ -41,44 +41,45 @@ export class Addresses {
   #route = BY_NAME;
   #expiresAt = 0;
   #choosing: Promise<Route> | undefined;
-  /** Whether a request on the current route has failed. */
-  #hasFailed = false;
+  /** How a request on the current route has failed. An error may be no more than a stale connection. */
+  #failure: "hang" | "error" | undefined;
 
   constructor(url: string) {
     this.#url = new URL(url);
   }
 
   async route(): Promise<Route> {
-    const needsChoice = this.#hasFailed || this.#route !== BY_NAME || release("node") < NODE_TRIES_ALL_SINCE;
+    const needsChoice = this.#failure === "hang" || this.#route !== BY_NAME || release("node") < NODE_TRIES_ALL_SINCE;
     if (!needsChoice || IS_ADDRESS.test(this.#url.hostname) || !isDirect()) return BY_NAME;
     if (performance.now() < this.#expiresAt) return this.#route;
     return (this.#choosing ??= this.#choose().then((route) => {
       this.#choosing = undefined;
-      this.#hasFailed = false;
+      this.#failure = undefined;
       this.#expiresAt = performance.now() + ROUTE_AGE_MAX_MS;
       return (this.#route = route);
     }));
   }
 
-  /** Notes that a request got no response. Requests that fail together move on once. */
-  moveOn(used: Route, hasHung: boolean): void {
+  /** Notes that a request got no response. Requests that hang together move on once. */
+  noteFailure(used: Route, hasHung: boolean): void {
     if (used !== this.#route) return;
     this.#expiresAt = 0;
-    if (hasHung || used !== BY_NAME) this.#hasFailed = true;
+    if (hasHung) this.#failure = "hang";
+    else this.#failure ??= "error";
   }
 
-  /** Finds the first address that accepts a connection, from the current address or, after a failure, the next. */
+  /** Finds the first address that accepts a connection, from the current address or, after a hang, the next. */
   async #choose(): Promise<Route> {
     const found = await resolve(this.#url.hostname).catch((): string[] => []);
     const choices = found.length;
     if (choices < 2) return BY_NAME;
     // Sorted, because a name server may rotate them.
     const sorted = [...found].sort();
-    const start = sorted.indexOf(this.#route.address ?? found[0] ?? "") + Number(this.#hasFailed);
+    const start = sorted.indexOf(this.#route.address ?? found[0] ?? "") + Number(this.#failure === "hang");
     const port = Number(this.#url.port || (this.#url.protocol === "https:" ? 443 : 80));
     for (const address of [...sorted.slice(start), ...sorted.slice(0, start)].slice(0, PROBES_MAX)) {
       if (!(await accepts(address, port).catch(() => false))) continue;
-      const isNameEnough = address === found[0] && !this.#hasFailed && !this.#route.options;
+      const isNameEnough = address === found[0] && !this.#failure && !this.#route.options;
       return { choices, address, options: isNameEnough ? undefined : { dispatcher: pinned(this.#url, address) } };
     }
     // Not `BY_NAME` itself, so that any failure repeats the choice.

@@ -146,13 +146,14 @@ export class Transport {
       const outcome = await deadline.bound(this.#exchange(node.url, attempt, route.options ?? {}, timeout), () => {
         timeout.abort();
         demote();
-        node.addresses.moveOn(route, true);
+        node.addresses.noteFailure(route, true);
       });
       if ("answer" in outcome || outcome.error.status !== undefined) return outcome;
       const hasHung = timeout.signal.aborted || isConnectTimeout(outcome.error.cause);
-      node.addresses.moveOn(route, hasHung);
-      if (!hasHung && !route.address) return outcome;
-      route = await nextRoute();
+      node.addresses.noteFailure(route, hasHung);
+      const { address } = route;
+      if (hasHung || address) route = await nextRoute();
+      if (!hasHung && route.address === address) return outcome;
       if (turns >= Math.min(route.choices, TURNS_MAX)) return outcome;
     }
   }
