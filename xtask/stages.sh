@@ -23,13 +23,13 @@ OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
-    storage::upgrade::'
+    storage::upgrade:: storage::damaged_backup::'
 
 # The longest tests of a single node.
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
     hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::
     disk::tests::crash::a_fault_at cold_epochs::a_fault_at purge::a_fault_at taking_back::full::a_fault_at
-    upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups'
+    upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups damaged_backup::damage_in_any'
 
 # Beside clusters under load, Chromium gets too little processor time.
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
@@ -58,8 +58,8 @@ VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitio
     leaderless::a_new_counter taking_back::a_move testkit::brokers::a_
     ::with_shares_ shares::one_counter shares::the_broker'
 
-# The clients in application servers and task queues, and behind names with several addresses.
-HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py'
+# The clients in application servers and task queues, behind names with several addresses, and under cancellation.
+HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py clients/tests/test_cancellation.py'
 
 stage_build() { tests --no-run --quiet; }
 stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $STORAGE $LONGEST); }
@@ -103,7 +103,7 @@ stage_cluster_long() { tests --profile clusters --test cluster -- --ignored --te
 stage_rabbitmq_4() {
     export HEADCOUNT_TEST_BROKER_ROOT="$TOOLS/rabbitmq-4"
     contracts
-    clusters risks:: forgery::
+    clusters risks:: forgery:: consumer_timeout::
 }
 
 stage_fmt() {
@@ -161,6 +161,12 @@ stage_clients() {
 stage_clients_hosts() {
     stage_build
     pytest $HOSTS
+}
+
+stage_clients_runtimes() {
+    stage_build
+    export PYTHONPATH=clients/tests
+    pytest clients/runtimes
 }
 
 stage_generators() {

@@ -57,6 +57,7 @@ jobs:
         stages:
           - stress,races,simulator-long
           - schemathesis,clients-hosts,browser-rest
+          - clients-runtimes
           - cluster-rest
           - generators,plain-import,instructions
           - rabbitmq-4,torture
@@ -79,6 +80,8 @@ jobs:
         with:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.stages == 'clients-runtimes'
       - run: cargo xtask test --install --only ${{ matrix.stages }}
 
   packages:

@@ -77,7 +77,7 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 36] = [
+const STAGES: [Stage; 37] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -107,6 +107,7 @@ const STAGES: [Stage; 36] = [
     ("simulator-long", All, ""),
     ("schemathesis", All, "schemathesis"),
     ("clients-hosts", All, "clients web http-clients"),
+    ("clients-runtimes", All, "clients web http-clients runtimes"),
     (
         "browser-rest",
         All,

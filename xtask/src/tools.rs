@@ -132,6 +132,15 @@ fn clients() -> Tool {
     }
 }
 
+/// Other releases of Node.js, Cloudflare's workerd and Next.js, for the TypeScript client.
+fn runtimes() -> Tool {
+    const SCRIPT: &str = r#"sh clients/runtimes/install.sh "$TOOLS/runtimes""#;
+    Tool {
+        install: format!("{SCRIPT}\n"),
+        ..apt("runtimes", "", &format!("{SCRIPT} --check"))
+    }
+}
+
 /// ClickHouse and DuckDB, in one environment.
 fn chdb() -> Tool {
     Tool {
@@ -284,6 +293,7 @@ fn pinned() -> Vec<Tool> {
         python("maturin", "1.17.1", "maturin"),
         web(),
         clients(),
+        runtimes(),
         requirements("generators", "clients/generated"),
         conda_or(cargo("cargo-deny", "0.19.0"), "0.19.0"),
         cargo("cargo-fuzz", "0.13.2"),
