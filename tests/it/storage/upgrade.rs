@@ -70,7 +70,10 @@ const PLAIN: Contents = Contents {
 };
 
 /// The data directories and backups of each format.
-const SOURCES: [(&str, &str, Contents); 10] = [
+const SOURCES: [(&str, &str, Contents); 13] = [
+    ("45cdcaf3", "folder", METERED_FOLDER),
+    ("45cdcaf3", "backup", METERED_BACKUP),
+    ("45cdcaf3", "whole.backup", METERED_BACKUP),
     ("a7edb554", "folder", METERED_FOLDER),
     ("a7edb554", "backup", METERED_BACKUP),
     ("a7edb554", "whole.backup", METERED_BACKUP),
@@ -271,6 +274,7 @@ async fn a_new_backup_has_the_old_contents_and_later_voids() {
 async fn backup_directories_are_continued() {
     continues_the_backup("a7b70edb", FOLDER).await;
     continues_the_backup("a7edb554", METERED_FOLDER).await;
+    continues_the_backup("45cdcaf3", METERED_FOLDER).await;
 }
 
 async fn continues_the_backup(release: &str, contents: Contents) {
@@ -346,4 +350,66 @@ async fn old_records_that_span_blocks_are_converted_and_salvaged() {
         let wide = node.get("/items/wide/readings").await.json;
         assert_eq!(wide["readings"].as_array().map(Vec::len), Some(2 * 400));
     }
+}
+
+/// Asserts the measures of the tenant `busy` of 45cdcaf3, and returns its list.
+async fn assert_busy(node: &Node) -> Value {
+    for (query, total) in [
+        ("measure=sum", "622335"),
+        ("measure=count&where=model:l", "715"),
+        ("where=user:u1", "86280"),
+        ("where=user:alias&step=hour", "400"),
+        ("measure=max", "1429"),
+        ("measure=latest&where=model:l", "1428"),
+    ] {
+        let path = format!("/items/busy/meters/tokens?from=2025-05-01&to=2025-05-02&{query}");
+        assert_eq!(node.get(&path).await.json["total"], total, "{query}");
+    }
+    node.get("/items/busy/readings?limit=10000").await.json
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_chunks_give_the_same_answers_in_place_salvaged_and_rewritten() {
+    let mut service = Upgraded::from("45cdcaf3", "whole.backup");
+    let (listed, old_runs) = (assert_busy(&service.node).await, service.runs());
+    let dir = service.dir.path();
+    tells(
+        dir,
+        "restore --from whole.backup --data-dir old",
+        0,
+        "Restored",
+    );
+    tells(dir, "salvage --data-dir old --to salvaged", 0, "");
+    assert_eq!(
+        assert_busy(&Node::start_in(&dir.join("salvaged"), &AUTO)).await,
+        listed
+    );
+    // The first purge rewrites one of the two runs, and the second both.
+    for tenant in ["gone", "acme"] {
+        service.run(&format!("erase {tenant} --yes"));
+        service.run("purge");
+        service.has(BACKUP).await;
+        assert_eq!(assert_busy(&service.node).await, listed);
+    }
+    assert!(service.runs().is_disjoint(&old_runs));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_books_are_continued() {
+    let service = Upgraded::from("45cdcaf3", "folder");
+    let close = |to: &str| {
+        let command = format!("close books --to {to} --json --url {}", service.node.url());
+        let printed = tells(service.dir.path(), &command, 0, "");
+        let rows = printed
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        Vec::from_iter(rows.filter(|row| row["meter"] == "cost" || row["tenant"] != "acme"))
+    };
+    let billed = close("2025-05-04")
+        .into_iter()
+        .map(|row| row["value"].clone());
+    let mut billed = Vec::from_iter(billed);
+    billed.sort_by_key(Value::to_string);
+    assert_eq!(billed, ["-1.25", "-10", "15", "2.5"]);
+    assert_eq!(close("2025-05-05"), [""; 0]);
 }
