@@ -33,7 +33,7 @@ pub(super) fn page(
     while let Some((SortKey { time_ms, hash }, lines)) = merge.next()?
         && asked.times_ms.contains(&time_ms)
     {
-        found.extend(lines.iter().filter_map(|it| entry_of(&it.row(), asked)));
+        found.extend(lines.iter().filter_map(|line| entry_of(&line, asked)));
         found.sort_by(|one, other| order.of(one.version.meters().cmp(other.version.meters())));
         if let Some(after) = &asked.after
             && (after.time_ms, after.hash) == (time_ms, hash)

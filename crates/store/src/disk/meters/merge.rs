@@ -16,23 +16,39 @@ use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{ItemHash, Order, TenantName};
 
-/// A row, with the chunk that holds it.
-#[derive(Clone)]
-pub(crate) struct MergedRow {
-    chunk: Arc<Chunk>,
+/// The rows with one sort key, borrowed from their chunks.
+#[derive(Clone, Copy)]
+pub(crate) struct MergedRows<'m> {
+    cursors: &'m [Cursor],
+    places: &'m [Place],
+}
+
+impl<'m> MergedRows<'m> {
+    #[inline]
+    pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = ChunkRow<'m>> {
+        self.places.iter().map(|place| place.row(self.cursors))
+    }
+}
+
+/// The position of a row in the current chunk of a cursor.
+#[derive(Clone, Copy)]
+struct Place {
+    cursor: usize,
     at: usize,
 }
 
-impl MergedRow {
+impl Place {
     #[inline]
-    pub(crate) fn row(&self) -> ChunkRow<'_> {
-        self.chunk.row(self.at)
+    fn row(self, cursors: &[Cursor]) -> ChunkRow<'_> {
+        cursors[self.cursor].chunk.row(self.at)
     }
 }
 
 /// The next row of a run, or of one chunk in memory.
 struct Cursor {
-    next: MergedRow,
+    chunk: Arc<Chunk>,
+    /// Out of range once the chunk is exhausted.
+    at: usize,
     /// The index of the run's reader.
     reader: Option<usize>,
 }
@@ -46,7 +62,12 @@ pub(crate) struct ChunkMerge<'r> {
     cursors: Vec<Cursor>,
     /// For each cursor that is not exhausted: the [rank] of its next row, and its index.
     heap: BinaryHeap<Reverse<(SortKey, usize)>>,
-    rows: Vec<MergedRow>,
+    /// The cursors that need their adjacent chunk. They keep the exhausted one until the next call,
+    /// because the caller borrows its rows.
+    exhausted: Vec<usize>,
+    /// The rank of the last key, and the rows with that key.
+    last: Option<SortKey>,
+    places: Vec<Place>,
 }
 
 /// Maps a key so that ranks ascend in either scan order. It is its own inverse.
@@ -78,7 +99,9 @@ impl<'r> ChunkMerge<'r> {
             memory,
             cursors: Vec::new(),
             heap: BinaryHeap::new(),
-            rows: Vec::new(),
+            exhausted: Vec::new(),
+            last: None,
+            places: Vec::new(),
         }
     }
 
@@ -102,111 +125,114 @@ impl<'r> ChunkMerge<'r> {
         key: SortKey,
         order: Order,
     ) -> Result<(), StoreError> {
-        self.order = order;
+        (self.order, self.last) = (order, None);
+        self.exhausted.clear();
         self.cursors.clear();
         self.heap.clear();
         let kind = self.kind;
         for chunk in self.memory.iter().flat_map(|it| it.sorted(tenant, kind)) {
-            self.add_cursor(chunk, None, key)?;
+            self.add_cursor(chunk, None, key);
         }
         for reader in 0..self.readers.len() {
             if let Some(chunk) = self.readers[reader].seek(tenant, key)? {
-                self.add_cursor(chunk, Some(reader), key)?;
+                self.add_cursor(chunk, Some(reader), key);
             }
         }
         Ok(())
     }
 
-    fn add_cursor(
-        &mut self,
-        chunk: Arc<Chunk>,
-        reader: Option<usize>,
-        key: SortKey,
-    ) -> Result<(), StoreError> {
+    fn add_cursor(&mut self, chunk: Arc<Chunk>, reader: Option<usize>, key: SortKey) {
         let at = match self.order {
-            Order::Asc => chunk.partition_point(self.kind, |it| it < key),
-            Order::Desc => (chunk.partition_point(self.kind, |it| it <= key)).wrapping_sub(1),
+            Order::Asc => chunk.partition_point(self.kind, |row| row < key),
+            Order::Desc => (chunk.partition_point(self.kind, |row| row <= key)).wrapping_sub(1),
         };
-        let mut cursor = Cursor {
-            next: MergedRow { chunk, at },
-            reader,
+        let (cursor, index) = (Cursor { chunk, at, reader }, self.cursors.len());
+        match cursor.rank(self.kind, self.order) {
+            Some(rank) => self.heap.push(Reverse((rank, index))),
+            None => self.exhausted.push(index),
+        }
+        self.cursors.push(cursor);
+    }
+
+    /// Moves an exhausted cursor to the adjacent chunk of its run, if there is one.
+    fn refill(&mut self, index: usize) -> Result<(), StoreError> {
+        let cursor = &mut self.cursors[index];
+        let Some(reader) = cursor.reader.map(|reader| &mut self.readers[reader]) else {
+            return Ok(());
         };
-        if let Some(rank) = cursor.settle(&mut self.readers, self.kind, self.order)? {
-            self.heap.push(Reverse((rank, self.cursors.len())));
-            self.cursors.push(cursor);
+        let adjacent = match self.order {
+            Order::Asc => reader.next()?.map(|chunk| (0, chunk)),
+            Order::Desc => reader.previous()?.map(|chunk| (chunk.len() - 1, chunk)),
+        };
+        if let Some(adjacent) = adjacent {
+            (cursor.at, cursor.chunk) = adjacent;
+            let rank = cursor.rank(self.kind, self.order);
+            let rank = rank.filter(|rank| Some(*rank) > self.last);
+            self.heap
+                .push(Reverse((rank.ok_or_else(|| reader.bad_chunk())?, index)));
         }
         Ok(())
     }
 
-    /// The next sort key with its rows. The slice is empty if all lines cancel out.
+    /// The next sort key with its rows. There are no rows if all lines cancel out.
     #[inline]
-    pub(crate) fn next(&mut self) -> Result<Option<(SortKey, &[MergedRow])>, StoreError> {
+    pub(crate) fn next(&mut self) -> Result<Option<(SortKey, MergedRows<'_>)>, StoreError> {
+        while let Some(index) = self.exhausted.pop() {
+            self.refill(index)?;
+        }
         let Some(&Reverse((present, _))) = self.heap.peek() else {
             return Ok(None);
         };
-        self.rows.clear();
+        self.last = Some(present);
+        self.places.clear();
         while let Some(mut top) = self.heap.peek_mut().filter(|top| top.0.0 == present) {
             let cursor = &mut self.cursors[top.0.1];
-            self.rows.push(cursor.next.clone());
-            cursor.next.at = match self.order {
-                Order::Asc => cursor.next.at + 1,
-                Order::Desc => cursor.next.at.wrapping_sub(1),
+            self.places.push(Place {
+                cursor: top.0.1,
+                at: cursor.at,
+            });
+            cursor.at = match self.order {
+                Order::Asc => cursor.at + 1,
+                Order::Desc => cursor.at.wrapping_sub(1),
             };
-            match (
-                cursor.settle(&mut self.readers, self.kind, self.order)?,
-                cursor.reader,
-            ) {
+            match (cursor.rank(self.kind, self.order), cursor.reader) {
                 (Some(next), Some(reader)) if next < present => {
                     return Err(self.readers[reader].bad_chunk());
                 }
                 (Some(next), _) => top.0.0 = next,
-                (None, _) => _ = PeekMut::pop(top),
+                (None, _) => self.exhausted.push(PeekMut::pop(top).0.1),
             }
         }
-        if self.kind == Kind::Line && self.rows.len() > 1 {
-            cancel(&mut self.rows);
+        if self.kind == Kind::Line && self.places.len() > 1 {
+            cancel(&mut self.places, &self.cursors);
         }
-        Ok(Some((rank(present, self.order), &self.rows)))
+        let rows = MergedRows {
+            cursors: &self.cursors,
+            places: &self.places,
+        };
+        Ok(Some((rank(present, self.order), rows)))
     }
 }
 
 impl Cursor {
-    /// Loads the adjacent chunk if the current one is exhausted. Returns the next row's rank.
+    /// The rank of the next row; `None` if the chunk is exhausted.
     #[inline]
-    fn settle(
-        &mut self,
-        readers: &mut [ChunkReader<'_>],
-        kind: Kind,
-        order: Order,
-    ) -> Result<Option<SortKey>, StoreError> {
-        if self.next.at >= self.next.chunk.len() {
-            let adjacent = match (self.reader, order) {
-                (Some(reader), Order::Asc) => readers[reader].next()?.map(|it| (0, it)),
-                (Some(reader), Order::Desc) => {
-                    readers[reader].previous()?.map(|it| (it.len() - 1, it))
-                }
-                (None, _) => None,
-            };
-            let Some((at, chunk)) = adjacent else {
-                return Ok(None);
-            };
-            self.next = MergedRow { chunk, at };
-        }
-        Ok(Some(rank(self.next.chunk.key(kind, self.next.at), order)))
+    fn rank(&self, kind: Kind, order: Order) -> Option<SortKey> {
+        (self.at < self.chunk.len()).then(|| rank(self.chunk.key(kind, self.at), order))
     }
 }
 
 /// Removes pairs of lines that differ only in sign. All `lines` share one sort key.
 #[cold]
-fn cancel(lines: &mut Vec<MergedRow>) {
-    fn content(line: &MergedRow) -> (&str, u64, &[u8], &str) {
-        let row = line.row();
+fn cancel(lines: &mut Vec<Place>, cursors: &[Cursor]) {
+    let content = |line: &Place| {
+        let row = line.row(cursors);
         (row.labels, row.revision, row.amounts, row.id)
-    }
-    lines.sort_by(|one, other| content(one).cmp(&content(other)));
+    };
+    lines.sort_by_key(content);
     for line in std::mem::take(lines) {
-        let is_opposite = |it: &mut MergedRow| {
-            it.row().count != line.row().count && content(it) == content(&line)
+        let is_opposite = |kept: &mut Place| {
+            kept.row(cursors).count != line.row(cursors).count && content(kept) == content(&line)
         };
         if lines.pop_if(is_opposite).is_none() {
             lines.push(line);

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::merge::{ChunkMerge, MergedRow};
+use super::merge::{ChunkMerge, MergedRows};
 use crate::disk::chunk::record::Record;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
@@ -26,9 +26,9 @@ pub(crate) struct IdRecord {
 }
 
 /// The union of the rows of one id.
-pub(crate) fn union(rows: &[MergedRow]) -> Record {
+pub(crate) fn union(rows: MergedRows<'_>) -> Record {
     let mut record = Record::default();
-    rows.iter().for_each(|it| record.add_row(&it.row()));
+    rows.iter().for_each(|row| record.add_row(&row));
     record
 }
 

@@ -229,7 +229,7 @@ impl Pass<'_, '_> {
             && let Some((bucket, _)) = self.query.bucket(time_ms)
         {
             let is_latest = self.query.asked.aggregate == Aggregate::Latest;
-            for line in lines.iter().map(|it| it.row()) {
+            for line in lines.iter() {
                 let labels = Labels::of(line.labels);
                 if let Some(meter) = self.query.meter_in(labels) {
                     let rank = if is_latest { time_ms } else { 0 };

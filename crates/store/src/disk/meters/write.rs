@@ -85,14 +85,14 @@ impl Inputs<'_> {
             }
             merge.seek(tenant, SortKey::MIN, Order::Asc)?;
             while let Some((key, rows)) = merge.next()? {
-                if kind == Kind::Record && rows.len() > 1 {
+                if kind == Kind::Record && rows.iter().len() > 1 {
                     let record = union(rows);
                     for version in record.versions.unordered() {
                         let row = ChunkRow::new(key.hash, record.id(), version, &mut buffer);
                         writer.push(tenant, &row)?;
                     }
                 } else {
-                    (rows.iter()).try_for_each(|it| writer.push(tenant, &it.row()))?;
+                    (rows.iter()).try_for_each(|row| writer.push(tenant, &row))?;
                 }
                 if !count_row()? {
                     return Ok(false);

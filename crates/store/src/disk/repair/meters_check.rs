@@ -108,7 +108,7 @@ fn take_off_lines(
     while let Some(tenant) = merge.tenant_after(last.as_ref())? {
         merge.seek(&tenant, SortKey::MIN, Order::Asc)?;
         while let Some((_, lines)) = merge.next()?.filter(|_| !erased.hides(&tenant)) {
-            for line in lines.iter().map(|it| it.row()) {
+            for line in lines.iter() {
                 let what = (&tenant, line.hash, line.id, line.version());
                 balance.add(what, line.count.wrapping_neg());
             }
