@@ -94,6 +94,18 @@ pub enum StoreError {
         /// The panic's message.
         detail: String,
     },
+    /// A new run broke an invariant, so it was not added to the store.
+    #[error(
+        "{} was discarded because {detail}; no data was changed. Run `headcount verify`, and \
+         report a bug if it finds no damage",
+        path.display()
+    )]
+    Unsound {
+        /// The unfinished run.
+        path: PathBuf,
+        /// The invariant that it broke.
+        detail: &'static str,
+    },
     /// The write batch is larger than one commit may be.
     #[error("the write batch exceeds the limit of {bytes_max} bytes per commit")]
     CommitTooLarge {

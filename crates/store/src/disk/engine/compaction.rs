@@ -379,19 +379,21 @@ impl<'m> Merge<'m> {
     fn write(&mut self, number: u64, busy: &mut Vec<u64>) -> Result<Option<Run>, StoreError> {
         let Self { shared, inputs, .. } = *self;
         let hidden = kinds::hidden(inputs, &self.erased)?;
-        let keys: u64 = inputs.iter().map(|run| run.keys).sum();
-        let keys = keys.saturating_sub(hidden.all());
+        let input_keys: u64 = inputs.iter().map(|run| run.keys).sum();
+        let keys = input_keys.saturating_sub(hidden.all());
         let sightings: u64 = inputs.iter().map(|run| run.sightings_min()).sum();
         let sightings = sightings.saturating_sub(hidden.sightings).min(keys);
         let filter = shared.filters.make_for(keys, sightings);
         let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
         let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
         let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
-        let mut unlooked = 0;
+        let (mut unlooked, mut dropped) = (0, 0);
         while let Some(tenant) = merged.next(&mut hashes)? {
             if self.reopens(tenant) {
                 self.marks += hashes.len() as u64;
-            } else if !self.erased.hides(tenant) {
+            } else if self.erased.hides(tenant) {
+                dropped += hashes.len() as u64;
+            } else {
                 output.push(tenant, &hashes)?;
             }
             unlooked += hashes.len();
@@ -406,6 +408,7 @@ impl<'m> Merge<'m> {
                 }
             }
         }
+        output.assert_keys(input_keys.saturating_sub(dropped + self.marks))?;
         let mut rows = RowMerge::from(&[], inputs, &[])?;
         while let Some((key, value)) = rows.row().filter(|(key, _)| !is_of_readings(key)) {
             let is_erased = || {

@@ -227,6 +227,7 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     for (tenant, hashes) in kept() {
         writer.push(tenant, hashes)?;
     }
+    writer.assert_keys(count as u64)?;
     drop(keys);
     flush.memtable.read().ledger.write(&mut writer, erased)?;
     let readings = Inputs {

@@ -99,6 +99,7 @@ impl<'w> ChunkWriter<'w> {
     ) -> Result<(), StoreError> {
         let key = SortKey::of(self.rows.kind, row.time_ms, row.hash);
         if let Some(last) = self.rows.last_key().filter(|last| *last != key) {
+            (self.output).assert(last < key, "its readings are out of order")?;
             let lines_min = STRETCH_LINES_MIN << (self.waiting_bytes / WAITING_STEP_BYTES);
             let ends_stretch = self.stretch.lines() + self.rows.chunk.len() >= lines_min
                 && Quarter::of_ms(last.time_ms) != Quarter::of_ms(key.time_ms);

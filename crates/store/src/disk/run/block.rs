@@ -53,6 +53,10 @@ impl BlockBuilder {
         self.groups == 0
     }
 
+    pub(crate) fn last_group(&self) -> Option<&GroupName> {
+        self.open.as_ref().map(|(group, ..)| group)
+    }
+
     /// Appends the next keys of one tenant. Returns how many fit: at least one in an empty block.
     pub(crate) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) -> usize {
         if self.open.as_ref().is_none_or(|(open, ..)| open != group) && !self.begin(group) {

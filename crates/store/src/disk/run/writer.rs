@@ -1,11 +1,11 @@
 //! Writes a run.
 //!
-//! Invariant: a run that [`RunWriter::finish`] returns is on disk completely. Its name becomes
-//! durable when the manifest is written.
+//! Invariant: a run that [`RunWriter::finish`] returns is on disk completely, and its keys and
+//! rows ascend. Its name becomes durable when the manifest is written.
 
 use std::sync::Arc;
 
-use super::block::{BLOCK_BYTES, BlockBuilder};
+use super::block::{self, BLOCK_BYTES, BlockBuilder};
 use super::chunk_rows::StoredChunk;
 use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
@@ -42,6 +42,8 @@ pub(crate) struct RunWriter {
     index: Index,
     /// The last tenant of the block before.
     last_tenant: Option<GroupName>,
+    /// The hash of the last key, as a number.
+    last_hash: u128,
     filter: Arc<RunFilter>,
     filtered: Filtered,
     /// The fingerprints of keys that are not in the filter yet.
@@ -83,6 +85,7 @@ impl RunWriter {
             synced: 0,
             index: Index::default(),
             last_tenant: None,
+            last_hash: 0,
             filter,
             filtered,
             fingerprints: Vec::with_capacity(FINGERPRINTS_AT_ONCE),
@@ -99,6 +102,7 @@ impl RunWriter {
         group: &GroupName,
         mut hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
+        self.assert_order(group, hashes)?;
         match (&mut self.filtered, group.quarter()) {
             (Filtered::Ids(latest), Some(quarter)) => *latest = quarter.max(*latest),
             _ => self.push_to_filter(group, hashes),
@@ -116,6 +120,39 @@ impl RunWriter {
             }
         }
         Ok(())
+    }
+
+    /// Asserts an invariant of the run, also in release builds. It fails instead of panicking,
+    /// because the cause may be an input run that is wrong despite its checksums.
+    #[inline]
+    pub(crate) fn assert(&self, holds: bool, detail: &'static str) -> Result<(), StoreError> {
+        holds.then_some(()).ok_or_else(|| StoreError::Unsound {
+            path: self.files.path(&name(self.number)),
+            detail,
+        })
+    }
+
+    fn assert_order(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
+        let mut numbers = hashes.iter().map(|hash| block::number(*hash));
+        let Some(mut last) = numbers.next() else {
+            return Ok(());
+        };
+        let before = self.block.last_group().or(self.last_tenant.as_ref());
+        let ascends = (before, self.last_hash) < (Some(group), last)
+            && numbers.all(|next| std::mem::replace(&mut last, next) < next);
+        self.last_hash = last;
+        self.assert(
+            ascends && self.rows.blocks() == 0,
+            "its keys are out of order",
+        )
+    }
+
+    /// Asserts that the run has as many keys as its inputs should have given.
+    pub(crate) fn assert_keys(&self, expected: u64) -> Result<(), StoreError> {
+        self.assert(
+            self.index.keys() == expected,
+            "its number of keys differs from its inputs'",
+        )
     }
 
     /// Appends the next ledger row.
@@ -163,6 +200,7 @@ impl RunWriter {
     }
 
     fn push_piece(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.assert(self.row_block.last_key() < key, "its rows are out of order")?;
         if !self.block.is_empty() {
             self.end_block()?;
         }
@@ -212,7 +250,10 @@ impl RunWriter {
         };
         self.put(&foot.seal())?;
         self.flush()?;
-        debug_assert_eq!(Some(self.written), foot.file_bytes());
+        self.assert(
+            Some(self.written) == foot.file_bytes(),
+            "its length differs from its footer",
+        )?;
         let head = Head {
             filtered: self.filtered,
             rows: match self.rows.blocks() {
@@ -297,5 +338,45 @@ impl RunWriter {
             self.synced = self.written;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::sim_disk::SimFiles;
+
+    fn writer() -> RunWriter {
+        RunWriter::create(Arc::new(SimFiles::new()), 1, RunFilter::new(0)).expect("created")
+    }
+
+    fn is_refused(result: Result<(), StoreError>) -> bool {
+        matches!(result, Err(StoreError::Unsound { .. }))
+    }
+
+    #[test]
+    fn keys_that_repeat_or_descend_are_refused() {
+        let write = |groups: &[(&str, &[u8])]| {
+            let mut writer = writer();
+            for (name, bytes) in groups {
+                let hashes = Vec::from_iter(bytes.iter().map(|byte| ItemHash([*byte; _])));
+                writer.push(&GroupName::new(name).expect("valid"), &hashes)?;
+            }
+            writer.assert_keys(3)
+        };
+        write(&[("a", &[0]), ("a", &[2]), ("b", &[1])]).expect("ascending");
+        assert!(is_refused(write(&[("a", &[0, 2, 1])])));
+        assert!(is_refused(write(&[("a", &[0, 1]), ("a", &[1])])));
+        assert!(is_refused(write(&[("b", &[0, 1]), ("a", &[2])])));
+        assert!(is_refused(write(&[("a", &[0, 1])])), "a key is missing");
+    }
+
+    #[test]
+    fn rows_that_repeat_or_descend_are_refused() {
+        for key in [b"a", b"b"] {
+            let mut writer = writer();
+            writer.push_piece(b"b", b"1").expect("the first row");
+            assert!(is_refused(writer.push_piece(key, b"1")));
+        }
     }
 }
