@@ -56,6 +56,7 @@ pub use position::sequences::*;
 pub use position::*;
 pub use purge::*;
 pub use quarter::*;
+pub use reading::digest::*;
 pub use reading::list::*;
 pub use reading::meters::*;
 pub use reading::versions::*;

@@ -8,6 +8,7 @@
 //! character whose number is its length in bytes. The time is in Unix milliseconds. The part before
 //! the last slash is its [`Labels`], which many readings share.
 
+pub(crate) mod digest;
 pub(crate) mod list;
 pub(crate) mod meters;
 pub(crate) mod versions;
@@ -178,8 +179,7 @@ impl Version {
         push_names(&mut text, dimensions.clone().map(|(name, _)| name));
         for (_, dimension) in dimensions {
             check_dimension(dimension)?;
-            text.extend(char::from_u32(dimension.len() as u32));
-            text.push_str(dimension);
+            push_text(&mut text, dimension);
         }
         let values = values.iter().map(|(_, value)| *value);
         Ok(Self::with_numbers(text, revision, time_ms, values))
@@ -198,6 +198,23 @@ impl Version {
         }
         let mut text = String::with_capacity(labels.len() + 64);
         text.push_str(labels);
+        Self::with_numbers(text, revision, time_ms, values)
+    }
+
+    /// Like [`Self::from_parts`], with the labels split into the
+    /// [shape](VersionParts::shape) and the texts of the dimensions.
+    #[must_use]
+    pub fn from_shape(
+        (shape, texts): (&str, &str),
+        revision: u64,
+        time_ms: u64,
+        values: impl Iterator<Item = Decimal>,
+    ) -> Self {
+        if shape.is_empty() {
+            return Self::void();
+        }
+        let mut text = String::with_capacity(shape.len() + texts.len() + 64);
+        text.extend([shape, "/", texts]);
         Self::with_numbers(text, revision, time_ms, values)
     }
 
@@ -327,6 +344,13 @@ pub(crate) fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
     Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
+/// Appends a dimension to [`VersionParts::texts`].
+#[inline]
+pub fn push_text(texts: &mut String, dimension: &str) {
+    texts.push(char::from_u32(dimension.len() as u32).unwrap_or(char::MAX));
+    texts.push_str(dimension);
+}
+
 /// Splits [`VersionParts::texts`].
 #[inline]
 pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
@@ -359,6 +383,14 @@ impl<'v> VersionParts<'v> {
             time_ms: time_ms.parse().ok()?,
             values,
         })
+    }
+
+    /// The names of its meters and dimensions: `meters/names`. Empty for a void.
+    #[inline]
+    #[must_use]
+    pub fn shape(self) -> &'v str {
+        let bytes = self.meters.len() + 1 + self.names.len();
+        self.labels.get(..bytes).unwrap_or_default()
     }
 
     /// Its meters with their values, ascending.
