@@ -43,7 +43,7 @@ fn take(cursor: &mut Cursor<'_>) -> Option<Decimal> {
 
 /// The length of the first `count` amounts; `None` if there are fewer.
 #[inline]
-pub(crate) fn length(bytes: &[u8], count: usize) -> Option<usize> {
+fn length(bytes: &[u8], count: usize) -> Option<usize> {
     let after_varint =
         |at: usize| Some(at + 1 + bytes.get(at..)?.iter().position(|it| *it < 0x80)?);
     let mut at = 0;
@@ -56,6 +56,12 @@ pub(crate) fn length(bytes: &[u8], count: usize) -> Option<usize> {
         }
     }
     Some(at)
+}
+
+/// Splits off the first `count` amounts; `None` if there are fewer.
+#[inline]
+pub(crate) fn split_off<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {
+    bytes.split_off(..length(bytes, count)?)
 }
 
 /// The amount with this index; 0 if the bytes are damaged.

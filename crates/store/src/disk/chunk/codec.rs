@@ -3,240 +3,281 @@
 //! Invariant: no input causes a panic, and what is allocated is bounded by the input's length. The
 //! run's version and the checksums of its blocks cover these bytes.
 //!
-//! Numbers are LEB128, signed ones zigzag. The columns follow each other:
+//! Single numbers are LEB128. Columns consist of [numbers] or of [texts](super::texts):
 //!
-//! | column | content |
+//! | part | content |
 //! |---|---|
-//! | head | the number of rows; 1 if there are revisions, plus 2 if there are counts |
-//! | dictionary | a list of texts: the distinct labels |
-//! | labels | for each row, an index of the dictionary |
-//! | times | for each row, the signed difference from the time before, in milliseconds |
-//! | revisions, counts | for each row; left out if all are 0, or all are 1 |
-//! | amounts | their length in bytes, then the [packed amounts](super::amounts) of each row |
-//! | ids | not in summaries. A list of texts: for each row its id, or an empty one |
-//! | hashes | not in summaries. 12 bytes for each row without an id; other hashes are recomputed |
+//! | head | a byte 0, with which no [legacy] chunk begins; the number of rows |
+//! | shapes | their number, their texts, and for each row an index of them |
+//! | times | a unit (1 or 1,000 ms), then each row's time in that unit. Lines and summaries |
+//! | | have the first time, then each row's difference from the previous time |
+//! | revisions | for each row |
+//! | counts | for each row, zigzag-encoded |
+//! | amounts | their length in bytes, then the [packed amounts](amounts) of each row |
+//! | dimensions | a [column](super::dimensions) for each name: its length in bytes, the number of |
+//! | | its texts, the texts, and an index of them for each row that has the dimension. |
+//! | | Values that rarely repeat have one text per row instead, and no indexes |
+//! | ids | for each row its id, or an empty text |
+//! | hashes | 12 bytes for each row without an id; other hashes are recomputed |
 //!
-//! A list of texts is a sequence of NUL-terminated strings. It is stored as its plain length, its
-//! compressed length (0 if uncompressed), and the zstd frame or the plain bytes. Ids come last, so
-//! sums can skip them.
+//! Summaries have neither ids nor hashes.
 
-use std::cell::RefCell;
-use std::ops::Range;
+use super::dimensions::{Column, Schema, SplitChunk};
+use super::numbers::{self, length, put_bytes, take_bytes};
+use super::texts::{TextEncoder, Texts};
+use super::{Chunk, ChunkRow, Kind, NO_HASH, Slot, amounts, legacy, meters_of, wide};
+use crate::util::bytes::{Cursor, put_varint};
+use headcount_model::{DIMENSION_BYTES_MAX, ItemHash, VERSION_BYTES_MAX, push_text};
 
-use zstd::bulk::{Compressor, Decompressor};
+const MARKER: u8 = 0;
+/// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
+const EMPTY_ROWS_MAX: usize = 1 << 10;
+const SECOND_MS: u64 = 1_000;
 
-use super::{Chunk, Kind, NO_HASH, Slot, amounts, wide};
-use crate::util::bytes::{Cursor, put_signed, put_varint};
-use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Labels, VERSION_BYTES_MAX, names_in};
+/// Decodes stored chunks into the form that a reader needs.
+pub(crate) trait Decoder {
+    type Output;
 
-const HAS_REVISIONS: u64 = 1;
-const HAS_COUNTS: u64 = 2;
-/// The minimum size of an encoded row: its dictionary index and its time.
-const ROW_BYTES_MIN: usize = 2;
-/// The maximum size of an id in a list of texts.
-const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX + 1;
-/// A shorter list of texts is not worth a call of zstd.
-const COMPRESSED_BYTES_MIN: usize = 128;
-/// The fastest level that has entropy coding, which is all that random ids gain from.
-const ZSTD_LEVEL: i32 = 1;
+    /// Decodes a chunk, which has at least one row; `None` if the bytes are malformed.
+    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Self::Output>;
 
-thread_local! {
-    /// Reused, because creating a decompressor takes longer than decompressing a chunk.
-    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+    /// Converts a chunk that is decoded already.
+    fn convert(&self, chunk: Chunk, kind: Kind) -> Self::Output;
 }
 
-/// Which columns of a chunk to decode. Each variant includes the previous ones.
+/// Which columns of whole rows to decode. Each variant includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Columns {
-    /// What sums need.
-    Numbers,
-    /// What [`Chunk::rows_of`] needs: ids, and the hashes of rows without one.
+    /// All but ids and hashes.
+    Versions,
+    /// What [`Chunk::rows_of`] and digests need: ids, and the hashes of rows without one.
     Ids,
     /// What merges need: all hashes.
     Hashes,
 }
 
+impl Decoder for Columns {
+    type Output = Chunk;
+
+    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Chunk> {
+        let with_ids = kind != Kind::Summary && *self >= Self::Ids;
+        let mut chunk = if is_legacy(bytes) {
+            legacy::decode(bytes, kind, with_ids)?
+        } else {
+            decode_rows(bytes, kind, with_ids)?
+        };
+        if *self == Self::Hashes {
+            chunk.hash_ids();
+        }
+        Some(chunk)
+    }
+
+    fn convert(&self, chunk: Chunk, _: Kind) -> Chunk {
+        chunk
+    }
+}
+
+pub(super) fn is_legacy(bytes: &[u8]) -> bool {
+    bytes.first() != Some(&MARKER)
+}
+
 /// Encodes chunks, and keeps its buffers between them.
 #[derive(Default)]
 pub(crate) struct Encoder {
-    compressor: Option<Compressor<'static>>,
-    plain: Vec<u8>,
-    frame: Vec<u8>,
+    texts: TextEncoder,
+    numbers: Vec<u64>,
+    column: Vec<u8>,
 }
 
 impl Encoder {
     /// Appends a chunk to `out`.
-    pub(crate) fn encode(&mut self, chunk: &Chunk, kind: Kind, out: &mut Vec<u8>) {
-        let slots = &chunk.slots;
-        let has_revisions = slots.iter().any(|it| it.revision != 0);
-        let has_counts = slots.iter().any(|it| it.count != 1);
+    pub(crate) fn encode(&mut self, split: &SplitChunk<'_>, kind: Kind, out: &mut Vec<u8>) {
+        let (chunk, slots) = (split.chunk, &split.chunk.slots);
+        out.push(MARKER);
         put_varint(out, slots.len() as u64);
-        put_varint(
-            out,
-            u64::from(has_revisions) * HAS_REVISIONS + u64::from(has_counts) * HAS_COUNTS,
-        );
-        self.put_texts((0..chunk.labels_len()).map(|it| chunk.labels(it)), out);
-        slots
-            .iter()
-            .for_each(|it| put_varint(out, it.labels.into()));
-        let mut before = 0_u64;
-        for slot in slots {
-            put_signed(out, slot.time_ms.wrapping_sub(before).cast_signed().into());
-            before = slot.time_ms;
-        }
-        if has_revisions {
-            slots.iter().for_each(|it| put_varint(out, it.revision));
-        }
-        if has_counts {
-            slots.iter().for_each(|it| put_signed(out, it.count.into()));
-        }
+        put_varint(out, chunk.shapes.len() as u64);
+        self.texts.put(out, &Vec::from_iter(chunk.shapes()));
+        self.put_numbers(out, slots.iter().map(|slot| slot.shape.into()));
+        self.put_times(out, slots, kind);
+        self.put_numbers(out, slots.iter().map(|slot| slot.revision));
+        let zigzag = |slot: &Slot| (slot.count << 1 ^ slot.count >> 63).cast_unsigned();
+        self.put_numbers(out, slots.iter().map(zigzag));
         put_varint(out, chunk.amounts.len() as u64);
         for slot in slots {
             out.extend_from_slice(&chunk.amounts[wide(&slot.amounts)]);
         }
+        for column in &split.columns {
+            self.put_dimension(out, column);
+        }
         if kind != Kind::Summary {
-            self.put_texts(slots.iter().map(|it| &chunk.texts[wide(&it.id)]), out);
-            for slot in slots.iter().filter(|it| it.id.is_empty()) {
+            let ids = slots.iter().map(|slot| &chunk.texts[wide(&slot.id)]);
+            self.texts.put(out, &Vec::from_iter(ids));
+            for slot in slots.iter().filter(|slot| slot.id.is_empty()) {
                 out.extend_from_slice(&slot.hash.0);
             }
         }
     }
 
-    fn put_texts<'t>(&mut self, texts: impl Iterator<Item = &'t str>, out: &mut Vec<u8>) {
-        self.plain.clear();
-        for text in texts {
-            self.plain.extend_from_slice(text.as_bytes());
-            self.plain.push(0);
+    fn put_numbers(&mut self, out: &mut Vec<u8>, column: impl Iterator<Item = u64>) {
+        self.numbers.clear();
+        self.numbers.extend(column);
+        numbers::put(out, &self.numbers);
+    }
+
+    fn put_times(&mut self, out: &mut Vec<u8>, slots: &[Slot], kind: Kind) {
+        let in_seconds = slots.iter().all(|slot| slot.time_ms % SECOND_MS == 0);
+        let time = |slot: &Slot| {
+            if in_seconds {
+                slot.time_ms / SECOND_MS
+            } else {
+                slot.time_ms
+            }
+        };
+        put_varint(out, if in_seconds { SECOND_MS } else { 1 });
+        if kind == Kind::Record {
+            return self.put_numbers(out, slots.iter().map(time));
         }
-        put_varint(out, self.plain.len() as u64);
-        let frame_bytes = self.compress().filter(|it| *it < self.plain.len());
-        put_varint(out, frame_bytes.unwrap_or(0) as u64);
-        out.extend_from_slice(frame_bytes.map_or(&self.plain, |_| &self.frame));
+        let mut previous = slots.first().map_or(0, time);
+        put_varint(out, previous);
+        let difference = |time: u64| time.wrapping_sub(std::mem::replace(&mut previous, time));
+        self.put_numbers(out, slots.iter().map(time).map(difference));
     }
 
-    /// Compresses `plain` into `frame`, and returns the frame's length. `None` if the input is
-    /// short or zstd fails (out of memory, say): the caller then stores the plain bytes.
-    fn compress(&mut self) -> Option<usize> {
-        (self.plain.len() >= COMPRESSED_BYTES_MIN).then_some(())?;
-        if self.compressor.is_none() {
-            self.compressor = Compressor::new(ZSTD_LEVEL).ok();
+    fn put_dimension(&mut self, out: &mut Vec<u8>, column: &Column<'_>) {
+        let Column {
+            dictionary, codes, ..
+        } = column;
+        self.column.clear();
+        if 4 * dictionary.len() >= 3 * codes.len() {
+            let texts = Vec::from_iter(codes.iter().map(|code| dictionary[*code as usize]));
+            put_varint(&mut self.column, texts.len() as u64);
+            self.texts.put(&mut self.column, &texts);
+        } else {
+            put_varint(&mut self.column, dictionary.len() as u64);
+            self.texts.put(&mut self.column, dictionary);
+            numbers::put(&mut self.column, codes);
         }
-        self.frame.clear();
-        (self.frame).reserve(zstd::zstd_safe::compress_bound(self.plain.len()));
-        let compressor = self.compressor.as_mut()?;
-        compressor
-            .compress_to_buffer(&self.plain, &mut self.frame)
-            .ok()
+        put_bytes(out, &self.column);
     }
 }
 
-/// Decodes a chunk, which has at least one row; `None` if the bytes are malformed.
-pub(crate) fn decode(bytes: &[u8], kind: Kind, columns: Columns) -> Option<Chunk> {
-    let (mut cursor, mut chunk) = (Cursor::new(bytes), Chunk::default());
-    let rows = length(&mut cursor).filter(|it| (1..=bytes.len() / ROW_BYTES_MIN).contains(it))?;
-    let flags = cursor.varint()?;
-    let labels = take_texts(&mut cursor, rows * VERSION_BYTES_MAX, &mut chunk.texts)?;
-    chunk.dictionary = labels.into_iter().map(|range| (0, range)).collect();
-    chunk.slots.reserve_exact(rows);
-    for _ in 0..rows {
-        chunk.slots.push(Slot {
-            hash: NO_HASH,
-            labels: length(&mut cursor).filter(|it| *it < chunk.dictionary.len())? as u32,
-            time_ms: 0,
-            revision: 0,
-            count: 1,
-            amounts: 0..0,
-            id: 0..0,
-        });
-    }
-    let mut time_ms = 0_u64;
-    for slot in &mut chunk.slots {
-        time_ms = time_ms.wrapping_add_signed(cursor.signed_64()?);
-        slot.time_ms = time_ms;
-    }
-    for slot in chunk
-        .slots
-        .iter_mut()
-        .take_while(|_| flags & HAS_REVISIONS != 0)
-    {
-        slot.revision = cursor.varint()?;
-    }
-    for slot in chunk
-        .slots
-        .iter_mut()
-        .take_while(|_| flags & HAS_COUNTS != 0)
-    {
-        slot.count = cursor.signed_64()?;
-    }
-    take_amounts(&mut cursor, &mut chunk)?;
-    if kind != Kind::Summary && columns >= Columns::Ids {
-        take_ids(&mut cursor, &mut chunk, columns)?;
-    }
-    Some(chunk)
+/// The columns before the dimensions, which every reader decodes.
+pub(super) struct FixedColumns<'b> {
+    pub(super) shapes: Texts,
+    /// For each row, a valid index of `shapes`.
+    pub(super) shape_of: Vec<usize>,
+    pub(super) times_ms: Vec<u64>,
+    pub(super) revisions: Vec<u64>,
+    pub(super) counts: Vec<i64>,
+    pub(super) amounts: &'b [u8],
 }
 
-#[inline]
-fn length(cursor: &mut Cursor<'_>) -> Option<usize> {
-    u32::try_from(cursor.varint()?).ok().map(|it| it as usize)
+impl<'b> FixedColumns<'b> {
+    pub(super) fn take(cursor: &mut Cursor<'b>, kind: Kind) -> Option<Self> {
+        let rows_max = cursor.remaining() + EMPTY_ROWS_MAX;
+        let _marker = cursor.u8()?;
+        let rows = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
+        let shapes = length(cursor).filter(|shapes| *shapes <= rows)?;
+        let signed = |zigzag: u64| (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+        Some(Self {
+            shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX)?,
+            shape_of: take_indexes(cursor, rows, shapes)?,
+            times_ms: take_times(cursor, rows, kind)?,
+            revisions: numbers::take(cursor, rows)?,
+            counts: numbers::take(cursor, rows)?
+                .into_iter()
+                .map(signed)
+                .collect(),
+            amounts: take_bytes(cursor)?,
+        })
+    }
+
+    /// For each shape, the number of amounts in a row.
+    pub(super) fn amounts_per_row(&self, kind: Kind) -> Vec<usize> {
+        let amounts = |shape| meters_of(shape).count() * kind.amounts_per_meter();
+        self.shapes.iter().map(amounts).collect()
+    }
 }
 
-fn take_amounts(cursor: &mut Cursor<'_>, chunk: &mut Chunk) -> Option<()> {
-    let bytes = length(cursor).and_then(|it| cursor.take(it))?;
-    let meters = |index| names_in(Labels::of(chunk.labels(index)).meters).count();
-    let meters = Vec::from_iter((0..chunk.labels_len()).map(meters));
-    let mut start = 0;
-    for slot in &mut chunk.slots {
-        let end = start + amounts::length(&bytes[start..], meters[slot.labels as usize])?;
-        slot.amounts = start as u32..end as u32;
-        start = end;
-    }
-    chunk.amounts = bytes.to_vec();
-    (start == bytes.len()).then_some(())
+fn take_indexes(cursor: &mut Cursor<'_>, rows: usize, texts: usize) -> Option<Vec<usize>> {
+    let indexes = numbers::take(cursor, rows)?;
+    let are_valid = indexes.iter().all(|index| *index < texts as u64);
+    are_valid.then(|| indexes.into_iter().map(|index| index as usize).collect())
 }
 
-fn take_ids(cursor: &mut Cursor<'_>, chunk: &mut Chunk, columns: Columns) -> Option<()> {
-    let ids = take_texts(cursor, chunk.len() * ID_BYTES_MAX, &mut chunk.texts)?;
-    (ids.len() == chunk.len()).then_some(())?;
-    for (slot, id) in chunk.slots.iter_mut().zip(ids) {
-        if id.is_empty() {
-            slot.hash = ItemHash(cursor.array()?);
-        }
-        slot.id = id;
+fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Vec<u64>> {
+    let (unit, are_differences) = (cursor.varint()?, kind != Kind::Record);
+    let mut last = if are_differences { cursor.varint()? } else { 0 };
+    let mut times = numbers::take(cursor, rows)?;
+    for time in &mut times {
+        last = if are_differences {
+            last.wrapping_add(*time)
+        } else {
+            *time
+        };
+        *time = last.wrapping_mul(unit);
     }
-    if columns == Columns::Hashes {
-        let named = chunk.slots.iter().filter(|it| !it.id.is_empty());
-        let hashes = ItemHash::of_ids(named.map(|it| &chunk.texts[wide(&it.id)]));
-        let named = chunk.slots.iter_mut().filter(|it| !it.id.is_empty());
-        named.zip(hashes).for_each(|(slot, hash)| slot.hash = hash);
-    }
-    (cursor.remaining() == 0).then_some(())
+    Some(times)
 }
 
-/// Appends a list of texts to `texts`, and returns their ranges there.
-fn take_texts(
-    cursor: &mut Cursor<'_>,
-    bytes_max: usize,
-    texts: &mut String,
-) -> Option<Vec<Range<u32>>> {
-    let bytes = length(cursor).filter(|it| *it <= bytes_max)?;
-    let unpacked;
-    let plain = match length(cursor)? {
-        0 => cursor.take(bytes)?,
-        frame_bytes => {
-            let frame = cursor.take(frame_bytes)?;
-            unpacked = DECOMPRESSOR.with_borrow_mut(|it| it.decompress(frame, bytes).ok())?;
-            &unpacked
-        }
+/// Decodes the column of a dimension that `rows` rows have: its texts, and an index for each row.
+pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Vec<usize>)> {
+    let cursor = &mut Cursor::new(bytes);
+    let count = length(cursor).filter(|count| *count <= rows)?;
+    let texts = Texts::take(cursor, count, DIMENSION_BYTES_MAX)?;
+    let codes = if count == rows {
+        (0..rows).collect()
+    } else {
+        take_indexes(cursor, rows, count)?
     };
-    let offset = texts.len();
-    u32::try_from(offset + plain.len()).ok()?;
-    texts.push_str(str::from_utf8(plain).ok()?);
-    let mut start = offset as u32;
-    let ranges = memchr::memchr_iter(0, plain).map(|at| {
-        let end = (offset + at) as u32;
-        std::mem::replace(&mut start, end + 1)..end
-    });
-    Some(ranges.collect())
+    Some((texts, codes))
+}
+
+fn decode_rows(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
+    let cursor = &mut Cursor::new(bytes);
+    let fixed = FixedColumns::take(cursor, kind)?;
+    let (schema, rows) = (Schema::of(fixed.shapes.iter()), fixed.shape_of.len());
+    let mut columns = Vec::new();
+    for rows in schema.lengths(fixed.shape_of.iter().copied()) {
+        let (texts, codes) = decode_dimension(take_bytes(cursor)?, rows)?;
+        columns.push((texts, codes.into_iter()));
+    }
+    let ids = if with_ids {
+        Some(Texts::take(cursor, rows, super::ID_BYTES_MAX)?)
+    } else {
+        None
+    };
+    let (mut chunk, mut texts) = (Chunk::default(), String::new());
+    chunk.slots.reserve_exact(rows);
+    chunk.amounts.reserve_exact(fixed.amounts.len());
+    chunk
+        .texts
+        .reserve(2 * ids.as_ref().map_or(0, Texts::bytes));
+    let (mut packed, amounts_per_row) = (fixed.amounts, fixed.amounts_per_row(kind));
+    for (at, &shape) in fixed.shape_of.iter().enumerate() {
+        texts.clear();
+        for column in &schema.columns_of[shape] {
+            let (dictionary, codes) = &mut columns[*column];
+            push_text(&mut texts, dictionary.get(codes.next()?));
+        }
+        let id = ids.as_ref().map(|ids| ids.get(at));
+        chunk.push(&ChunkRow {
+            hash: if id == Some("") {
+                ItemHash(cursor.array()?)
+            } else {
+                NO_HASH
+            },
+            id: id.unwrap_or_default(),
+            shape: fixed.shapes.get(shape),
+            texts: &texts,
+            revision: fixed.revisions[at],
+            time_ms: fixed.times_ms[at],
+            amounts: amounts::split_off(&mut packed, amounts_per_row[shape])?,
+            count: fixed.counts[at],
+        });
+        u32::try_from(chunk.texts.len()).ok()?;
+    }
+    (packed.is_empty() && (!with_ids || cursor.remaining() == 0)).then_some(chunk)
 }
 
 #[cfg(test)]
@@ -244,19 +285,41 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::disk::chunk::ChunkRow;
+    use crate::disk::chunk::projection::{Projection, Wanted};
+    use crate::disk::chunk::summary::Field;
     use headcount_model::{Decimal, Version};
 
     fn version() -> impl Strategy<Value = Version> {
         let values = prop::collection::btree_map("[a-c]", any::<i64>(), 1..3);
-        let dimensions = prop::collection::btree_map("[de]", "[é/\u{1}]{0,3}|x{500}", 0..3);
-        let numbers = (prop_oneof![Just(0), 0..1_u64 << 63], 0..1_u64 << 42);
+        let dimensions = prop::collection::btree_map("[de]", "[éè/\u{1}]{0,3}|x{500}", 0..3);
+        let numbers = (
+            prop_oneof![Just(0), 0..1_u64 << 63],
+            prop_oneof![0..1_u64 << 42, Just(7_000)],
+        );
         let version = (numbers, values, dimensions).prop_map(|(numbers, values, dimensions)| {
             let amount = |units| Decimal::value(&format!("{units}e-9")).expect("valid");
             let mut values = Vec::from_iter(values.into_iter().map(|it| (it.0, amount(it.1))));
             Version::new(numbers, &mut values, &mut Vec::from_iter(dimensions)).expect("valid")
         });
         prop_oneof![9 => version, 1 => Just(Version::void())]
+    }
+
+    fn rows_of(rows: &Projection) -> Vec<(u64, i64, bool, Decimal, Vec<String>)> {
+        let row = |at| {
+            let texts = rows
+                .dimensions
+                .iter()
+                .map(|column| column.text(at).to_owned())
+                .collect();
+            (
+                rows.times_ms[at],
+                rows.counts[at],
+                rows.has_meter[at],
+                rows.values[at],
+                texts,
+            )
+        };
+        (0..rows.len()).map(row).collect()
     }
 
     proptest! {
@@ -272,14 +335,22 @@ mod tests {
                 let row = ChunkRow::new(ItemHash::of_id(id), id, version, &mut buffer);
                 chunk.push(&ChunkRow { count: *count, ..row });
             }
-            Encoder::default().encode(&chunk, Kind::Line, &mut bytes);
-            let decoded = decode(&bytes, Kind::Line, Columns::Hashes).expect("decoded");
+            Encoder::default().encode(&chunk.split(), Kind::Line, &mut bytes);
+            let decoded = Columns::Hashes.decode(&bytes, Kind::Line).expect("decoded");
             prop_assert!(decoded.rows().eq(chunk.rows()));
             prop_assert!(decoded.rows().map(|it| it.version()).eq(rows.into_iter().map(|it| it.0)));
+            for field in [Field::Value, Field::Digest] {
+                let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], field: Some(field) };
+                let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
+                prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, Kind::Line)));
+                let mut damaged = bytes.clone();
+                *at.get_mut(&mut damaged) = byte;
+                wanted.decode(&damaged, Kind::Line).as_ref().map(rows_of);
+            }
             let cut = &bytes[..at.index(bytes.len())];
-            prop_assert!(decode(cut, Kind::Line, Columns::Ids).is_none());
+            prop_assert!(Columns::Ids.decode(cut, Kind::Line).is_none());
             *at.get_mut(&mut bytes) = byte;
-            let damaged = decode(&bytes, Kind::Line, Columns::Hashes);
+            let damaged = Columns::Hashes.decode(&bytes, Kind::Line);
             damaged.iter().flat_map(Chunk::rows).for_each(|it| _ = it.version().parts());
         }
     }

@@ -1,20 +1,35 @@
-//! A chunk: a few hundred rows of one tenant's readings, stored in columns. Memtables and runs both
-//! use chunks for records (versions by id), lines (signed entries by time) and summaries (sums of
-//! lines).
+//! A chunk: a few hundred rows of one tenant's readings. Memtables and runs both use chunks for
+//! records (versions by id), lines (signed entries by time) and summaries (sums of lines).
 //!
-//! Invariant: a row has one amount per meter in its labels (its meter names and dimensions), and
-//! equal labels are stored once.
+//! Invariant: a row has one amount per meter and one text per dimension of its shape (the names of
+//! its meters and dimensions). A summary has several amounts per meter.
+//!
+//! In memory a [`Chunk`] is a list of rows, which commits and merges append to. On disk it has one
+//! column per dimension (`dimensions`, `codec`), and a query decodes only the columns that it names
+//! (`projection`).
 
 pub(crate) mod amounts;
 pub(crate) mod codec;
+pub(crate) mod dimensions;
+mod legacy;
+mod numbers;
+pub(crate) mod projection;
 pub(crate) mod record;
 pub(crate) mod summary;
+mod texts;
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{ItemHash, Version};
+use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, names_in};
+
+/// The maximum size of an id.
+const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX;
+/// Rows share the texts of their dimensions if these are equal and at least this long.
+const SHARED_BYTES_MIN: usize = 48;
+/// The number of earlier rows whose texts can be found for sharing.
+const RECENT_ROWS: usize = 32;
 
 /// The hash of rows that have none, or whose hash was not decoded.
 pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
@@ -84,14 +99,28 @@ impl SortKey {
     }
 }
 
+/// The meters of a shape.
+#[inline]
+pub(crate) fn meters_of(shape: &str) -> impl Iterator<Item = &str> + Clone {
+    names_in(shape.split_once('/').unwrap_or_default().0)
+}
+
+/// The dimension names of a shape.
+#[inline]
+pub(crate) fn names_of(shape: &str) -> impl Iterator<Item = &str> + Clone {
+    names_in(shape.split_once('/').unwrap_or_default().1)
+}
+
 /// A row of a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ChunkRow<'c> {
     pub(crate) hash: ItemHash,
     /// Empty if only the hash is known.
     pub(crate) id: &'c str,
-    /// The text of its [`headcount_model::Labels`]; empty for a void.
-    pub(crate) labels: &'c str,
+    /// The names of its meters and dimensions: `meters/names`. Empty for a void.
+    pub(crate) shape: &'c str,
+    /// The values of its dimensions; see [`headcount_model::texts_in`].
+    pub(crate) texts: &'c str,
     pub(crate) revision: u64,
     pub(crate) time_ms: u64,
     /// Its packed [`amounts`].
@@ -117,7 +146,8 @@ impl<'c> ChunkRow<'c> {
         Self {
             hash,
             id,
-            labels: parts.labels,
+            shape: parts.shape(),
+            texts: parts.texts,
             revision: parts.revision,
             time_ms: parts.time_ms,
             amounts: buffer,
@@ -127,7 +157,12 @@ impl<'c> ChunkRow<'c> {
 
     pub(crate) fn version(&self) -> Version {
         let values = amounts::all(self.amounts);
-        Version::from_parts(self.labels, self.revision, self.time_ms, values)
+        Version::from_shape(
+            (self.shape, self.texts),
+            self.revision,
+            self.time_ms,
+            values,
+        )
     }
 }
 
@@ -135,24 +170,27 @@ impl<'c> ChunkRow<'c> {
 #[derive(Debug, Clone)]
 struct Slot {
     hash: ItemHash,
-    /// An index of the chunk's dictionary.
-    labels: u32,
+    /// An index of the chunk's shapes.
+    shape: u32,
     time_ms: u64,
     revision: u64,
     count: i64,
     amounts: Range<u32>,
     id: Range<u32>,
+    texts: Range<u32>,
 }
 
 /// See the module documentation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunk {
     slots: Vec<Slot>,
-    /// The distinct labels: a hash that speeds up the search, and a range of `texts`.
-    dictionary: Vec<(u32, Range<u32>)>,
-    /// Labels and ids.
+    /// The distinct shapes: a hash that speeds up the search, and a range of `texts`.
+    shapes: Vec<(u32, Range<u32>)>,
+    /// Shapes, dimensions and ids.
     texts: String,
     amounts: Vec<u8>,
+    /// A direct-mapped cache from the hash of long dimensions to a row that may have them.
+    recent: [u16; RECENT_ROWS],
 }
 
 #[inline]
@@ -181,7 +219,7 @@ impl Chunk {
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.slots.capacity() * size_of::<Slot>()
-            + self.dictionary.capacity() * size_of::<(u32, Range<u32>)>()
+            + self.shapes.capacity() * size_of::<(u32, Range<u32>)>()
             + self.texts.capacity()
             + self.amounts.capacity()
     }
@@ -192,7 +230,8 @@ impl Chunk {
         ChunkRow {
             hash: slot.hash,
             id: &self.texts[wide(&slot.id)],
-            labels: self.labels(slot.labels as usize),
+            shape: self.shape(slot.shape as usize),
+            texts: &self.texts[wide(&slot.texts)],
             revision: slot.revision,
             time_ms: slot.time_ms,
             amounts: &self.amounts[wide(&slot.amounts)],
@@ -214,22 +253,21 @@ impl Chunk {
         self.slots[at].time_ms
     }
 
-    /// The number of its distinct labels.
-    pub(crate) fn labels_len(&self) -> usize {
-        self.dictionary.len()
+    /// Its distinct shapes.
+    fn shapes(&self) -> impl ExactSizeIterator<Item = &str> + Clone {
+        (0..self.shapes.len()).map(|index| self.shape(index))
     }
 
     #[inline]
-    pub(crate) fn labels(&self, index: usize) -> &str {
-        &self.texts[wide(&self.dictionary[index].1)]
+    fn shape(&self, index: usize) -> &str {
+        &self.texts[wide(&self.shapes[index].1)]
     }
 
-    /// What a sum needs of a row: the index of its labels, its count and its amounts.
-    #[inline]
-    pub(crate) fn addend(&self, at: usize) -> (usize, i64, &[u8]) {
-        let slot = &self.slots[at];
-        let amounts = &self.amounts[wide(&slot.amounts)];
-        (slot.labels as usize, slot.count, amounts)
+    /// The signed number of values in a chunk of lines.
+    pub(crate) fn values(&self) -> i64 {
+        let meters = Vec::from_iter(self.shapes().map(|shape| meters_of(shape).count() as i64));
+        let values = |slot: &Slot| slot.count.wrapping_mul(meters[slot.shape as usize]);
+        self.slots.iter().map(values).fold(0, i64::wrapping_add)
     }
 
     /// The number of leading rows whose keys satisfy `is_before`. The chunk must be sorted.
@@ -255,17 +293,19 @@ impl Chunk {
 
     #[inline]
     pub(crate) fn push(&mut self, row: &ChunkRow<'_>) {
-        let (labels, id) = (self.index_of(row.labels), self.push_text(row.id));
+        let shape = self.index_of(row.shape);
+        let (texts, id) = (self.share_texts(row.texts), self.push_text(row.id));
         let start = self.amounts.len() as u32;
         self.amounts.extend_from_slice(row.amounts);
         self.slots.push(Slot {
             hash: row.hash,
-            labels,
+            shape,
             time_ms: row.time_ms,
             revision: row.revision,
             count: row.count,
             amounts: start..self.amounts.len() as u32,
             id,
+            texts,
         });
     }
 
@@ -276,18 +316,45 @@ impl Chunk {
         start..self.texts.len() as u32
     }
 
-    /// The dictionary index of `labels`, added if absent. A chunk is too small for a hash table to
-    /// pay off.
+    /// Stores the dimensions of the next row, unless a recent row has the same long ones.
     #[inline]
-    fn index_of(&mut self, labels: &str) -> u32 {
-        let digest = name_hash(labels, STORED_SEEDS) as u32;
-        let mut known = self.dictionary.iter();
-        let found = known.position(|(its, at)| *its == digest && self.texts[wide(at)] == *labels);
+    fn share_texts(&mut self, texts: &str) -> Range<u32> {
+        if texts.len() >= SHARED_BYTES_MIN {
+            let recent = &mut self.recent[name_hash(texts, STORED_SEEDS) as usize % RECENT_ROWS];
+            let row = std::mem::replace(recent, self.slots.len() as u16);
+            if let Some(slot) = self.slots.get(usize::from(row))
+                && self.texts[wide(&slot.texts)] == *texts
+            {
+                return slot.texts.clone();
+            }
+        }
+        self.push_text(texts)
+    }
+
+    /// The index of `shape`, added if absent. A chunk has too few shapes for a hash table to pay
+    /// off, and most rows have the shape of the previous row.
+    #[inline]
+    fn index_of(&mut self, shape: &str) -> u32 {
+        let previous = self.slots.last().map(|slot| slot.shape);
+        if let Some(index) = previous.filter(|index| self.shape(*index as usize) == shape) {
+            return index;
+        }
+        let hash = name_hash(shape, STORED_SEEDS) as u32;
+        let mut known = self.shapes.iter();
+        let found = known.position(|(other, at)| *other == hash && self.texts[wide(at)] == *shape);
         found.unwrap_or_else(|| {
-            let text = self.push_text(labels);
-            self.dictionary.push((digest, text));
-            self.dictionary.len() - 1
+            let text = self.push_text(shape);
+            self.shapes.push((hash, text));
+            self.shapes.len() - 1
         }) as u32
+    }
+
+    /// Computes the hashes of the rows that have an id.
+    fn hash_ids(&mut self) {
+        let named = self.slots.iter().filter(|slot| !slot.id.is_empty());
+        let hashes = ItemHash::of_ids(named.map(|slot| &self.texts[wide(&slot.id)]));
+        let named = self.slots.iter_mut().filter(|slot| !slot.id.is_empty());
+        named.zip(hashes).for_each(|(slot, hash)| slot.hash = hash);
     }
 
     pub(crate) fn is_sorted(&self, kind: Kind) -> bool {
@@ -300,14 +367,14 @@ impl Chunk {
 
     pub(crate) fn shrink_to_fit(&mut self) {
         self.slots.shrink_to_fit();
-        self.dictionary.shrink_to_fit();
+        self.shapes.shrink_to_fit();
         self.texts.shrink_to_fit();
         self.amounts.shrink_to_fit();
     }
 
     pub(crate) fn clear(&mut self) {
         self.slots.clear();
-        self.dictionary.clear();
+        self.shapes.clear();
         self.texts.clear();
         self.amounts.clear();
     }

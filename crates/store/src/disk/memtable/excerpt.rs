@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
+use crate::disk::chunk::{Chunk, ChunkRow, Kind, meters_of};
 use crate::disk::run::row_merge::RowBuffer;
 use crate::disk::run::section::{Section, shape_key};
 use crate::util::bytes::put_signed;
-use headcount_model::{Labels, TenantName, names_in};
+use headcount_model::{TenantName, names_in};
 
 /// The rows of a full chunk.
 pub(crate) const CHUNK_ROWS: usize = 256;
 /// The fixed memory overhead of a chunk or a shape, excluding rows and text.
-const OVERHEAD_BYTES: usize = 200;
+const OVERHEAD_BYTES: usize = 264;
 /// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
 const SHAPE_ROW_BYTES: usize = 64;
 
@@ -92,8 +92,9 @@ impl TenantChunks {
         if lines.len() == CHUNK_ROWS {
             Arc::make_mut(lines).sort(Kind::Line);
             let (mut sums, mut rows) = (Summary::default(), Chunk::default());
-            sums.add(lines);
+            sums.add(&lines.split());
             sums.write_to(&mut rows);
+            rows.shrink_to_fit();
             self.size.memory_bytes += OVERHEAD_BYTES + rows.memory_bytes();
             *summary = Some(Arc::new(rows));
         }
@@ -102,15 +103,13 @@ impl TenantChunks {
 
     #[inline]
     fn count_shape(&mut self, row: &ChunkRow<'_>) {
-        let Labels { meters, names, .. } = Labels::of(row.labels);
-        let shape = row.labels.get(..meters.len() + 1 + names.len());
-        let (shape, shapes) = (shape.unwrap_or_default(), Arc::make_mut(&mut self.shapes));
+        let (shape, shapes) = (row.shape, Arc::make_mut(&mut self.shapes));
         if let Some(count) = shapes.get_mut(shape) {
             *count += row.count;
             return;
         }
         shapes.insert(shape.into(), row.count);
-        let rows_bytes = names_in(meters).count() * (SHAPE_ROW_BYTES + shape.len());
+        let rows_bytes = meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len());
         self.size.memory_bytes += OVERHEAD_BYTES + rows_bytes;
         self.size.content_bytes += rows_bytes;
     }

@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
-use super::list;
 use super::lookup::RecordLookup;
-use super::sums::MeterReader;
+use super::query::Query;
+use super::scanner::Scanner;
 use super::work::{GivesUp, Stop, Work};
+use super::{aggregate, list};
 use crate::StoreError;
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
@@ -71,14 +72,14 @@ impl Begun {
         runs: &[Arc<Run>],
         gives_up: GivesUp<'_>,
     ) -> Result<Option<Metered>, StoreError> {
-        match self.read(runs, &mut Work::new(gives_up)) {
+        match self.read(runs, &Work::new(gives_up)) {
             Ok(found) => Ok(Some(found)),
-            Err(Stop::GaveUp) => Ok(None),
+            Err(Stop::GaveUp | Stop::Overflow) => Ok(None),
             Err(Stop::Failed(error)) => Err(error),
         }
     }
 
-    fn read(&self, runs: &[Arc<Run>], work: &mut Work<'_>) -> Result<Metered, Stop> {
+    fn read(&self, runs: &[Arc<Run>], work: &Work<'_>) -> Result<Metered, Stop> {
         let mut found = Metered {
             ids: self.ids,
             ..Metered::default()
@@ -112,7 +113,7 @@ impl Begun {
         &self,
         spans: &[TenantSpan],
         runs: &[Arc<Run>],
-        work: &mut Work<'_>,
+        work: &Work<'_>,
         to: &mut Metered,
     ) -> Result<(), Stop> {
         let memory = self.shape_rows(None);
@@ -136,15 +137,11 @@ impl Begun {
         Ok(())
     }
 
-    fn page(
-        &self,
-        asked: &PageOf,
-        runs: &[Arc<Run>],
-        work: &mut Work<'_>,
-    ) -> Result<MeterPage, Stop> {
+    fn page(&self, asked: &PageOf, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterPage, Stop> {
         let memory = self.shape_rows(Some(&asked.meter));
         let mut shapes = RowMerge::sparse(runs, &memory);
-        let mut meter = MeterReader::new(asked, runs, &self.memory);
+        let query = Query::new(asked);
+        let mut scanner = Scanner::new(&query, runs, &self.memory, work);
         let (mut page, (tenants_max, mut groups_left)) = (MeterPage::default(), asked.limits());
         let whole = |tenant| PageEnd {
             tenant,
@@ -171,7 +168,7 @@ impl Begun {
                 }
                 let after = after.and_then(|it| it.group.clone());
                 // One extra group shows whether the tenant continues on the next page.
-                let cells = meter.read(&tenant, after, groups_left + 1, work)?;
+                let cells = aggregate::read(&mut scanner, &tenant, after, groups_left + 1)?;
                 let left = groups_left.checked_sub(cells.groups.len());
                 page.tenants.insert(tenant, cells);
                 let Some(left) = left else {

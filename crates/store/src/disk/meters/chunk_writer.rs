@@ -9,7 +9,7 @@
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
-use crate::disk::chunk::summary::Summary;
+use crate::disk::chunk::summary::{STRETCH_LINES_MIN, Summary};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
@@ -21,7 +21,6 @@ const RECORDS_MAX: usize = 128;
 const LINES_MAX: usize = 512;
 /// The bytes of texts and amounts at which a chunk ends.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
-const STRETCH_LINES_MIN: usize = 256;
 /// A tenant's summaries are buffered until all its lines are written. Each time the buffer grows by
 /// this many bytes, the stretch length doubles, so that memory grows only logarithmically.
 const WAITING_STEP_BYTES: usize = 2 << 20;
@@ -55,11 +54,22 @@ impl OpenChunk {
         self.chunk.len() >= rows_max || self.chunk.content_bytes() >= CHUNK_BYTES_MAX
     }
 
-    fn seal(&mut self, tenant: &TenantName, is_last: bool, encoder: &mut Encoder) -> StoredChunk {
+    /// Encodes and empties the chunk. Adds its rows to `stretch`, if given.
+    fn seal(
+        &mut self,
+        tenant: &TenantName,
+        is_last: bool,
+        encoder: &mut Encoder,
+        stretch: Option<&mut Summary>,
+    ) -> StoredChunk {
         let last = self.last_key().filter(|_| !is_last);
         let after = std::mem::replace(&mut self.after, last);
-        let bounds = Bounds { after, last };
-        let stored = StoredChunk::encode(tenant.as_str(), self.kind, &self.chunk, bounds, encoder);
+        let (bounds, split) = (Bounds { after, last }, self.chunk.split());
+        if let Some(stretch) = stretch {
+            stretch.add(&split);
+        }
+        let stored = StoredChunk::encode(tenant.as_str(), self.kind, &split, bounds, encoder);
+        drop(split);
         self.chunk.clear();
         stored
     }
@@ -74,6 +84,8 @@ pub(crate) struct ChunkWriter<'w> {
     summaries: OpenChunk,
     waiting: Vec<StoredChunk>,
     waiting_bytes: usize,
+    /// The signed number of values in the lines written so far.
+    pub(super) values: i64,
 }
 
 impl<'w> ChunkWriter<'w> {
@@ -83,10 +95,11 @@ impl<'w> ChunkWriter<'w> {
             output,
             encoder: Encoder::default(),
             rows: OpenChunk::new(kind),
-            stretch: Summary::default(),
+            stretch: Summary::with_digests(),
             summaries: OpenChunk::new(Kind::Summary),
             waiting: Vec::new(),
             waiting_bytes: 0,
+            values: 0,
         }
     }
 
@@ -122,7 +135,7 @@ impl<'w> ChunkWriter<'w> {
         self.write_rows(tenant, true)?;
         if self.stretch.lines() > 0 {
             self.end_stretch(tenant);
-            let last = self.summaries.seal(tenant, true, &mut self.encoder);
+            let last = self.summaries.seal(tenant, true, &mut self.encoder, None);
             for stored in self.waiting.drain(..).chain([last]) {
                 self.output.push_chunk(&stored)?;
             }
@@ -132,7 +145,7 @@ impl<'w> ChunkWriter<'w> {
     }
 
     fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
-        let chunk = &self.rows.chunk;
+        let (chunk, mut stretch) = (&self.rows.chunk, None);
         if self.rows.kind == Kind::Record {
             let hashes = (0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash);
             let ids = GroupName::of_reading_ids(tenant.tenant());
@@ -141,21 +154,23 @@ impl<'w> ChunkWriter<'w> {
             for at in [0, chunk.len() - 1] {
                 self.output.add_time(Quarter::of_ms(chunk.time_ms(at)));
             }
+            self.values = self.values.wrapping_add(chunk.values());
             let is_only = is_last && self.rows.after.is_none();
             if !is_only || chunk.len() >= STRETCH_LINES_MIN {
-                self.stretch.add(chunk);
+                stretch = Some(&mut self.stretch);
             }
         }
-        let stored = self.rows.seal(tenant, is_last, &mut self.encoder);
+        let stored = self.rows.seal(tenant, is_last, &mut self.encoder, stretch);
         self.output.push_chunk(&stored)
     }
 
     fn end_stretch(&mut self, tenant: &TenantName) {
         if self.summaries.is_full() {
-            let stored = self.summaries.seal(tenant, false, &mut self.encoder);
+            let stored = self.summaries.seal(tenant, false, &mut self.encoder, None);
             self.waiting_bytes += stored.value.len();
             self.waiting.push(stored);
         }
-        std::mem::take(&mut self.stretch).write_to(&mut self.summaries.chunk);
+        std::mem::replace(&mut self.stretch, Summary::with_digests())
+            .write_to(&mut self.summaries.chunk);
     }
 }

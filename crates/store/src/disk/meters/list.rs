@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::merge::ChunkMerge;
 use super::work::{Stop, Work};
-use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{ChunkRow, Kind, SortKey, meters_of, names_of};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use headcount_model::{Entry, EntryKey, EntryPage, Labels, ListOf, Order, names_in};
+use headcount_model::{Entry, EntryKey, EntryPage, ListOf, Order, texts_in};
 
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;
@@ -20,7 +20,7 @@ pub(super) fn page(
     asked: &ListOf,
     runs: &[Arc<Run>],
     memory: &[Excerpt],
-    work: &mut Work<'_>,
+    work: &Work<'_>,
 ) -> Result<EntryPage, Stop> {
     let (mut page, order) = (EntryPage::default(), asked.order);
     if asked.times_ms.is_empty() {
@@ -81,15 +81,19 @@ fn first_key(asked: &ListOf) -> SortKey {
 /// The line as a list entry, if it matches the query's meters and filter.
 #[inline]
 fn entry_of(line: &ChunkRow<'_>, asked: &ListOf) -> Option<Entry> {
-    let (labels, is_asked) = (Labels::of(line.labels), |it: &str| {
-        asked.meters.contains(it)
+    let is_asked = |meter: &str| asked.meters.contains(meter);
+    let passes = asked.filter.iter().all(|(name, wanted)| {
+        let mut dimensions = names_of(line.shape).zip(texts_in(line.texts));
+        wanted.contains(
+            dimensions
+                .find(|(other, _)| other == name)
+                .map_or("", |(_, text)| text),
+        )
     });
-    let mut filter = asked.filter.iter();
-    let passes = filter.all(|(name, wanted)| wanted.contains(labels.dimension(name)));
     let version = match asked.meters.is_empty() {
         _ if !passes => return None,
         true => line.version(),
-        false if names_in(labels.meters).any(is_asked) => line.version().only_in(is_asked)?,
+        false if meters_of(line.shape).any(is_asked) => line.version().only_in(is_asked)?,
         false => return None,
     };
     Some(Entry {

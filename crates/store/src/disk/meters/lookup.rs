@@ -24,7 +24,7 @@ pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r>>);
 impl<'r> RecordLookup<'r> {
     pub(crate) fn new(runs: &'r [Arc<Run>]) -> Self {
         let runs = runs.iter().rev().filter(|run| run.has_chunks);
-        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, Columns::Ids, 1);
+        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, &Columns::Ids, 1);
         Self(runs.map(reader).collect())
     }
 

@@ -91,7 +91,8 @@ impl<'r> ChunkMerge<'r> {
         blocks_ahead: u64,
     ) -> Self {
         let runs = runs.into_iter().filter(|run| run.has_rows());
-        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, kind, Columns::Hashes, blocks_ahead);
+        let reader =
+            |run: &'r Arc<Run>| ChunkReader::new(run, kind, &Columns::Hashes, blocks_ahead);
         Self {
             kind,
             order: Order::Asc,
@@ -227,7 +228,7 @@ impl Cursor {
 fn cancel(lines: &mut Vec<Place>, cursors: &[Cursor]) {
     let content = |line: &Place| {
         let row = line.row(cursors);
-        (row.labels, row.revision, row.amounts, row.id)
+        (row.shape, row.texts, row.revision, row.amounts, row.id)
     };
     lines.sort_by_key(content);
     for line in std::mem::take(lines) {

@@ -10,25 +10,28 @@
 //! | key | tenant, hash | nothing: the id exists | it is in one memtable or run |
 //! | record | tenant, hash | the id and its whole versions | union |
 //! | line | tenant, time, hash | an entry of the list, with a sign | opposite signs cancel |
-//! | summary | tenant, time | counts and sums of a time range of lines | rebuilt from the lines |
+//! | summary | tenant, time | aggregates of a time range of lines | rebuilt from the lines |
 //! | shape | tenant, meter, names of dimensions | a signed count | addition |
 //!
 //! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its readings
 //! (`facts`), finds their records (`lookup`), and applies the changes (`staged`) to the memtable;
 //! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
-//! query (`answer`) either adds up lines without merging (`sums`), or merges them into a page
-//! (`list`).
+//! query (`answer`) either merges lines into a page (`list`), or scans the columns that it needs
+//! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`).
 
+mod aggregate;
 pub(crate) mod answer;
 pub(crate) mod chunk_writer;
 pub(crate) mod facts;
 mod groups;
 mod list;
+mod live;
 pub(crate) mod lookup;
 pub(crate) mod merge;
+mod query;
 pub(crate) mod records;
+mod scanner;
 pub(crate) mod spill;
 pub(crate) mod staged;
-mod sums;
 pub(crate) mod work;
 pub(crate) mod write;

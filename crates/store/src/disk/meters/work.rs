@@ -3,10 +3,12 @@
 //!
 //! Invariant: a read checks whether to give up about every thousand rows, or at the chunk's end.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use crate::StoreError;
 
 /// Gets the number of rows that were read so far, and tells whether to give up.
-pub(crate) type GivesUp<'g> = &'g dyn Fn(u64) -> bool;
+pub(crate) type GivesUp<'g> = &'g (dyn Fn(u64) -> bool + Sync);
 
 /// The rows between two calls of [`GivesUp`].
 const ROWS_BETWEEN_CHECKS: u64 = 1 << 10;
@@ -14,6 +16,8 @@ const ROWS_BETWEEN_CHECKS: u64 = 1 << 10;
 /// Why a read ended without an answer.
 pub(super) enum Stop {
     GaveUp,
+    /// A scan has reached a memory limit. The caller that set the limit handles this.
+    Overflow,
     Failed(StoreError),
 }
 
@@ -25,22 +29,25 @@ impl From<StoreError> for Stop {
 
 /// See the module documentation.
 pub(super) struct Work<'w> {
-    rows: u64,
+    rows: AtomicU64,
     gives_up: GivesUp<'w>,
 }
 
 impl<'w> Work<'w> {
     pub(super) fn new(gives_up: GivesUp<'w>) -> Self {
-        Self { rows: 0, gives_up }
+        Self {
+            rows: AtomicU64::new(0),
+            gives_up,
+        }
     }
 
     #[inline]
-    pub(super) fn count(&mut self, rows: usize) -> Result<(), Stop> {
-        let checks = self.rows / ROWS_BETWEEN_CHECKS;
-        self.rows += rows as u64;
-        match self.rows / ROWS_BETWEEN_CHECKS > checks && (self.gives_up)(self.rows) {
-            true => Err(Stop::GaveUp),
-            false => Ok(()),
+    pub(super) fn count(&self, rows: usize) -> Result<(), Stop> {
+        let before = self.rows.fetch_add(rows as u64, Ordering::Relaxed);
+        let after = before + rows as u64;
+        if after / ROWS_BETWEEN_CHECKS > before / ROWS_BETWEEN_CHECKS && (self.gives_up)(after) {
+            return Err(Stop::GaveUp);
         }
+        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::disk::chunk::{ChunkRow, Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
-use crate::disk::run::section::{Section, tenant_of};
+use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use headcount_model::{ErasedTenants, Order};
 
@@ -44,20 +44,30 @@ impl Inputs<'_> {
             rows += 1;
             Ok(!rows.is_multiple_of(ROWS_BETWEEN_CHECKS) || goes_on()?)
         };
-        Ok(self.write_shapes(output, &mut count_row)?
-            && self.write_chunks(Kind::Record, output, &mut count_row)?
-            && self.write_chunks(Kind::Line, output, &mut count_row)?)
+        // Shapes count the same values as lines, but are kept and merged by other code.
+        let mut unmatched = 0;
+        let is_whole = self.write_shapes(output, &mut unmatched, &mut count_row)?
+            && self.write_chunks(Kind::Record, output, &mut unmatched, &mut count_row)?
+            && self.write_chunks(Kind::Line, output, &mut unmatched, &mut count_row)?;
+        output.assert(
+            !is_whole || unmatched == 0,
+            "its readings differ from their counts",
+        )?;
+        Ok(is_whole)
     }
 
     fn write_shapes(
         &self,
         output: &mut RunWriter,
+        unmatched: &mut i64,
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
         let memory = Vec::from_iter(self.memory.iter().map(|it| it.shape_rows(None)));
         let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), self.runs, &memory)?;
         while let Some((key, value)) = shapes.row() {
             if !(self.erased).contains(&String::from_utf8_lossy(tenant_of(key))) {
+                let count = shape_count(value).ok_or_else(|| shapes.bad_row())?;
+                *unmatched = unmatched.wrapping_add(count);
                 output.push_bytes(key, value)?;
             }
             shapes.advance()?;
@@ -72,6 +82,7 @@ impl Inputs<'_> {
         &self,
         kind: Kind,
         output: &mut RunWriter,
+        unmatched: &mut i64,
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
         let runs = self.runs.iter().filter(|run| run.has_chunks);
@@ -100,6 +111,7 @@ impl Inputs<'_> {
             }
             writer.end_tenant(tenant)?;
         }
+        *unmatched = unmatched.wrapping_sub(writer.values);
         Ok(true)
     }
 }

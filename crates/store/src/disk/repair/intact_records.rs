@@ -57,7 +57,7 @@ impl Pieces {
         if is_legacy && value.len() < legacy_records::PIECE_BYTES {
             legacy_records::push(key.get(prefix.len()..)?, joined, &mut chunk)?;
         } else if !is_legacy && self.stored.is_whole() {
-            (chunk, _) = (self.stored).decode(prefix.len(), Kind::Record, Columns::Hashes)?;
+            (chunk, _) = (self.stored).decode(prefix.len(), Kind::Record, &Columns::Hashes)?;
         }
         (!chunk.is_empty() && chunk.is_sorted(Kind::Record)).then_some((tenant, chunk))
     }

@@ -11,3 +11,4 @@ mod meters_check;
 pub(crate) mod orphans;
 mod restored_ids;
 pub(crate) mod salvage;
+mod summaries_check;

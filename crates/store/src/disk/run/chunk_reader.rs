@@ -10,33 +10,33 @@ use super::chunk_rows::{BEYOND, Bounds, StoredChunk, put_sort_key};
 use super::row_reader::RowReader;
 use super::section::{Section, past, tenant_of};
 use crate::StoreError;
-use crate::disk::chunk::codec::Columns;
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::codec::{Columns, Decoder};
+use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::run::legacy_records;
 use headcount_model::TenantName;
 
 /// See the module documentation.
-pub(crate) struct ChunkReader<'r> {
+pub(crate) struct ChunkReader<'r, D: Decoder = Columns> {
     pub(crate) run: &'r Run,
     kind: Kind,
-    columns: Columns,
+    decoder: &'r D,
     rows: RowReader<'r>,
     /// No row before this key can be read without a rewind.
     passed: Vec<u8>,
     /// The tenant of the last seek, and the prefix of its keys.
     tenant: Option<TenantName>,
     prefix: Vec<u8>,
-    present: Option<(Arc<Chunk>, Bounds)>,
+    present: Option<(Arc<D::Output>, Bounds)>,
     stored: StoredChunk,
 }
 
-impl<'r> ChunkReader<'r> {
+impl<'r, D: Decoder> ChunkReader<'r, D> {
     /// Makes a reader that reads `blocks_ahead` blocks at a time.
-    pub(crate) fn new(run: &'r Run, kind: Kind, columns: Columns, blocks_ahead: u64) -> Self {
+    pub(crate) fn new(run: &'r Run, kind: Kind, decoder: &'r D, blocks_ahead: u64) -> Self {
         Self {
             run,
             kind,
-            columns,
+            decoder,
             rows: RowReader::new(run, blocks_ahead),
             passed: Vec::new(),
             tenant: None,
@@ -87,7 +87,7 @@ impl<'r> ChunkReader<'r> {
         &mut self,
         tenant: &TenantName,
         key: SortKey,
-    ) -> Result<Option<Arc<Chunk>>, StoreError> {
+    ) -> Result<Option<Arc<D::Output>>, StoreError> {
         if self.tenant.as_ref() != Some(tenant) {
             (self.tenant, self.present) = (Some(tenant.clone()), None);
             self.prefix = match self.is_legacy() {
@@ -104,7 +104,7 @@ impl<'r> ChunkReader<'r> {
     }
 
     /// The tenant's chunk after the current chunk.
-    pub(crate) fn next(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Arc<D::Output>>, StoreError> {
         let Some(last) = self.present.as_ref().and_then(|(_, it)| it.last) else {
             return Ok(None);
         };
@@ -114,7 +114,7 @@ impl<'r> ChunkReader<'r> {
     }
 
     /// The tenant's chunk before the current chunk.
-    pub(crate) fn previous(&mut self) -> Result<Option<Arc<Chunk>>, StoreError> {
+    pub(crate) fn previous(&mut self) -> Result<Option<Arc<D::Output>>, StoreError> {
         let Some(key) = self.present.as_ref().and_then(|(_, it)| it.after) else {
             return Ok(None);
         };
@@ -136,7 +136,7 @@ impl<'r> ChunkReader<'r> {
     }
 
     /// Reads the tenant's first chunk whose row key is at or after `key`.
-    fn load(&mut self, key: Vec<u8>) -> Result<Option<Arc<Chunk>>, StoreError> {
+    fn load(&mut self, key: Vec<u8>) -> Result<Option<Arc<D::Output>>, StoreError> {
         self.present = None;
         self.seek_row(key)?;
         let row = self.rows.bytes();
@@ -144,9 +144,11 @@ impl<'r> ChunkReader<'r> {
             return Ok(None);
         };
         self.stored.restart(key, value);
-        let (chunk, bounds) = match self.is_legacy() {
-            true => legacy_records::read_chunk(&mut self.rows, &self.prefix)?,
-            false => self.read_pieces()?,
+        let (chunk, bounds) = if self.is_legacy() {
+            let (chunk, bounds) = legacy_records::read_chunk(&mut self.rows, &self.prefix)?;
+            (self.decoder.convert(chunk, self.kind), bounds)
+        } else {
+            self.read_pieces()?
         };
         self.passed.clone_from(&self.stored.key);
         if let Some(last) = bounds.last.filter(|_| self.is_legacy()) {
@@ -158,7 +160,7 @@ impl<'r> ChunkReader<'r> {
         Ok(Some(chunk))
     }
 
-    fn read_pieces(&mut self) -> Result<(Chunk, Bounds), StoreError> {
+    fn read_pieces(&mut self) -> Result<(D::Output, Bounds), StoreError> {
         while !self.stored.is_whole() {
             self.rows.advance()?;
             let piece = self.rows.bytes();
@@ -166,7 +168,7 @@ impl<'r> ChunkReader<'r> {
             let (_, value) = piece.ok_or_else(|| self.rows.bad_row())?;
             self.stored.value.extend_from_slice(value);
         }
-        let decoded = (self.stored).decode(self.prefix.len(), self.kind, self.columns);
+        let decoded = (self.stored).decode(self.prefix.len(), self.kind, self.decoder);
         decoded.ok_or_else(|| self.rows.bad_row())
     }
 

@@ -11,8 +11,9 @@
 //! key is the chunk's key plus the piece number, a big-endian u32.
 
 use super::section::Section;
-use crate::disk::chunk::codec::{self, Columns, Encoder};
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::codec::{Decoder, Encoder};
+use crate::disk::chunk::dimensions::SplitChunk;
+use crate::disk::chunk::{Kind, SortKey};
 use crate::util::bytes::{Cursor, put_varint};
 use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
@@ -78,7 +79,7 @@ impl StoredChunk {
     pub(crate) fn encode(
         tenant: &str,
         kind: Kind,
-        chunk: &Chunk,
+        chunk: &SplitChunk<'_>,
         bounds: Bounds,
         encoder: &mut Encoder,
     ) -> Self {
@@ -87,7 +88,7 @@ impl StoredChunk {
             Some(last) => put_sort_key(&mut key, last),
             None => key.push(BEYOND),
         }
-        let mut content = Vec::with_capacity(chunk.content_bytes() + 8 * chunk.len() + 64);
+        let mut content = Vec::with_capacity(chunk.chunk.content_bytes() + 64);
         content.push(bounds.after.is_some().into());
         bounds.after.inspect(|it| put_sort_key(&mut content, *it));
         encoder.encode(chunk, kind, &mut content);
@@ -123,12 +124,12 @@ impl StoredChunk {
 
     /// Decodes the chunk and its bounds; `None` if invalid. `prefix_bytes` is the length of the
     /// key's prefix.
-    pub(crate) fn decode(
+    pub(crate) fn decode<D: Decoder>(
         &self,
         prefix_bytes: usize,
         kind: Kind,
-        columns: Columns,
-    ) -> Option<(Chunk, Bounds)> {
+        decoder: &D,
+    ) -> Option<(D::Output, Bounds)> {
         let last = match self.key.get(prefix_bytes..)? {
             [BEYOND] => None,
             key => Some(take_sort_key(&mut Cursor::new(key))?),
@@ -139,7 +140,7 @@ impl StoredChunk {
             true => Some(take_sort_key(&mut cursor)?),
             false => None,
         };
-        let chunk = codec::decode(cursor.take(cursor.remaining())?, kind, columns)?;
+        let chunk = decoder.decode(cursor.take(cursor.remaining())?, kind)?;
         // Bounds that do not advance would make a backward read loop.
         last.is_none_or(|last| after < Some(last))
             .then_some((chunk, Bounds { after, last }))

@@ -41,12 +41,20 @@ const WITH_CHUNKS: Format = Format {
     ..FORMAT
 };
 
+/// Version 7: its chunks have a column per dimension.
+const WITH_COLUMNS: Format = Format {
+    version: 7,
+    ..FORMAT
+};
+
 /// Which rows a run has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rows {
     None,
     /// Ledger rows, shapes, or readings in the format of release 0.4.
     Plain,
+    /// Also chunks of readings, in the format of release 0.5.
+    LegacyChunks,
     /// Also chunks of readings.
     Chunks,
 }
@@ -56,7 +64,8 @@ impl Rows {
         match self {
             Self::None => IDS_ONLY,
             Self::Plain => WITH_ROWS,
-            Self::Chunks => WITH_CHUNKS,
+            Self::LegacyChunks => WITH_CHUNKS,
+            Self::Chunks => WITH_COLUMNS,
         }
     }
 }
@@ -104,7 +113,10 @@ impl Head {
         let rows = match file.check_numbered_head(&FORMAT, number) {
             Err(StoreError::Version { found, .. }) if found == IDS_ONLY.version => Rows::None,
             Err(StoreError::Version { found, .. }) if found == WITH_ROWS.version => Rows::Plain,
-            Err(StoreError::Version { found, .. }) if found > WITH_ROWS.version => Rows::Chunks,
+            Err(StoreError::Version { found, .. }) if found == WITH_CHUNKS.version => {
+                Rows::LegacyChunks
+            }
+            Err(StoreError::Version { found, .. }) if found > WITH_CHUNKS.version => Rows::Chunks,
             checked => return checked.map(|()| Self::PLAIN),
         };
         file.check_numbered_head(&rows.format(), number)?;

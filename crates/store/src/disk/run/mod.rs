@@ -157,7 +157,7 @@ impl Run {
             rows,
             filter,
             filtered: head.filtered,
-            has_chunks: head.rows == Rows::Chunks,
+            has_chunks: head.rows >= Rows::LegacyChunks,
             files,
             obsolete: AtomicBool::new(false),
         }

@@ -619,13 +619,13 @@ fn a_wrong_shape_line_or_summary_is_found() {
         let (mut chunk, mut summary) = (Chunk::default(), Summary::default());
         rows.iter().for_each(|row| chunk.push(row));
         if kind == Kind::Summary {
-            summary.add(&std::mem::take(&mut chunk));
+            summary.add(&std::mem::take(&mut chunk).split());
             summary.write_to(&mut chunk);
         }
         StoredChunk::encode(
             TENANTS[1],
             kind,
-            &chunk,
+            &chunk.split(),
             Bounds::default(),
             &mut Encoder::default(),
         )

@@ -1,0 +1,234 @@
+//! A projection: the columns of a chunk that one query needs.
+//!
+//! Invariant: a chunk gives the same rows whether it is projected from memory or from disk.
+
+use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
+use super::dimensions::{Column, Schema};
+use super::numbers::take_bytes;
+use super::summary::{Field, Stretch};
+use super::texts::Texts;
+use super::{Chunk, Kind, amounts, meters_of, names_of, wide};
+use crate::util::bytes::Cursor;
+use headcount_model::{Decimal, EntryHasher, texts_in};
+
+/// The columns that a query needs.
+pub(crate) struct Wanted<'q> {
+    pub(crate) meter: &'q str,
+    /// The dimensions, each once.
+    pub(crate) names: Vec<&'q str>,
+    /// What to put into [`Projection::values`], if anything.
+    pub(crate) field: Option<Field>,
+}
+
+/// One dimension of all rows.
+pub(crate) struct Dimension {
+    /// The last text is empty, and stands for a missing dimension. Texts may repeat.
+    pub(crate) texts: Texts,
+    /// For each row, an index of `texts`.
+    pub(crate) codes: Vec<usize>,
+}
+
+impl Dimension {
+    /// Spreads the codes of the rows that have the dimension over all rows.
+    fn new(
+        mut texts: Texts,
+        codes: Vec<usize>,
+        is_present: impl ExactSizeIterator<Item = bool>,
+    ) -> Self {
+        let missing = texts.len();
+        texts.push("");
+        if codes.len() == is_present.len() {
+            return Self { texts, codes };
+        }
+        let mut codes = codes.into_iter();
+        let code = |is_present: bool| {
+            is_present
+                .then(|| codes.next())
+                .flatten()
+                .unwrap_or(missing)
+        };
+        Self {
+            texts,
+            codes: is_present.map(code).collect(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn text(&self, at: usize) -> &str {
+        self.texts.get(self.codes[at])
+    }
+
+    /// Whether a summary row stands for lines that have the dimension, but lacks their values.
+    #[inline]
+    pub(crate) fn is_dropped(&self, at: usize) -> bool {
+        self.codes[at] + 1 < self.texts.len() && self.text(at).is_empty()
+    }
+}
+
+/// See the module documentation. Each column has one element per row.
+pub(crate) struct Projection {
+    pub(crate) kind: Kind,
+    pub(crate) times_ms: Vec<u64>,
+    revisions: Vec<u64>,
+    pub(crate) counts: Vec<i64>,
+    pub(crate) has_meter: Vec<bool>,
+    /// Empty if no field is wanted. A negative line has the value of the line that it cancels.
+    pub(crate) values: Vec<Decimal>,
+    /// In the order of [`Wanted::names`].
+    pub(crate) dimensions: Vec<Dimension>,
+}
+
+impl Projection {
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.times_ms.len()
+    }
+
+    /// The stretch of a summary row.
+    pub(crate) fn stretch(&self, at: usize) -> Stretch {
+        Stretch::of(self.times_ms[at], self.revisions[at])
+    }
+}
+
+impl Wanted<'_> {
+    /// Whether the values must be computed from whole rows.
+    fn hashes_rows(&self, kind: Kind) -> bool {
+        self.field == Some(Field::Digest) && kind != Kind::Summary
+    }
+
+    /// For each shape that has the meter, the index of the wanted amount.
+    fn indexes<'s>(&self, shapes: impl Iterator<Item = &'s str>, kind: Kind) -> Vec<Option<usize>> {
+        let field = self
+            .field
+            .filter(|_| kind == Kind::Summary)
+            .map_or(0, |field| field as usize);
+        let meters = shapes.map(|shape| meters_of(shape).position(|meter| meter == self.meter));
+        meters
+            .map(|meter| Some(meter? * kind.amounts_per_meter() + field))
+            .collect()
+    }
+
+    /// Projects a chunk in memory.
+    pub(crate) fn project(&self, chunk: &Chunk, kind: Kind) -> Projection {
+        let (slots, indexes) = (chunk.slots.iter(), self.indexes(chunk.shapes(), kind));
+        let mut hasher = self.hashes_rows(kind).then(EntryHasher::default);
+        let value = |at: usize| {
+            let (row, index) = (chunk.row(at), indexes[chunk.slots[at].shape as usize]);
+            let value = amounts::nth(row.amounts, index?);
+            Some(hasher.as_mut().map_or(value, |hasher| {
+                let dimensions = names_of(row.shape).zip(texts_in(row.texts));
+                hasher.start(row.id, (row.revision, row.time_ms), dimensions);
+                hasher.digest(value).into()
+            }))
+        };
+        let valued = 0..self.field.map_or(0, |_| chunk.len());
+        Projection {
+            kind,
+            times_ms: slots.clone().map(|slot| slot.time_ms).collect(),
+            revisions: slots.clone().map(|slot| slot.revision).collect(),
+            counts: slots.clone().map(|slot| slot.count).collect(),
+            has_meter: slots
+                .map(|slot| indexes[slot.shape as usize].is_some())
+                .collect(),
+            values: valued.map(value).map(Option::unwrap_or_default).collect(),
+            dimensions: self
+                .names
+                .iter()
+                .map(|name| dimension_of(chunk, name))
+                .collect(),
+        }
+    }
+
+    fn take_dimensions(
+        &self,
+        cursor: &mut Cursor<'_>,
+        fixed: &FixedColumns<'_>,
+    ) -> Option<Vec<Dimension>> {
+        if self.names.is_empty() {
+            return Some(Vec::new());
+        }
+        let schema = Schema::of(fixed.shapes.iter());
+        let stored = schema
+            .names
+            .iter()
+            .map(|_| take_bytes(cursor))
+            .collect::<Option<Vec<_>>>()?;
+        let decode = |name: &&str| {
+            let column = schema.names.iter().position(|stored| stored == name);
+            let shapes = schema.columns_of.iter();
+            let in_shape =
+                Vec::from_iter(shapes.map(|own| column.is_some_and(|at| own.contains(&at))));
+            let is_present = fixed.shape_of.iter().map(|shape| in_shape[*shape]);
+            let (texts, codes) = match column {
+                Some(at) => {
+                    decode_dimension(stored[at], is_present.clone().map(usize::from).sum())?
+                }
+                None => Default::default(),
+            };
+            Some(Dimension::new(texts, codes, is_present))
+        };
+        self.names.iter().map(decode).collect()
+    }
+}
+
+fn dimension_of(chunk: &Chunk, name: &str) -> Dimension {
+    let position = |shape| names_of(shape).position(|other| other == name);
+    let positions = Vec::from_iter(chunk.shapes().map(position));
+    let (mut column, mut texts) = (Column::with_capacity(chunk.len()), Texts::default());
+    for slot in &chunk.slots {
+        if let Some(position) = positions[slot.shape as usize] {
+            column.push(
+                texts_in(&chunk.texts[wide(&slot.texts)])
+                    .nth(position)
+                    .unwrap_or_default(),
+            );
+        }
+    }
+    column.dictionary.iter().for_each(|text| texts.push(text));
+    let codes = column.codes.into_iter().map(|code| code as usize).collect();
+    let is_present = chunk
+        .slots
+        .iter()
+        .map(|slot| positions[slot.shape as usize].is_some());
+    Dimension::new(texts, codes, is_present)
+}
+
+impl Decoder for Wanted<'_> {
+    type Output = Projection;
+
+    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Projection> {
+        if self.hashes_rows(kind) {
+            return Some(self.project(&Columns::Ids.decode(bytes, kind)?, kind));
+        } else if is_legacy(bytes) {
+            return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
+        }
+        let cursor = &mut Cursor::new(bytes);
+        let fixed = FixedColumns::take(cursor, kind)?;
+        let (indexes, mut values) = (self.indexes(fixed.shapes.iter(), kind), Vec::new());
+        if self.field.is_some() {
+            let (mut packed, amounts_per_row) = (fixed.amounts, fixed.amounts_per_row(kind));
+            values.reserve_exact(fixed.shape_of.len());
+            for &shape in &fixed.shape_of {
+                let row = amounts::split_off(&mut packed, amounts_per_row[shape])?;
+                values.push(indexes[shape].map_or(Decimal::ZERO, |index| amounts::nth(row, index)));
+            }
+        }
+        Some(Projection {
+            kind,
+            dimensions: self.take_dimensions(cursor, &fixed)?,
+            has_meter: fixed
+                .shape_of
+                .iter()
+                .map(|shape| indexes[*shape].is_some())
+                .collect(),
+            times_ms: fixed.times_ms,
+            revisions: fixed.revisions,
+            counts: fixed.counts,
+            values,
+        })
+    }
+
+    fn convert(&self, chunk: Chunk, kind: Kind) -> Projection {
+        self.project(&chunk, kind)
+    }
+}

@@ -1,0 +1,164 @@
+//! A meter's query, prepared for projections (the decoded columns of a chunk): which rows it
+//! selects, and their buckets and groups.
+//!
+//! Invariant: a text is compared once per dictionary entry. Rows are filtered and grouped by codes.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use hashbrown::HashMap;
+
+use crate::disk::chunk::projection::{Projection, Wanted};
+use crate::disk::chunk::summary::{Detail, Field, Stretch};
+use headcount_model::{Aggregate, PageOf};
+
+/// A selected row of a projection.
+#[derive(Clone, Copy)]
+pub(super) struct Row {
+    pub(super) at: usize,
+    pub(super) bucket: usize,
+}
+
+/// See the module documentation. Columns are indexes of [`Wanted::names`].
+pub(super) struct Query<'q> {
+    pub(super) asked: &'q PageOf,
+    pub(super) wanted: Wanted<'q>,
+    pub(super) times_ms: Range<u64>,
+    boundaries_ms: Vec<u64>,
+    by: Vec<usize>,
+    filter: Vec<(usize, &'q BTreeSet<String>)>,
+}
+
+impl<'q> Query<'q> {
+    pub(super) fn new(asked: &'q PageOf) -> Self {
+        let (boundaries_ms, mut names) = (asked.boundaries_ms(), Vec::new());
+        let mut column = |name: &'q String| {
+            names
+                .iter()
+                .position(|known| known == name)
+                .unwrap_or_else(|| {
+                    names.push(name.as_str());
+                    names.len() - 1
+                })
+        };
+        let field = match asked.aggregate {
+            Aggregate::Sum | Aggregate::Latest => Some(Field::Value),
+            Aggregate::Max => Some(Field::Max),
+            Aggregate::Count => None,
+        };
+        Self {
+            asked,
+            by: asked.by.iter().map(&mut column).collect(),
+            filter: asked
+                .filter
+                .iter()
+                .map(|(name, texts)| (column(name), texts))
+                .collect(),
+            wanted: Wanted {
+                meter: &asked.meter,
+                names,
+                field,
+            },
+            times_ms: boundaries_ms[0]..boundaries_ms[boundaries_ms.len() - 1],
+            boundaries_ms,
+        }
+    }
+
+    /// The index and time range of the bucket that contains `time_ms`; `None` outside the period.
+    #[inline]
+    fn bucket(&self, time_ms: u64) -> Option<(usize, Range<u64>)> {
+        let passed = self
+            .boundaries_ms
+            .partition_point(|boundary| *boundary <= time_ms);
+        let (bucket, end) = (passed.checked_sub(1)?, self.boundaries_ms.get(passed)?);
+        Some((bucket, self.boundaries_ms[bucket]..*end))
+    }
+
+    /// The bucket of the summary in `rows`; `None` if it crosses a boundary, or lacks a dimension
+    /// that the query groups or filters by.
+    pub(super) fn bucket_of_summary(
+        &self,
+        summaries: &Projection,
+        rows: Range<usize>,
+    ) -> Option<usize> {
+        let stretch = summaries.stretch(rows.start);
+        let (bucket, times) = self.bucket(stretch.first_ms)?;
+        let mut columns = self
+            .by
+            .iter()
+            .chain(self.filter.iter().map(|(column, _)| column));
+        let has_column = |column: &usize| {
+            let is_dropped =
+                |at: usize| summaries.has_meter[at] && summaries.dimensions[*column].is_dropped(at);
+            stretch.detail == Detail::Dimensions && !rows.clone().any(is_dropped)
+        };
+        let fits = stretch.detail >= Detail::Meters && times.contains(&stretch.last_ms);
+        (fits && columns.all(has_column)).then_some(bucket)
+    }
+
+    /// The intersection of a stretch with the period.
+    pub(super) fn times_of(&self, stretch: Stretch) -> Range<u64> {
+        let Range { start, end } = self.times_ms;
+        stretch.first_ms.max(start)..stretch.last_ms.saturating_add(1).min(end)
+    }
+
+    /// The lines within `times`, a subrange of the period. The lines may be unsorted.
+    pub(super) fn rows_within(&self, lines: &Projection, times: &Range<u64>) -> Vec<Row> {
+        let (mut rows, mut bucket, mut bucket_times) = (Vec::with_capacity(lines.len()), 0, 0..0);
+        for (at, time_ms) in lines.times_ms.iter().enumerate() {
+            if times.contains(time_ms) {
+                if !bucket_times.contains(time_ms) {
+                    (bucket, bucket_times) = self.bucket(*time_ms).unwrap_or_default();
+                }
+                rows.push(Row { at, bucket });
+            }
+        }
+        rows
+    }
+
+    /// Keeps the rows that have the meter and pass the filter.
+    pub(super) fn retain_matching(&self, projection: &Projection, rows: &mut Vec<Row>) {
+        rows.retain(|row| projection.has_meter[row.at]);
+        for (column, wanted) in &self.filter {
+            let dimension = &projection.dimensions[*column];
+            let mut passes = vec![None; dimension.texts.len()];
+            rows.retain(|row| {
+                let passes = &mut passes[dimension.codes[row.at]];
+                *passes.get_or_insert_with(|| wanted.contains(dimension.text(row.at)))
+            });
+        }
+    }
+
+    /// A small number for each row, and a bound of these numbers. Rows with equal numbers are in
+    /// one group. A group may have several numbers.
+    pub(super) fn group_codes(&self, projection: &Projection, rows: &[Row]) -> (Vec<usize>, usize) {
+        let mut dimensions = self.by.iter().map(|column| &projection.dimensions[*column]);
+        let Some(first) = dimensions.next() else {
+            return (vec![0; rows.len()], 1);
+        };
+        let mut codes = Vec::from_iter(rows.iter().map(|row| first.codes[row.at]));
+        let mut bound = first.texts.len();
+        for dimension in dimensions {
+            let mut pairs = HashMap::new();
+            for (code, row) in codes.iter_mut().zip(rows) {
+                let next = pairs.len();
+                *code = *pairs
+                    .entry((*code, dimension.codes[row.at]))
+                    .or_insert(next);
+            }
+            bound = pairs.len();
+        }
+        (codes, bound)
+    }
+
+    /// The dimensions of a row's group.
+    pub(super) fn group_of<'p>(
+        &self,
+        projection: &'p Projection,
+        at: usize,
+    ) -> impl Iterator<Item = &'p str> {
+        self.by
+            .iter()
+            .map(move |column| projection.dimensions[*column].text(at))
+    }
+}

@@ -1,0 +1,211 @@
+//! Scans a tenant's lines (signed entries) in a period, source by source, without merging them.
+//!
+//! Invariant: unless the caller skips its stretch, each matching line is visited once: directly, or
+//! as part of its summary.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::merge::ChunkMerge;
+use super::query::{Query, Row};
+use super::work::{Stop, Work};
+use crate::disk::chunk::projection::{Projection, Wanted};
+use crate::disk::chunk::summary::Stretch;
+use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk};
+use crate::disk::run::Run;
+use crate::disk::run::chunk_reader::ChunkReader;
+use headcount_model::{Order, TenantName};
+
+const BLOCKS_AHEAD: u64 = 2;
+
+/// How to read a stretch (the lines of one summary).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Skip,
+    /// Through its summary if that fits the query, and otherwise line by line.
+    Summary,
+    Lines,
+}
+
+/// Takes the selected rows of a chunk of lines or summaries.
+pub(super) type Visit<'v> = &'v mut dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop>;
+
+struct RunReaders<'r> {
+    summaries: ChunkReader<'r, Wanted<'r>>,
+    lines: ChunkReader<'r, Wanted<'r>>,
+}
+
+/// See the module documentation. It is cheapest if the tenants ascend.
+pub(super) struct Scanner<'r> {
+    pub(super) query: &'r Query<'r>,
+    work: &'r Work<'r>,
+    memory: &'r [Excerpt],
+    runs: Vec<RunReaders<'r>>,
+    merge: ChunkMerge<'r>,
+}
+
+impl<'r> Scanner<'r> {
+    pub(super) fn new(
+        query: &'r Query<'r>,
+        runs: &'r [Arc<Run>],
+        memory: &'r [Excerpt],
+        work: &'r Work<'r>,
+    ) -> Self {
+        let dated = || {
+            runs.iter()
+                .filter(|run| run.may_have_lines(&query.times_ms))
+        };
+        let readers = |run: &'r Arc<Run>| RunReaders {
+            summaries: ChunkReader::new(run, Kind::Summary, &query.wanted, 1),
+            lines: ChunkReader::new(run, Kind::Line, &query.wanted, BLOCKS_AHEAD),
+        };
+        Self {
+            query,
+            work,
+            memory,
+            runs: dated().map(readers).collect(),
+            merge: ChunkMerge::new(Kind::Line, dated(), memory, BLOCKS_AHEAD),
+        }
+    }
+
+    /// Visits lines of both signs, in no order.
+    pub(super) fn scan(
+        &mut self,
+        tenant: &TenantName,
+        access: &dyn Fn(Stretch) -> Access,
+        visit: Visit<'_>,
+    ) -> Result<(), Stop> {
+        let mut pass = Pass {
+            query: self.query,
+            work: self.work,
+            tenant,
+            access,
+            visit,
+        };
+        let memory = self.memory.iter().filter_map(|excerpt| excerpt.get(tenant));
+        (memory.flat_map(|own| &own.lines)).try_for_each(|chunk| pass.read_memory(chunk))?;
+        self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
+    }
+
+    /// Visits the lines that are left after a merge. That is several times slower than a scan,
+    /// because it decodes all columns and hashes the ids.
+    pub(super) fn merge(&mut self, tenant: &TenantName, visit: Visit<'_>) -> Result<(), Stop> {
+        let (query, access) = (self.query, &|_| Access::Lines);
+        let mut pass = Pass {
+            query,
+            work: self.work,
+            tenant,
+            access,
+            visit,
+        };
+        let mut left = Chunk::default();
+        self.merge
+            .seek(tenant, SortKey::first_at(query.times_ms.start), Order::Asc)?;
+        while let Some((key, lines)) = self.merge.next()?
+            && query.times_ms.contains(&key.time_ms)
+        {
+            lines.iter().for_each(|line| left.push(&line));
+            self.work.count(1)?;
+            if left.len() >= CHUNK_ROWS {
+                pass.read_chunk(&left, &query.times_ms)?;
+                left.clear();
+            }
+        }
+        pass.read_chunk(&left, &query.times_ms)
+    }
+}
+
+/// One pass over one tenant.
+struct Pass<'p> {
+    query: &'p Query<'p>,
+    work: &'p Work<'p>,
+    tenant: &'p TenantName,
+    access: &'p dyn Fn(Stretch) -> Access,
+    visit: Visit<'p>,
+}
+
+impl Pass<'_> {
+    fn visit_matching(&mut self, projection: &Projection, mut rows: Vec<Row>) -> Result<(), Stop> {
+        self.query.retain_matching(projection, &mut rows);
+        if !rows.is_empty() {
+            (self.visit)(projection, rows)?;
+        }
+        self.work.count(projection.len())
+    }
+
+    fn read_chunk(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), Stop> {
+        let lines = self.query.wanted.project(lines, Kind::Line);
+        self.visit_matching(&lines, self.query.rows_within(&lines, times))
+    }
+
+    /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines
+    /// must be read instead.
+    fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, Stop> {
+        let (mut selected, mut unsummed, mut rows) = (Vec::new(), Vec::new(), 0..0);
+        for of_stretch in summaries.times_ms.chunk_by(u64::eq) {
+            rows = rows.end..rows.end + of_stretch.len();
+            let stretch = summaries.stretch(rows.start);
+            let times = self.query.times_of(stretch);
+            let bucket = match (self.access)(stretch) {
+                _ if times.is_empty() => continue,
+                Access::Skip => continue,
+                Access::Summary => self.query.bucket_of_summary(summaries, rows.clone()),
+                Access::Lines => None,
+            };
+            match bucket {
+                Some(bucket) => selected.extend(rows.clone().map(|at| Row { at, bucket })),
+                None => unsummed.push(times),
+            }
+        }
+        self.visit_matching(summaries, selected)?;
+        Ok(unsummed)
+    }
+
+    fn read_memory(&mut self, LineChunk { lines, summary }: &LineChunk) -> Result<(), Stop> {
+        let period = &self.query.times_ms;
+        let Some(summary) = summary else {
+            return self.read_chunk(lines, period);
+        };
+        if lines.time_ms(0) >= period.end || lines.time_ms(lines.len() - 1) < period.start {
+            return Ok(());
+        }
+        let unsummed = self.read_summaries(&self.query.wanted.project(summary, Kind::Summary))?;
+        unsummed
+            .iter()
+            .try_for_each(|times| self.read_chunk(lines, times))
+    }
+
+    fn read_run(&mut self, run: &mut RunReaders<'_>) -> Result<(), Stop> {
+        let period = &self.query.times_ms;
+        let mut next = (run.summaries).seek(self.tenant, SortKey::first_at(period.start))?;
+        if next.is_none() {
+            return self.read_lines(&mut run.lines, period);
+        }
+        while let Some(summaries) = next.take() {
+            for times in self.read_summaries(&summaries)? {
+                self.read_lines(&mut run.lines, &times)?;
+            }
+            if summaries.times_ms.last() < Some(&period.end) {
+                next = run.summaries.next()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits a run's lines within `times`.
+    fn read_lines(
+        &mut self,
+        reader: &mut ChunkReader<'_, Wanted<'_>>,
+        times: &Range<u64>,
+    ) -> Result<(), Stop> {
+        let mut next = reader.seek(self.tenant, SortKey::first_at(times.start))?;
+        while let Some(lines) = next.take() {
+            self.visit_matching(&lines, self.query.rows_within(&lines, times))?;
+            if lines.times_ms.last() < Some(&times.end) {
+                next = reader.next()?;
+            }
+        }
+        Ok(())
+    }
+}
