@@ -355,6 +355,9 @@ impl From<ReadError> for Problem {
         match error {
             ReadError::NoCounter | ReadError::NotCovered => Self::no_counter(detail),
             ReadError::NoMajority => Self::no_majority(detail),
+            ReadError::OlderCounter => Self::older_counter(format!(
+                "The read failed: {error}. Upgrade the counters; GET /counters lists them."
+            )),
             ReadError::TooManyScans => {
                 Self::overloaded(format!("The read was rejected: {error}. Retry it later."))
             }

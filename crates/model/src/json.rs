@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     CounterName, Decimal, Epoch, ItemHash, LossId, Partition, Requirement, Sequence, Sequences,
-    TenantName, Version,
+    TenantName, ValueSet, Version,
 };
 
 /// Parses a string, without a copy of it, by a function. The other field describes its form.
@@ -61,6 +61,7 @@ strings! {
     Decimal, "a decimal number", |amount, to| to.collect_str(amount),
         |text: &str| Decimal::sum(text).ok();
     Version, "a version of a reading", |it, to| to.serialize_str(it.as_str()), Version::read;
+    ValueSet, "a set of values in base64", |set, to| to.collect_str(set), ValueSet::read;
 }
 
 fn hex<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {

@@ -33,9 +33,9 @@ use crate::query_batcher::{Batchers, Recipient};
 use crate::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement, Shape};
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH, LIST_PATH,
-    METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH,
-    WAIT_MAX,
+    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH,
+    HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH,
+    STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
@@ -151,9 +151,13 @@ impl RemoteCounter {
             };
             let _ = answer.send(result);
         });
-        let body = answered
-            .await
-            .unwrap_or_else(|_| Err(RequestFailure::unreachable("the request task has ended")))?;
+        let body = match answered.await {
+            Ok(Err(failure)) if path == HASHED_METERS_PATH && failure.is_not_found() => {
+                Err(RequestFailure::Answer(QueryError::Unknown))
+            }
+            Ok(body) => body,
+            Err(_) => Err(RequestFailure::unreachable("the request task has ended")),
+        }?;
         let answer = query.decode(&body)?;
         match query.fits(&answer) {
             true => Ok(answer),
@@ -208,7 +212,10 @@ sent_alone! {
     ContainsQuery, |_| CONTAINS_PATH;
     ListQuery, |_| LIST_PATH;
     UsageQuery, |it| if it.shape() == Shape::Plain { USAGE_PATH } else { SHAPED_USAGE_PATH };
-    MeterQuery, |_| METERS_PATH;
+    MeterQuery, |query| match query.question.page() {
+        Some(page) if page.aggregate.is_hashed() => HASHED_METERS_PATH,
+        _ => METERS_PATH,
+    };
 }
 
 /// Counts are sent in groups, unless they wait or request a whole position.

@@ -196,6 +196,10 @@ pub enum QueryError {
     /// The counter's store can't be read.
     #[error("the counter's store can't be read: {0}")]
     Store(String),
+    /// The counter's release does not know the query.
+    #[error("the counter's release does not know this query")]
+    #[serde(skip)]
+    Unknown,
 }
 
 /// The status that a counter reports.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{Answer, Query, SCAN_TIME_MAX, Share};
-use headcount_model::{MeterQuestion, Metered, TenantCells};
+use headcount_model::{MeterQuestion, Metered};
 
 /// Requests a page of a meter or of a list, the meters of a tenant, or the versions of an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,16 +39,11 @@ impl Query for MeterQuery {
             return true;
         };
         let (buckets, by) = (asked.period.buckets(), asked.by.len());
-        answer.value.page.tenants.values().all(
-            |TenantCells {
-                 buckets: own,
-                 groups,
-             }| {
-                own.len() == buckets
-                    && groups
-                        .iter()
-                        .all(|it| (it.0.len(), it.1.len()) == (by, buckets))
-            },
-        )
+        answer.value.page.tenants.values().all(|tenant| {
+            let mut groups = tenant.groups.iter();
+            tenant.buckets.len() == buckets
+                && tenant.values.is_within(buckets, groups.len())
+                && groups.all(|(key, cells)| (key.len(), cells.len()) == (by, buckets))
+        })
     }
 }

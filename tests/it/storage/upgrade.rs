@@ -360,6 +360,8 @@ async fn assert_busy(node: &Node) -> Value {
         ("where=user:u1", "86280"),
         ("where=user:alias&step=hour", "400"),
         ("measure=max", "1429"),
+        ("measure=distinct&of=user", "234"),
+        ("measure=digest", "6615278270940541713678526555"),
         ("measure=latest&where=model:l", "1428"),
     ] {
         let path = format!("/items/busy/meters/tokens?from=2025-05-01&to=2025-05-02&{query}");

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
-    Growth, MeterQuestion, Metered, Partition, Partitioning, TenantGrowth, TenantName,
+    DISTINCT_PAIRS_MAX, Growth, MeterQuestion, Metered, Partition, Partitioning, TenantGrowth,
+    TenantName,
 };
 use headcount_rpc::{
     ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
@@ -30,6 +31,17 @@ pub trait Divide: Combine {
 
     /// Combines the answers of the partitions that it concerns.
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output;
+
+    /// Whether one partition's answer may take so much memory that the partitions must be asked one
+    /// after the other.
+    fn is_sequential(&self) -> bool {
+        false
+    }
+
+    /// Whether further partitions cannot change an answer.
+    fn is_settled(&self, _answer: &Self::Output) -> bool {
+        false
+    }
 
     /// Whether an answer counts anything for one of the tenants that are `meant`.
     fn counts_any(&self, _answer: &Self::Output, _meant: impl Fn(&TenantName) -> bool) -> bool {
@@ -115,11 +127,24 @@ impl Divide for MeterQuery {
         }
     }
 
+    fn is_sequential(&self) -> bool {
+        self.question
+            .page()
+            .is_some_and(|asked| asked.members_max() == DISTINCT_PAIRS_MAX)
+    }
+
+    fn is_settled(&self, found: &Metered) -> bool {
+        self.question.tenant().is_some() && found.page.too_large.is_some()
+    }
+
     fn counts_any(&self, found: &Metered, meant: impl Fn(&TenantName) -> bool) -> bool {
         match &self.question {
-            MeterQuestion::Page(_) | MeterQuestion::PageBetween(_) => {
-                found.page.tenants.keys().any(meant)
-            }
+            MeterQuestion::Page(_) | MeterQuestion::PageBetween(_) => found
+                .page
+                .tenants
+                .keys()
+                .chain(&found.page.too_large)
+                .any(meant),
             MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
             // They only serve a warning.
             MeterQuestion::NamesIn(_) => false,
@@ -237,23 +262,65 @@ impl PartitionedCoordinator {
         query: &Q,
         options: &ReadOptions,
     ) -> Result<Read<Q::Output>, ReadError> {
+        if query.is_sequential() {
+            // Boxed, because it is rare.
+            return Box::pin(self.read_in_turn(query, options.clone())).await;
+        }
         let concerned = self
-            .each()
-            .filter(|(partition, _)| query.concerns(self.partitioning, *partition));
-        let reads = concerned.map(async |(partition, part)| {
-            let mut tokens = options.tokens().filter_map(|it| it.in_partition(partition));
-            let options = ReadOptions {
-                after: tokens.next(),
-                also_after: tokens.collect(),
-                ..*options
-            };
-            let read = match part.read(query, &options).await {
-                Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,
-                read => Some(read?),
-            };
-            Ok((partition, read))
-        });
+            .partitioning
+            .all()
+            .filter(|partition| query.concerns(self.partitioning, *partition));
+        let reads = concerned.map(|partition| self.read_partition(partition, query, options));
         combined(query, try_join_all(reads).await?)
+    }
+
+    /// Asks one partition after the other, and holds only the sum of their answers.
+    async fn read_in_turn<Q: Divide + ReplicaQuery>(
+        &self,
+        query: &Q,
+        mut options: ReadOptions,
+    ) -> Result<Read<Q::Output>, ReadError> {
+        let (mut sum, mut missing) = (None, Vec::new());
+        for partition in self.partitioning.all() {
+            let (_, read) = self.read_partition(partition, query, &options).await?;
+            if !read.as_ref().is_some_and(|read| read.exact) {
+                // That partition has used up the wait.
+                options.timeout = Duration::ZERO;
+            }
+            if read.is_none() {
+                missing.push((partition, None));
+                continue;
+            }
+            let both = combined(query, sum.into_iter().chain([(partition, read)]).collect())?;
+            let is_settled = query.is_settled(&both.value);
+            sum = Some((partition, Some(both)));
+            if is_settled {
+                break;
+            }
+        }
+        combined(query, sum.into_iter().chain(missing).collect())
+    }
+
+    /// The answer of one partition; `None` if it has none, and the read may lack it.
+    async fn read_partition<Q: Divide + ReplicaQuery>(
+        &self,
+        partition: Partition,
+        query: &Q,
+        options: &ReadOptions,
+    ) -> Result<(Partition, Option<Read<Q::Output>>), ReadError> {
+        let mut tokens = options
+            .tokens()
+            .filter_map(|token| token.in_partition(partition));
+        let options = ReadOptions {
+            after: tokens.next(),
+            also_after: tokens.collect(),
+            ..*options
+        };
+        let read = match self.part(partition).read(query, &options).await {
+            Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,
+            read => Some(read?),
+        };
+        Ok((partition, read))
     }
 
     /// Returns the tenants that grow fastest; `None` if no counter of a partition answers.

@@ -92,7 +92,7 @@ impl Reader {
         let deadline = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
             selection: Selection::new(self.writer.partitioning),
-            is_busy: false,
+            error: ReadError::NoCounter,
         };
         let Some(first) = self.preferred.first_of(members) else {
             return collected.finish();
@@ -143,8 +143,8 @@ impl Reader {
 /// The answers so far.
 struct CollectedAnswers<T> {
     selection: Selection<T>,
-    /// Whether a counter rejected the query because its limit of waiting queries was reached.
-    is_busy: bool,
+    /// What to report if there is no answer.
+    error: ReadError,
 }
 
 impl<T> CollectedAnswers<T> {
@@ -155,17 +155,19 @@ impl<T> CollectedAnswers<T> {
             Ok(answer) => self.selection.add(answer),
             Err(error) => {
                 tracing::debug!(%error, "counter query failed");
-                self.is_busy |= error == QueryError::Busy;
+                self.error = match (error, self.error) {
+                    (QueryError::Busy, _) => ReadError::TooManyWaiting,
+                    (QueryError::Unknown, ReadError::NoCounter) => ReadError::OlderCounter,
+                    (_, earlier) => earlier,
+                };
                 false
             }
         }
     }
 
     fn finish(self) -> Result<Selection<T>, ReadError> {
-        match (self.selection.is_empty(), self.is_busy) {
-            (false, _) => Ok(self.selection),
-            (true, true) => Err(ReadError::TooManyWaiting),
-            (true, false) => Err(ReadError::NoCounter),
-        }
+        (!self.selection.is_empty())
+            .then_some(self.selection)
+            .ok_or(self.error)
     }
 }

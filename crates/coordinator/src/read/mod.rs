@@ -115,6 +115,9 @@ pub enum ReadError {
     /// The limit of long scans is reached, or one did not end in time.
     #[error("too many scans of usage are running")]
     TooManyScans,
+    /// The counters that answered run a release that does not know the query.
+    #[error("a counter runs an older release, which does not know this measure")]
+    OlderCounter,
 }
 
 /// The reading half of a coordinator.

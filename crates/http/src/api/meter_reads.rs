@@ -5,7 +5,8 @@
 //!
 //! Each partition builds a whole page, so a page shrinks with their number. Most pages are far
 //! smaller than their limits, and should not wait for large ones. So a tenant's first page is tried
-//! small.
+//! small. If a tenant has more distinct values than all partitions may send at once, a last attempt
+//! asks for that tenant alone, from one partition after the other.
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -18,7 +19,8 @@ use crate::request::grant::Grant;
 use crate::usage_reads::{Lane, SHARE_BYTES_MAX};
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_model::{
-    Cell, DIMENSION_BYTES_MAX, ListOf, MeterQuestion, Metered, PageOf, VERSION_BYTES_MAX,
+    Cell, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, ListOf,
+    MeterQuestion, Metered, PageEnd, PageOf, TenantName, TenantSpan, VERSION_BYTES_MAX,
 };
 use headcount_rpc::MeterQuery;
 
@@ -28,6 +30,8 @@ const UNWEIGHED_BYTES_MAX: usize = 2 << 20;
 const ROW_BYTES: usize = 160;
 /// Besides the pages of the partitions, a read holds a copy of one, and the answer as JSON.
 const FURTHER_COPIES: usize = 3;
+/// The memory of a [member](headcount_model::ValueSet): as JSON, decoded, and in the sum.
+const MEMBER_BYTES: usize = 54;
 
 /// An answer, with the permit for its memory.
 pub(super) struct Held {
@@ -50,16 +54,39 @@ fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
     let group = row + asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
     let groups = if asked.by.is_empty() { 0 } else { groups };
     (tenants * row + groups * group) * (partitions + FURTHER_COPIES)
+        + asked.members_max() * MEMBER_BYTES * partitions
 }
 
 /// The same page with limits that fit into so many bytes, if any do.
-fn shrunk(asked: &PageOf, partitions: usize, bytes_max: usize) -> PageOf {
-    let bytes = page_bytes(asked, partitions).max(bytes_max);
-    let [tenants, groups] = <[_; 2]>::from(asked.limits()).map(|it| it * bytes_max / bytes);
+fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
+    let mut shrunk = asked.clone();
+    let mut distinct = shrunk.distinct.take();
+    if let Some(DistinctOf { members_max, .. }) = &mut distinct {
+        // The values get three quarters of the memory.
+        *members_max = bytes_max / 4 * 3 / (MEMBER_BYTES * partitions);
+        if bytes_max <= UNWEIGHED_BYTES_MAX {
+            *members_max = DISTINCT_PAIRS_SMALL.min(*members_max);
+        }
+        bytes_max -= *members_max * MEMBER_BYTES * partitions;
+    }
+    let bytes = page_bytes(&shrunk, partitions).max(bytes_max);
+    let [tenants, groups] = <[_; 2]>::from(asked.limits()).map(|limit| limit * bytes_max / bytes);
     PageOf {
         limits: (tenants.max(1), groups.max(1)),
-        ..asked.clone()
+        distinct,
+        ..shrunk
     }
+}
+
+/// The error for a tenant with too many distinct values. `next` is where an invoice run continues.
+fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
+    let skip = next.map(|end| format!(" To skip this tenant, pass cursor={}", end.cursor()));
+    Problem::invalid_parameter(format!(
+        "measure=distinct counts at most {DISTINCT_PAIRS_MAX} pairs of value and bucket, and the \
+         tenant {:?} has more. Use a longer step, a shorter period, or where.{}",
+        tenant.as_str(),
+        skip.unwrap_or_default()
+    ))
 }
 
 /// Why lists and periods between any instants are refused, and what happens meanwhile.
@@ -86,6 +113,42 @@ impl MeterReads<'_> {
 
     /// Reads a page of a meter.
     pub(super) async fn page(self, asked: &PageOf, options: ReadOptions) -> Result<Held, Problem> {
+        let mut held = self.shrunk_page(asked, options.clone()).await?;
+        if let Some(tenant) = held.read.value.page.too_large.take() {
+            drop(held);
+            // Boxed, because it is rare.
+            held = Box::pin(self.large_tenant(asked, tenant, options)).await?;
+        }
+        if asked.distinct.is_some() {
+            held.read.value.page.count_values();
+        }
+        Ok(held)
+    }
+
+    /// Reads a page that has only `tenant`, with as many distinct values as are allowed.
+    async fn large_tenant(
+        self,
+        asked: &PageOf,
+        tenant: TenantName,
+        options: ReadOptions,
+    ) -> Result<Held, Problem> {
+        let alone = PageOf {
+            tenants: vec![TenantSpan::One(tenant.clone())],
+            limits: shrunk(asked, 1, SHARE_BYTES_MAX).limits,
+            ..asked.clone()
+        };
+        let next = (alone.tenants != asked.tenants).then(|| PageEnd::after(tenant));
+        let mut held = self.weighed(alone.into(), SHARE_BYTES_MAX, options).await?;
+        let page = &mut held.read.value.page;
+        if let Some(tenant) = &page.too_large {
+            return Err(too_many_values(tenant, next));
+        }
+        page.end = page.end.take().or(next);
+        Ok(held)
+    }
+
+    /// Reads a page that all partitions can build at once.
+    async fn shrunk_page(self, asked: &PageOf, options: ReadOptions) -> Result<Held, Problem> {
         let partitions = self.partitions();
         let [small, large] =
             [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX].map(|it| shrunk(asked, partitions, it));
@@ -96,7 +159,8 @@ impl MeterReads<'_> {
             let held = self.weighed(small.into(), 0, options.clone()).await?;
             // One that is not exact has used up its time.
             let is_late = !held.read.exact && options.consistency != Consistency::Eventual;
-            if held.read.value.page.end.is_none() || is_late {
+            let page = &held.read.value.page;
+            if page.too_large.is_none() && (page.end.is_none() || is_late) {
                 return Ok(held);
             }
         }
@@ -174,6 +238,7 @@ mod tests {
             tenants: Vec::new(),
             meter: "m".to_owned(),
             aggregate: Aggregate::Sum,
+            distinct: None,
             period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid"),
             instants_ms: Vec::new(),
             by: vec!["user".to_owned()],
@@ -185,5 +250,18 @@ mod tests {
         let bytes = page_bytes(&shrunk(&asked, 64, SHARE_BYTES_MAX), 64);
         assert!((SHARE_BYTES_MAX / 100 * 99..=SHARE_BYTES_MAX).contains(&bytes));
         assert_eq!(shrunk(&asked, 64, 1).limits, (1, 1));
+        let distinct = Some(DistinctOf {
+            name: "user".to_owned(),
+            members_max: DISTINCT_PAIRS_MAX,
+        });
+        let counting = PageOf { distinct, ..asked };
+        for (partitions, bytes_max) in [
+            (1, SHARE_BYTES_MAX),
+            (64, SHARE_BYTES_MAX),
+            (3, UNWEIGHED_BYTES_MAX),
+        ] {
+            let bytes = page_bytes(&shrunk(&counting, partitions, bytes_max), partitions);
+            assert!((bytes_max / 100 * 99..=bytes_max).contains(&bytes));
+        }
     }
 }

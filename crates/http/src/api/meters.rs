@@ -97,6 +97,10 @@ pub(crate) struct MeterFrame<'a> {
     meter: &'a str,
     /// The measure.
     measure: &'a str,
+    /// Only with `distinct`: the dimension whose values are counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    of: Option<&'a str>,
     /// The time zone.
     tz: &'a str,
     /// Pass it as `cursor` to get the next page. Absent on the last page.
@@ -237,9 +241,9 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns the sum, the number, the greatest or the latest of a tenant's values in a meter.
+/// Returns a measure of a tenant's meter, such as its sum or its number of distinct users.
 ///
-/// An unknown meter has none.
+/// An unknown meter has no readings.
 #[utoipa::path(
     get,
     path = "/items/{tenant}/meters/{meter}",
@@ -293,6 +297,7 @@ pub(crate) async fn get_meter(
         frame: MeterFrame {
             meter: &meter,
             measure: asked.aggregate.as_str(),
+            of: asked.distinct.as_ref().map(|of| &*of.name),
             tz: schedule.zone_name(),
             next_cursor: page.end.as_ref().map(|it| it.cursor()),
             exact: read.exact,
@@ -364,6 +369,7 @@ pub(crate) async fn get_meter_run(
         frame: MeterFrame {
             meter: &meter,
             measure: asked.aggregate.as_str(),
+            of: asked.distinct.as_ref().map(|of| &*of.name),
             tz: schedule.zone_name(),
             next_cursor: read.value.page.end.as_ref().map(|it| it.cursor()),
             exact: read.exact,

@@ -19,6 +19,7 @@ fn shows_all_names(asked: &PageOf, page: &MeterPage) -> bool {
     };
     let mut filters = asked.filter.values();
     !page.tenants.is_empty()
+        && (asked.distinct.is_none() || has_readings())
         && (0..asked.by.len()).all(is_grouped)
         && filters.all(|texts| !texts.contains("") && has_readings())
 }
@@ -36,12 +37,14 @@ fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Ve
             |it| format!("No selected tenant has the meter {meter:?}. The nearest is {it:?}.");
         return Vec::from_iter(nearest(meter, names.keys()).map(warning));
     };
-    let used = BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()));
+    let counted = asked.distinct.as_ref().map(|of| &of.name);
+    let used = BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()).chain(counted));
     let unknown = used.into_iter().filter(|it| !dimensions.contains(*it));
     let warning = |name: &String| {
         let lack = format!("No selected tenant has the dimension {name:?} in the meter {meter:?}.");
         match nearest(name, dimensions.iter()) {
             Some(nearest) => Some(format!("{lack} The nearest is {nearest:?}.")),
+            None if counted == Some(name) => Some(lack),
             None => (asked.filter.get(name)).and_then(|it| (!it.contains("")).then_some(lack)),
         }
     };

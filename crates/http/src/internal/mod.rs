@@ -38,8 +38,9 @@ use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH,
-    GROWTH_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH, NodeCountsGroup,
-    Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    GROWTH_PATH, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
+    NodeCountsGroup, Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH,
+    WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, ContainsQuery, ListQuery, MeterQuery, Peer, QueryError, ReadRequirement, ReplicaQuery,
@@ -167,6 +168,12 @@ pub fn counter_routes(app: CounterApp) -> Routes {
             post_query::<UsageQuery>,
         )
         .signed(guard, Method::POST, METERS_PATH, post_query::<MeterQuery>)
+        .signed(
+            guard,
+            Method::POST,
+            HASHED_METERS_PATH,
+            post_query::<MeterQuery>,
+        )
         .signed(guard, Method::POST, ERASURE_PATH, post_erasure)
         .signed(guard, Method::GET, STATUS_PATH, get_status)
         .signed(guard, Method::GET, GROWTH_PATH, get_growth)
@@ -363,6 +370,7 @@ impl From<QueryError> for Problem {
             QueryError::Busy => {
                 Self::overloaded(format!("The query was rejected: {error}. Retry later."))
             }
+            QueryError::Unknown => Self::older_counter(error.to_string()),
             QueryError::Unreachable(_) => Self::counter_stopped(error.to_string()),
             QueryError::Store(detail) => Self::store_unreadable(detail),
         }
@@ -626,6 +634,7 @@ pub(crate) mod tests {
                 USAGE_PATH,
                 SHAPED_USAGE_PATH,
                 METERS_PATH,
+                HASHED_METERS_PATH,
             ] {
                 let refused = node.post(path, headers, NO_QUERY).await;
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));

@@ -10,12 +10,12 @@ use super::params::QueryParams;
 use crate::error::Problem;
 use headcount_calendar::Schedule;
 use headcount_model::{
-    Aggregate, DIMENSIONS_MAX, Decimal, PageEnd, PageOf, Quarter, TenantSpan, check_dimension,
-    check_meter_name,
+    Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_GROUPS_MAX, PageEnd,
+    PageOf, Quarter, TenantSpan, check_dimension, check_meter_name,
 };
 
 /// The greatest `limit`.
-const LIMIT_MAX: u64 = 10_000;
+const LIMIT_MAX: u64 = METER_GROUPS_MAX as u64;
 /// The tenants and the groups of a page without `limit`.
 const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
 /// The most tenants of a page.
@@ -39,9 +39,13 @@ pub(crate) struct NameText(String);
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct SelectionParams {
     /// What a bucket says of its values; `sum` by default. `latest` is the value with the latest
-    /// time, and of several the greatest.
+    /// time, and of several the greatest. `distinct` counts the different values of the dimension
+    /// `of`. `digest` is a checksum of the listed readings; digests add up modulo 2^96.
     #[param(inline, nullable = false)]
     measure: Option<AggregateParam>,
+    /// With `measure=distinct`, and only then: the dimension whose values are counted.
+    #[param(inline, nullable = false)]
+    of: Option<NameText>,
     /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
     #[param(nullable = false, example = "model")]
     by: Option<String>,
@@ -66,6 +70,8 @@ enum AggregateParam {
     Count,
     Max,
     Latest,
+    Distinct,
+    Digest,
 }
 
 fn invalid(detail: impl std::fmt::Display) -> Problem {
@@ -86,10 +92,7 @@ pub(crate) fn page_of(
     schedule: &Schedule,
     params: &QueryParams,
 ) -> Result<PageOf, Problem> {
-    let measure = params
-        .one("measure")?
-        .unwrap_or(Aggregate::default().as_str());
-    let aggregate = Aggregate::ALL.iter().find(|it| it.as_str() == measure);
+    let (aggregate, distinct) = measure(params)?;
     let by = params.one("by")?.into_iter().flat_map(|it| it.split(','));
     let by = by.map(|it| name("A dimension in by", it).map(str::to_owned));
     let by = by.collect::<Result<Vec<_>, _>>()?;
@@ -106,8 +109,8 @@ pub(crate) fn page_of(
     Ok(PageOf {
         tenants,
         meter: name("The meter", meter)?.to_owned(),
-        aggregate: *aggregate
-            .ok_or_else(|| invalid("measure must be sum, count, max or latest"))?,
+        aggregate,
+        distinct,
         period: schedule.period().clone(),
         instants_ms,
         filter: filter(params)?,
@@ -118,6 +121,34 @@ pub(crate) fn page_of(
         by,
         limits: limit.map_or(LIMITS_DEFAULT, |it| (it.min(TENANTS_MAX), it)),
     })
+}
+
+/// Parses `measure` and `of`.
+fn measure(params: &QueryParams) -> Result<(Aggregate, Option<DistinctOf>), Problem> {
+    let measure = params
+        .one("measure")?
+        .unwrap_or(Aggregate::default().as_str());
+    let aggregate = Aggregate::ALL
+        .iter()
+        .find(|known| known.as_str() == measure);
+    let unknown = || invalid("measure must be sum, count, max, latest, distinct or digest");
+    match (*aggregate.ok_or_else(unknown)?, params.one("of")?) {
+        (Aggregate::Distinct, Some(of)) => {
+            let name = name("of names one dimension, which", of)?.to_owned();
+            Ok((
+                Aggregate::Distinct,
+                Some(DistinctOf {
+                    name,
+                    members_max: DISTINCT_PAIRS_MAX,
+                }),
+            ))
+        }
+        (Aggregate::Distinct, None) => Err(invalid(
+            "measure=distinct needs the dimension to count, like of=user",
+        )),
+        (_, Some(_)) => Err(invalid("of needs measure=distinct")),
+        (aggregate, None) => Ok((aggregate, None)),
+    }
 }
 
 /// Parses `where`.

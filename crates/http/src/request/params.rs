@@ -80,6 +80,7 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
     "step",
     "tz",
     "measure",
+    "of",
     "after",
     "consistency",
     "timeout_ms",

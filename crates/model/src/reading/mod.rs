@@ -9,8 +9,11 @@
 //! the last slash is its [`Labels`], which many readings share.
 
 pub(crate) mod digest;
+pub(crate) mod distinct;
 pub(crate) mod list;
 pub(crate) mod meters;
+pub(crate) mod page;
+pub(crate) mod question;
 pub(crate) mod versions;
 
 use std::cmp::{Ordering, Reverse};

@@ -17,9 +17,9 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Aggregate, Generation, GroupName, ItemHash, KeptGeneration, ListOf, Measure, MeterQuestion,
-    Order, PageOf, Partition, Partitioning, Period, Position, Quarter, Shape, TenantItems,
-    TenantSpan, Version,
+    Aggregate, DistinctOf, Generation, GroupName, ItemHash, KeptGeneration, ListOf, Measure,
+    MeterQuestion, Order, PageOf, Partition, Partitioning, Period, Position, Quarter, Shape,
+    TenantItems, TenantSpan, Version,
 };
 
 /// Names and contents of a store's files.
@@ -225,11 +225,18 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
         (Aggregate::Sum, 0),
         (Aggregate::Count, 1),
         (Aggregate::Latest, 1),
+        (Aggregate::Max, 0),
+        (Aggregate::Distinct, 1),
+        (Aggregate::Digest, 0),
     ] {
         let question = MeterQuestion::Page(Box::new(PageOf {
             tenants: vec![TenantSpan::Prefix(String::new())],
             meter: "m".to_owned(),
             aggregate,
+            distinct: (aggregate == Aggregate::Distinct).then(|| DistinctOf {
+                name: "d".to_owned(),
+                members_max: 2,
+            }),
             period: period.clone(),
             instants_ms: Vec::new(),
             by: vec!["d".to_owned(); by],

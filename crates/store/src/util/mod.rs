@@ -6,3 +6,4 @@ pub(crate) mod bytes;
 pub(crate) mod hash;
 pub(crate) mod hash_index;
 pub(crate) mod huge_pages;
+pub(crate) mod threads;

@@ -5,17 +5,19 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::shared::{Shared, Version};
+use super::shared::{Background, Shared, Version};
 use crate::disk::DiskStore;
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::Memtable;
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::facts::Facts;
 use crate::disk::meters::lookup::RecordLookup;
+use crate::disk::meters::page::THREADS_MAX;
 use crate::disk::meters::records::{IdRecord, Records};
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::disk::meters::staged::Outcome;
 use crate::usage::Scan;
+use crate::util::threads::PROCESSORS;
 use crate::{Key, StoreError};
 use headcount_model::{ErasedTenants, GroupName, ItemHash, Metered, TenantItems, TenantName};
 use headcount_telemetry as telemetry;
@@ -122,7 +124,16 @@ impl Shared {
             .frozen
             .iter()
             .for_each(|it| begun.add(&it.read().meters));
-        if let Some(found) = begun.finish(&version.runs, &|rows| rows > SHORT_ROWS_MAX)? {
+        // Another thread would make a simulation depend on its timing.
+        let has_threads = self.background == Background::Threads;
+        begun.threads = if has_threads {
+            THREADS_MAX.min(*PROCESSORS)
+        } else {
+            0
+        };
+        if !(has_threads && begun.is_large())
+            && let Some(found) = begun.finish(&version.runs, &|rows| rows > SHORT_ROWS_MAX)?
+        {
             return Ok(Scan::Done(found));
         }
         Ok(Scan::Long {

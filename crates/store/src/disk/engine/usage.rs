@@ -3,7 +3,6 @@
 //! Invariant: a scan reads the runs and the memtables as they were at one commit. An error poisons
 //! the store, like any read error.
 
-use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -12,6 +11,7 @@ use crate::disk::memtable::view::MemtableView;
 use crate::disk::scan::plan::{Plan, ScanSource, Sizes};
 use crate::disk::scan::worker::THREADS_MAX;
 use crate::usage::{Scan, UsageOf};
+use crate::util::threads::PROCESSORS;
 use crate::{CommittedState, StoreError};
 use headcount_model::ErasedTenants;
 
@@ -63,8 +63,7 @@ impl ScannedCommit {
                 run(0, &AtomicBool::new(false))?.unwrap_or_default(),
             ));
         }
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let run = Box::new(move |flag: &AtomicBool| run(processors.min(THREADS_MAX), flag));
+        let run = Box::new(move |flag: &AtomicBool| run(THREADS_MAX.min(*PROCESSORS), flag));
         Ok(Scan::Long { sightings, run })
     }
 }

@@ -9,7 +9,10 @@ use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
-use headcount_model::{Aggregate, Cell, GroupKey, METER_CELLS_MAX, TenantCells, TenantName};
+use crate::disk::chunk::summary::Stretch;
+use headcount_model::{
+    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
+};
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
 /// slots.
@@ -21,9 +24,11 @@ fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
     // A summary's sums have their signs already.
     let is_negated = rows.kind == Kind::Line && rows.counts[at] < 0;
     Some(match aggregate {
+        Aggregate::Distinct => return None,
         Aggregate::Count => (0, rows.counts[at].into()),
+        Aggregate::Digest if is_negated => (0, (-Digest::from(rows.values[at])).into()),
         Aggregate::Sum if is_negated => (0, -rows.values[at]),
-        Aggregate::Sum | Aggregate::Max => (0, rows.values[at]),
+        Aggregate::Sum | Aggregate::Max | Aggregate::Digest => (0, rows.values[at]),
         Aggregate::Latest => (rows.times_ms[at], rows.values[at]),
     })
 }
@@ -58,6 +63,15 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
     subtotals.into_iter().flatten().for_each(flush);
 }
 
+/// A summary has digests only of all its groups together.
+fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
+    if stretch.has_digests && query.wanted.names.is_empty() {
+        Access::Summary
+    } else {
+        Access::Lines
+    }
+}
+
 /// Reads a tenant's buckets, and up to `groups_max` of its groups with keys above `after`.
 pub(super) fn read(
     scanner: &mut Scanner<'_>,
@@ -73,7 +87,14 @@ pub(super) fn read(
             Ok(())
         };
         match query.asked.aggregate {
-            Aggregate::Sum | Aggregate::Count => scanner.scan(tenant, &|_| Access::Summary, add),
+            // A distinct count only finds its groups here.
+            Aggregate::Distinct if query.asked.by.is_empty() => Ok(()),
+            Aggregate::Digest => {
+                scanner.scan(tenant, &|stretch| digest_access(query, stretch), add)
+            }
+            Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
+                scanner.scan(tenant, &|_| Access::Summary, add)
+            }
             Aggregate::Max => scanner.scan_live(tenant, Access::Summary, add),
             Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, add),
         }?;
@@ -83,6 +104,7 @@ pub(super) fn read(
             return Ok(TenantCells {
                 buckets: groups.buckets,
                 groups: found,
+                values: Default::default(),
             });
         }
         held_max = PASS_GROUPS_MAX.min(METER_CELLS_MAX / query.asked.period.buckets());

@@ -10,7 +10,7 @@ use super::lookup::RecordLookup;
 use super::query::Query;
 use super::scanner::Scanner;
 use super::work::{GivesUp, Stop, Work};
-use super::{aggregate, list};
+use super::{list, page};
 use crate::StoreError;
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
@@ -20,8 +20,8 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
-    ErasedTenants, METER_NAMES_MAX, MeterPage, MeterQuestion, Metered, PageEnd, PageOf, TenantName,
-    TenantSpan, names_in,
+    DISTINCT_PAIRS_SMALL, ErasedTenants, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd, PageOf,
+    TenantName, TenantSpan, names_in,
 };
 
 /// A query in progress, with the data that it has taken from the memtables.
@@ -34,6 +34,8 @@ pub(crate) struct Begun {
     /// The memtables' part of the requested id's record.
     record: Record,
     ids: u64,
+    /// The threads that read a page of many tenants; 0 for the calling thread.
+    pub(crate) threads: usize,
 }
 
 impl Begun {
@@ -46,7 +48,15 @@ impl Begun {
             horizon: None,
             record: Record::default(),
             ids,
+            threads: 0,
         }
+    }
+
+    /// Whether it may need so much memory that it must run as a long scan.
+    pub(crate) fn is_large(&self) -> bool {
+        self.question
+            .page()
+            .is_some_and(|asked| asked.members_max() > DISTINCT_PAIRS_SMALL)
     }
 
     /// Takes the data that the query needs from a memtable.
@@ -89,7 +99,10 @@ impl Begun {
         }
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
-                found.page = self.page(asked, runs, work)?;
+                let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
+                let end = self.horizon.clone().map(PageEnd::after);
+                let scanner = || Scanner::new(&query, runs, &self.memory, work);
+                found.page = page::read(asked, (&tenants, end), self.threads, scanner)?;
             }
             MeterQuestion::Names(tenant) => {
                 self.add_names(&[TenantSpan::One(tenant.clone())], runs, work, &mut found)?;
@@ -137,22 +150,24 @@ impl Begun {
         Ok(())
     }
 
-    fn page(&self, asked: &PageOf, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterPage, Stop> {
+    /// The tenants of a page, and the next one if there is any.
+    fn tenants(
+        &self,
+        asked: &PageOf,
+        runs: &[Arc<Run>],
+        work: &Work<'_>,
+    ) -> Result<Vec<TenantName>, Stop> {
         let memory = self.shape_rows(Some(&asked.meter));
         let mut shapes = RowMerge::sparse(runs, &memory);
-        let query = Query::new(asked);
-        let mut scanner = Scanner::new(&query, runs, &self.memory, work);
-        let (mut page, (tenants_max, mut groups_left)) = (MeterPage::default(), asked.limits());
-        let whole = |tenant| PageEnd {
-            tenant,
-            group: None,
-        };
+        let (mut tenants, (tenants_max, _)) = (Vec::new(), asked.limits());
         for span in &asked.tenants {
             let start = asked.start_in(span).as_bytes();
             shapes.seek(&[&[Section::Shapes as u8], start].concat())?;
             while let Some(tenant) = next_tenant(&shapes)?.filter(|it| span.has(it.as_str())) {
                 work.count(1)?;
-                if self.horizon.as_ref().is_some_and(|last| tenant > *last) {
+                if tenants.len() > tenants_max
+                    || self.horizon.as_ref().is_some_and(|last| tenant > *last)
+                {
                     break;
                 }
                 let prefix = Section::Shapes.prefix(&[tenant.as_str(), &asked.meter]);
@@ -160,26 +175,12 @@ impl Begun {
                 let has_meter = shapes.within(&prefix).is_some() && !self.erased.hides(&tenant);
                 shapes.seek(&past(Section::Shapes.prefix(&[tenant.as_str()])))?;
                 let after = asked.after.as_ref().filter(|it| it.tenant == tenant);
-                if !has_meter || after.is_some_and(|it| it.group.is_none()) {
-                    continue;
-                } else if page.tenants.len() == tenants_max || groups_left == 0 {
-                    page.end = page.tenants.keys().next_back().cloned().map(whole);
-                    return Ok(page);
+                if has_meter && after.is_none_or(|end| end.group.is_some()) {
+                    tenants.push(tenant);
                 }
-                let after = after.and_then(|it| it.group.clone());
-                // One extra group shows whether the tenant continues on the next page.
-                let cells = aggregate::read(&mut scanner, &tenant, after, groups_left + 1)?;
-                let left = groups_left.checked_sub(cells.groups.len());
-                page.tenants.insert(tenant, cells);
-                let Some(left) = left else {
-                    page.truncate(asked.limits());
-                    return Ok(page);
-                };
-                groups_left = left;
             }
         }
-        page.end = self.horizon.clone().map(whole);
-        Ok(page)
+        Ok(tenants)
     }
 }
 

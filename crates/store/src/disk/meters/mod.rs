@@ -17,17 +17,20 @@
 //! (`facts`), finds their records (`lookup`), and applies the changes (`staged`) to the memtable;
 //! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
 //! query (`answer`) either merges lines into a page (`list`), or scans the columns that it needs
-//! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`).
+//! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`, `distinct`)
+//! for each tenant of a `page`.
 
 mod aggregate;
 pub(crate) mod answer;
 pub(crate) mod chunk_writer;
+mod distinct;
 pub(crate) mod facts;
 mod groups;
 mod list;
 mod live;
 pub(crate) mod lookup;
 pub(crate) mod merge;
+pub(crate) mod page;
 mod query;
 pub(crate) mod records;
 mod scanner;

@@ -24,6 +24,8 @@ pub(super) struct Query<'q> {
     pub(super) asked: &'q PageOf,
     pub(super) wanted: Wanted<'q>,
     pub(super) times_ms: Range<u64>,
+    /// The column whose distinct values are counted.
+    pub(super) counted: Option<usize>,
     boundaries_ms: Vec<u64>,
     by: Vec<usize>,
     filter: Vec<(usize, &'q BTreeSet<String>)>,
@@ -44,10 +46,12 @@ impl<'q> Query<'q> {
         let field = match asked.aggregate {
             Aggregate::Sum | Aggregate::Latest => Some(Field::Value),
             Aggregate::Max => Some(Field::Max),
-            Aggregate::Count => None,
+            Aggregate::Digest => Some(Field::Digest),
+            Aggregate::Count | Aggregate::Distinct => None,
         };
         Self {
             asked,
+            counted: asked.distinct.as_ref().map(|of| column(&of.name)),
             by: asked.by.iter().map(&mut column).collect(),
             filter: asked
                 .filter

@@ -4,7 +4,6 @@
 //! exceeds its memory limit is read again in halves.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 
 use parking_lot::Mutex;
 
@@ -20,6 +19,7 @@ use crate::StoreError;
 use crate::disk::run::counts::LoadedBlock;
 use crate::disk::run::merge_iter::hash_of;
 use crate::disk::sorter::Sorter;
+use crate::util::threads::on_threads;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 
 /// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the
@@ -43,34 +43,9 @@ impl Plan {
             }
             Ok(())
         };
-        thread::scope(|scope| {
-            let start = |_| {
-                let thread = thread::Builder::new().name("scan".to_owned());
-                let work = || {
-                    give_way();
-                    work()
-                };
-                thread.spawn_scoped(scope, work).ok()
-            };
-            let started = Vec::from_iter((0..threads.min(self.jobs.len())).filter_map(start));
-            for thread in started {
-                thread
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            }
-            // Nothing is left, unless no thread was started.
-            work()
-        })?;
+        on_threads::<StoreError>(threads.min(self.jobs.len()), work)?;
         Ok((!is_cancelled.load(Ordering::Relaxed)).then(|| found.into_inner()))
     }
-}
-
-/// Lowers this thread's priority, so that posts and counts get three quarters of a shared core. At
-/// a still lower priority, commits would stall behind a scan preempted with a memtable locked.
-fn give_way() {
-    // On other systems, `nice` affects the whole process.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::nice(5);
 }
 
 struct Worker<'w> {

@@ -22,8 +22,8 @@ use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
-    Aggregate, Decimal, Entry, ListOf, MeterQuestion, Metered, Order, PageOf, Period, TenantSpan,
-    Version,
+    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, ListOf, MeterQuestion, Metered,
+    Order, PageOf, Period, TenantSpan, Version,
 };
 
 const QUARTER_MS: u64 = 900_000;
@@ -123,7 +123,7 @@ struct Known {
     erased: BTreeSet<usize>,
 }
 
-/// By tenant and group, the value of each bucket. A tenant's own buckets have no group.
+/// By tenant and group, the value of each bucket and the total. A tenant's own buckets have no group.
 type Table = BTreeMap<(TenantName, Option<Vec<String>>), Vec<Option<Decimal>>>;
 
 impl Known {
@@ -161,8 +161,8 @@ impl Known {
     }
 
     fn table(&self, asked: &PageOf) -> Table {
-        let mut all = BTreeMap::<_, [Vec<(u64, i64)>; 2]>::new();
-        for (at, _, reading, value) in self.counting(&asked.meter) {
+        let mut all = BTreeMap::<_, [Vec<(&Reading, i64, Digest)>; 3]>::new();
+        for (at, id, reading, value) in self.counting(&asked.meter) {
             let text = |name| dimension(reading, name);
             all.entry((tenant(at), None)).or_default();
             let mut buckets = asked.instants_ms.windows(2);
@@ -171,21 +171,58 @@ impl Known {
             let group = (!asked.by.is_empty()).then(|| asked.by.iter().map(text).collect());
             for group in BTreeSet::from([None, group]) {
                 if let Some(bucket) = bucket.filter(|_| passes) {
-                    all.entry((tenant(at), group)).or_default()[bucket]
-                        .push((reading.time_ms, value));
+                    let points = all.entry((tenant(at), group)).or_default();
+                    let point = (reading, value, self.digest((at, id), reading, value));
+                    [bucket, 2]
+                        .into_iter()
+                        .for_each(|cell| points[cell].push(point));
                 }
             }
         }
-        let value = |points: Vec<(u64, i64)>| match asked.aggregate {
-            Aggregate::Sum => Some(points.iter().map(|it| it.1).sum()),
-            Aggregate::Count => Some(4 * points.len() as i64),
-            Aggregate::Max => points.iter().map(|it| it.1).max(),
-            Aggregate::Latest => points.iter().max().map(|it| it.1),
+        let value = |points: Vec<(&Reading, i64, Digest)>| {
+            let values = points.iter().map(|(_, value, _)| *value);
+            match asked.aggregate {
+                Aggregate::Sum => Some(amount(values.sum())),
+                Aggregate::Count => Some((points.len() as i64).into()),
+                Aggregate::Max => values.max().map(amount),
+                Aggregate::Latest => {
+                    let timed = points
+                        .iter()
+                        .map(|(reading, value, _)| (reading.time_ms, *value));
+                    timed.max().map(|(_, value)| amount(value))
+                }
+                Aggregate::Distinct => {
+                    let name = &asked.distinct.as_ref()?.name;
+                    let texts = points.iter().map(|(reading, ..)| dimension(reading, name));
+                    Some(
+                        (BTreeSet::from_iter(texts.filter(|text| !text.is_empty())).len() as i64)
+                            .into(),
+                    )
+                }
+                Aggregate::Digest => Some(
+                    points
+                        .iter()
+                        .fold(Digest::default(), |sum, (.., digest)| sum + *digest)
+                        .into(),
+                ),
+            }
         };
         let each = all
             .into_iter()
-            .map(|(key, it)| (key, it.map(|it| value(it).map(amount)).into()));
+            .map(|(key, cells)| (key, cells.map(value).into()));
         each.collect()
+    }
+
+    fn digest(&self, key @ (_, id): (usize, u32), reading: &Reading, value: i64) -> Digest {
+        let has_id = self.ids[&key].iter().flatten().any(|posted| posted.has_id);
+        let id = has_id.then(|| id.to_string()).unwrap_or_default();
+        let dimensions = reading
+            .dimensions
+            .iter()
+            .map(|(name, text)| (&**name, &**text));
+        let mut hasher = EntryHasher::default();
+        hasher.start(&id, (reading.revision.0, reading.time_ms), dimensions);
+        hasher.digest(amount(value))
     }
 
     /// The least limit of a page that a test has time for.
@@ -261,9 +298,13 @@ impl Known {
                 ],
                 meter: ["a", "ab"][turn % 2].to_owned(),
                 aggregate: *aggregate,
+                distinct: (*aggregate == Aggregate::Distinct).then(|| DistinctOf {
+                    name: ["d", "e"][turn / 2 % 2].to_owned(),
+                    members_max: [1, 9_000][turn / 5 % 2],
+                }),
                 period: Period::new(boundaries.map(Quarter::of_ms).into()).expect("valid"),
                 instants_ms: boundaries.into(),
-                by: names(["", "d", "e,d"][at % 3]),
+                by: names(["", "d", "e,d", "e", ""][at % 5]),
                 filter: filter(at / 2),
                 after: None,
                 limits: [(1, self.page_min()), (2, 3 * self.page_min()), (9, 99)][at / 3 % 3],
@@ -329,7 +370,20 @@ fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
 fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
     let mut table = Table::new();
     loop {
-        let page = ask(stores, &asked.clone().into()).page;
+        let mut page = ask(stores, &asked.clone().into()).page;
+        if let Some(DistinctOf { members_max, .. }) = &mut asked.distinct {
+            // With the least room that fits a tenant, pages end early.
+            if page.too_large.is_some() {
+                *members_max *= 2;
+                continue;
+            }
+            let members = page
+                .tenants
+                .values()
+                .map(|cells| cells.values.members().len());
+            assert!(members.sum::<usize>() <= *members_max * stores.len());
+            page.count_values();
+        }
         let groups = page
             .tenants
             .values()
@@ -343,10 +397,9 @@ fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
                 .into_iter()
                 .map(|(key, cells)| (Some(key), cells));
             for (group, cells) in groups.chain(is_new.then_some((None, cells.buckets))) {
-                let values = cells
-                    .into_iter()
-                    .map(|it| asked.aggregate.value(&[it]))
-                    .collect();
+                let values = [&cells[..1], &cells[1..2], &cells]
+                    .map(|cells| asked.aggregate.value(cells))
+                    .into();
                 assert_eq!(
                     table.insert((tenant.clone(), group), values),
                     None,
@@ -567,7 +620,7 @@ fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     assert_eq!(found, [(2, 0), (0, 0), (0, 2), (2, 4), (2, 4)]);
 }
 
-/// Readings over six quarter-hours. Those of tenant 2 have dimensions that rarely repeat.
+/// Readings over six quarter-hours. Those of tenant 2 have one dimension that rarely repeats.
 fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
     let post = |id: u32| {
         let mixed = u64::from(id + 1) * 2_654_435_761 * (revision + 1);
@@ -579,6 +632,8 @@ fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
             2 => (mixed % 700).to_string(),
             _ => "x".repeat(1 + id as usize % 2),
         };
+        made.dimensions
+            .extend((id % 7 > 0).then(|| ("e".to_owned(), (id % 3).to_string())));
         made.has_id = !id.is_multiple_of(5);
         Some(made)
     };
@@ -609,6 +664,12 @@ fn summaries_and_many_chunks_answer_as_the_model_does() {
     }
     assert_eq!(store.shared.version().runs.len(), 1, "compacted");
     (0..6).for_each(|turn| known.check_one(&store, turn));
+    // Few negative lines, so that most summaries stay usable.
+    known.commit(
+        &mut store,
+        &[many(1, 500..505, 3), many(2, 900..903, 3)].concat(),
+    );
+    (6..11).for_each(|turn| known.check_one(&store, turn));
 }
 
 #[test]
@@ -616,7 +677,7 @@ fn a_wrong_shape_line_or_summary_is_found() {
     let (version, mut buffer) = (version(reading(0, &[("a", 7)]).as_ref()), Vec::new());
     let line = ChunkRow::new(hash(0), "0", &version, &mut buffer);
     let stored = |kind, rows: &[ChunkRow<'_>]| {
-        let (mut chunk, mut summary) = (Chunk::default(), Summary::default());
+        let (mut chunk, mut summary) = (Chunk::default(), Summary::with_digests());
         rows.iter().for_each(|row| chunk.push(row));
         if kind == Kind::Summary {
             summary.add(&std::mem::take(&mut chunk).split());
@@ -630,9 +691,23 @@ fn a_wrong_shape_line_or_summary_is_found() {
             &mut Encoder::default(),
         )
     };
-    let pair = || stored(Kind::Line, &[line, ChunkRow { count: -1, ..line }]);
+    let pairs = |id| {
+        [
+            line,
+            ChunkRow {
+                count: -1,
+                id,
+                ..line
+            },
+        ]
+        .repeat(4)
+    };
+    let pair = || stored(Kind::Line, &pairs("0"));
     for (shape, chunks, is_right) in [
         (0, vec![pair()], true),
+        (0, vec![pair(), stored(Kind::Summary, &pairs("0"))], true),
+        // Only the digest differs.
+        (0, vec![pair(), stored(Kind::Summary, &pairs("1"))], false),
         (2, vec![], false),
         (0, vec![stored(Kind::Line, &[line])], false),
         (0, vec![pair(), stored(Kind::Summary, &[line; 8])], false),

@@ -1,0 +1,233 @@
+//! The values behind a distinct count. Readings are partitioned by id, so partitions share values,
+//! and must exchange sets instead of counts.
+//!
+//! Invariant: a set is sorted. It has each pair of value and bucket once for each group of the page
+//! in which the pair occurs, or else once without a group. So a page with one group needs no more
+//! members than the tenant has pairs.
+//!
+//! A member is a `u128`: the value's hash (96 bits), the bucket (16), and the group's index in the
+//! page (16). In JSON a set is the base64 of its members, big-endian.
+
+use std::fmt;
+use std::sync::Arc;
+
+use data_encoding::BASE64_NOPAD;
+
+use crate::ItemHash;
+
+/// The most pairs of value and bucket that a tenant may have in one read: 32 MiB of members.
+pub const DISTINCT_PAIRS_MAX: usize = 2_100_000;
+/// The most members of a page that is small enough to need no permit for its memory.
+pub const DISTINCT_PAIRS_SMALL: usize = 1 << 13;
+/// The most members to add at once. A set may exceed its limit by that many before it is checked.
+pub const DISTINCT_BATCH_MAX: usize = 1 << 18;
+
+const NO_GROUP: u16 = u16::MAX;
+const MEMBER_BYTES: usize = size_of::<u128>();
+/// The members that are converted to text at once. A multiple of 3 needs no padding.
+const TEXT_MEMBERS: usize = 3 << 8;
+
+/// An occurrence of a value in a bucket, and perhaps in a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Member(u128);
+
+impl Member {
+    /// `group` is `None` if the reading's group is not on the page.
+    #[inline]
+    #[must_use]
+    pub fn new(value: ItemHash, bucket: usize, group: Option<usize>) -> Self {
+        let mut bytes = [0; MEMBER_BYTES];
+        bytes[..value.0.len()].copy_from_slice(&value.0);
+        Self(u128::from_be_bytes(bytes) | u128::from(bucket as u16) << 16).in_group(group)
+    }
+
+    #[inline]
+    fn in_group(self, group: Option<usize>) -> Self {
+        Self(self.pair() << 16 | u128::from(group.map_or(NO_GROUP, |index| index as u16)))
+    }
+
+    /// The same in the group that `new_index` maps its group to.
+    #[inline]
+    pub(crate) fn regrouped(self, new_index: impl Fn(usize) -> Option<usize>) -> Self {
+        self.in_group(self.group().and_then(new_index))
+    }
+
+    fn value(self) -> u128 {
+        self.0 >> 32
+    }
+
+    #[inline]
+    fn pair(self) -> u128 {
+        self.0 >> 16
+    }
+
+    fn bucket(self) -> usize {
+        usize::from(self.pair() as u16)
+    }
+
+    #[inline]
+    fn group(self) -> Option<usize> {
+        (self.0 as u16 != NO_GROUP).then_some(usize::from(self.0 as u16))
+    }
+}
+
+/// See the module documentation. It is cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ValueSet(Arc<Vec<Member>>);
+
+fn remove_redundant(members: &mut Vec<Member>) {
+    members.dedup_by(|next, kept| {
+        next == kept || next.group().is_none() && next.pair() == kept.pair()
+    });
+}
+
+impl ValueSet {
+    /// Its members, ascending.
+    #[must_use]
+    pub fn members(&self) -> &[Member] {
+        &self.0
+    }
+
+    /// Whether it has no members.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = Member>) {
+        let members = Arc::make_mut(&mut self.0);
+        let sorted = members.len();
+        members.reserve_exact(added.len());
+        members.extend(added);
+        members[sorted..].sort_unstable();
+        // The stable sort finds the two sorted runs, and merges them.
+        members.sort();
+        remove_redundant(members);
+        members.shrink_to_fit();
+    }
+
+    /// Renumbers the groups. `new_index` must ascend, and may be `None` only for the last groups.
+    pub(crate) fn regroup(&mut self, new_index: impl Fn(usize) -> Option<usize>) {
+        let members = Arc::make_mut(&mut self.0);
+        members
+            .iter_mut()
+            .for_each(|member| *member = member.regrouped(&new_index));
+        remove_redundant(members);
+    }
+
+    /// How many of the first `groups` groups fit into `members_max`; `None` if the pairs alone do
+    /// not fit. The first group always fits with them.
+    pub(crate) fn groups_within(&self, groups: usize, members_max: usize) -> Option<usize> {
+        if self.0.len() <= members_max {
+            return Some(groups);
+        }
+        let (mut room, mut extra_members) = (members_max, vec![0; groups]);
+        for of_pair in self.0.chunk_by(|one, next| one.pair() == next.pair()) {
+            room = room.checked_sub(1)?;
+            for group in of_pair[1..].iter().filter_map(|member| member.group()) {
+                extra_members[group] += 1;
+            }
+        }
+        let fits = |extra: &usize| room.checked_sub(*extra).map(|left| room = left).is_some();
+        Some(extra_members.into_iter().take_while(fits).count())
+    }
+
+    /// Whether all members are within so many buckets and groups.
+    #[must_use]
+    pub fn is_within(&self, buckets: usize, groups: usize) -> bool {
+        (self.0.iter()).all(|member| member.bucket() < buckets && member.group() < Some(groups))
+    }
+
+    /// For each group and then for the tenant: the number of values in each bucket, and in total.
+    pub(crate) fn counts(&self, buckets: usize, groups: usize) -> Vec<Vec<i64>> {
+        let (mut counts, mut last) = (
+            vec![vec![0; buckets + 1]; groups + 1],
+            vec![None; groups + 1],
+        );
+        for &member in self.0.iter() {
+            for row in member.group().into_iter().chain([groups]) {
+                let before = last[row].replace(member);
+                counts[row][member.bucket()] +=
+                    i64::from(before.map(Member::pair) != Some(member.pair()));
+                counts[row][buckets] +=
+                    i64::from(before.map(Member::value) != Some(member.value()));
+            }
+        }
+        counts
+    }
+
+    /// Reads what [`fmt::Display`] wrote.
+    pub(crate) fn read(text: &str) -> Option<Self> {
+        let mut members =
+            Vec::with_capacity(BASE64_NOPAD.decode_len(text.len()).ok()? / MEMBER_BYTES);
+        for part in text
+            .as_bytes()
+            .chunks(BASE64_NOPAD.encode_len(TEXT_MEMBERS * MEMBER_BYTES))
+        {
+            let bytes = BASE64_NOPAD.decode(part).ok()?;
+            let (whole, []) = bytes.as_chunks() else {
+                return None;
+            };
+            members.extend(
+                whole
+                    .iter()
+                    .map(|bytes| Member(u128::from_be_bytes(*bytes))),
+            );
+        }
+        members
+            .is_sorted_by(|one, next| one < next)
+            .then(|| Self(Arc::new(members)))
+    }
+}
+
+impl fmt::Display for ValueSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.chunks(TEXT_MEMBERS).try_for_each(|members| {
+            let bytes = Vec::from_iter(members.iter().map(|member| member.0.to_be_bytes()));
+            f.write_str(&BASE64_NOPAD.encode(bytes.as_flattened()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_set_keeps_as_many_groups_as_fit_and_counts_each_value_once(
+            seen in prop::collection::vec((any::<u8>(), 0..2_usize, prop::option::of(0..4_usize)), 0..1_500),
+            members_max in 0..1_000_usize,
+        ) {
+            let mut set = ValueSet::default();
+            for batch in seen.chunks(400) {
+                set.extend(batch.iter().map(|(value, bucket, group)| {
+                    Member::new(ItemHash([*value; _]), *bucket, *group)
+                }));
+            }
+            prop_assert_eq!(ValueSet::read(&set.to_string()), Some(set.clone()));
+            let cut = |kept: usize| {
+                let mut cut = set.clone();
+                cut.regroup(|group| (group < kept).then_some(group));
+                cut
+            };
+            let kept = (1..=4).rfind(|kept| cut(*kept).members().len() <= members_max);
+            prop_assert_eq!(set.groups_within(4, members_max), kept);
+            let kept = kept.unwrap_or(0);
+            let count = |row: usize, column: usize| {
+                let within = seen.iter().filter(|(_, bucket, group)| {
+                    (row == kept || *group == Some(row)) && (column == 2 || *bucket == column)
+                });
+                BTreeSet::from_iter(within.map(|(value, ..)| value)).len() as i64
+            };
+            let expected = (0..=kept).map(|row| [0, 1, 2].map(|column| count(row, column)));
+            prop_assert_eq!(cut(kept).counts(2, kept), Vec::from_iter(expected));
+        }
+    }
+}

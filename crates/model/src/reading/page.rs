@@ -1,0 +1,227 @@
+//! A page of a meter, and how the pages of partitions are added.
+//!
+//! Invariant: a page says where it ends, and is complete up to there. A sum of pages ends at the
+//! first of their ends, or earlier to stay within its limits.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::distinct::{DISTINCT_BATCH_MAX, DISTINCT_PAIRS_MAX, Member, ValueSet};
+use super::meters::{Aggregate, Cell, GroupKey, PageEnd, PageOf};
+use crate::{Decimal, TenantName};
+
+/// The buckets of a tenant, and some of its groups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantCells {
+    /// Those of all its readings that pass the filter, whichever groups the page has.
+    pub buckets: Vec<Cell>,
+    /// The groups that have a reading in the period, ascending.
+    pub groups: Vec<(GroupKey, Vec<Cell>)>,
+    /// For a distinct count, the values. The cells are then valid only after
+    /// [`MeterPage::count_values`].
+    #[serde(default, skip_serializing_if = "ValueSet::is_empty")]
+    pub values: ValueSet,
+}
+
+/// How much of a tenant fits into a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fit {
+    /// Its values exceed the limit even without groups.
+    Nothing,
+    /// Its last groups were dropped.
+    FirstGroups,
+    /// Nothing was dropped.
+    All,
+}
+
+impl TenantCells {
+    /// Adds values, and drops the last groups as needed to stay within `members_max`.
+    pub fn add_values(&mut self, members: &[Member], members_max: usize) -> Fit {
+        self.add_regrouped(members, Some, members_max)
+    }
+
+    fn add_regrouped(
+        &mut self,
+        members: &[Member],
+        new_index: impl Fn(usize) -> Option<usize>,
+        members_max: usize,
+    ) -> Fit {
+        let mut fit = Fit::All;
+        for batch in members.chunks(DISTINCT_BATCH_MAX) {
+            let groups = self.groups.len();
+            let kept_index = |group| new_index(group).filter(|index| *index < groups);
+            self.values
+                .extend(batch.iter().map(|member| member.regrouped(kept_index)));
+            let Some(kept) = self.values.groups_within(groups, members_max) else {
+                return Fit::Nothing;
+            };
+            if kept < groups {
+                self.keep_groups(kept);
+                fit = Fit::FirstGroups;
+            }
+        }
+        fit
+    }
+
+    fn keep_groups(&mut self, kept: usize) {
+        if kept < self.groups.len() {
+            self.groups.truncate(kept);
+            self.values.regroup(|group| (group < kept).then_some(group));
+        }
+    }
+
+    /// Adds the same tenant of another partition.
+    fn add(&mut self, other: Self, aggregate: Aggregate) -> Fit {
+        aggregate.add_to(&mut self.buckets, &other.buckets);
+        let sides = [std::mem::take(&mut self.groups), other.groups]
+            .into_iter()
+            .enumerate();
+        let mut all = Vec::from_iter(
+            sides.flat_map(|(side, groups)| groups.into_iter().map(move |group| (group, side))),
+        );
+        all.sort_by(|((one, _), _), ((other, _), _)| one.cmp(other));
+        let mut new_indexes = [Vec::new(), Vec::new()];
+        for ((key, cells), side) in all {
+            match self.groups.last_mut() {
+                Some((last, kept)) if *last == key => aggregate.add_to(kept, &cells),
+                _ => self.groups.push((key, cells)),
+            }
+            new_indexes[side].push(self.groups.len() - 1);
+        }
+        let [own, others] =
+            new_indexes.map(|indexes| move |group: usize| indexes.get(group).copied());
+        self.values.regroup(own);
+        self.add_regrouped(other.values.members(), others, DISTINCT_PAIRS_MAX)
+    }
+}
+
+/// The answer to [`PageOf`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeterPage {
+    /// The tenants.
+    pub tenants: BTreeMap<TenantName, TenantCells>,
+    /// `None` on the last page.
+    pub end: Option<PageEnd>,
+    /// The first tenant, if it has too many distinct values. The page then has no tenants and no
+    /// end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub too_large: Option<TenantName>,
+}
+
+impl MeterPage {
+    /// Adds the same page of another partition.
+    pub fn add(&mut self, other: Self, asked: &PageOf) {
+        let too_large = self.too_large.take().into_iter().chain(other.too_large);
+        let mut fits = Vec::from_iter(too_large.map(|tenant| (tenant, Fit::Nothing)));
+        for (tenant, cells) in other.tenants {
+            match self.tenants.get_mut(&tenant) {
+                Some(sums) => fits.push((tenant, sums.add(cells, asked.aggregate))),
+                None => _ = self.tenants.insert(tenant, cells),
+            }
+        }
+        let ends = self.end.take().into_iter().chain(other.end);
+        ends.for_each(|end| self.end_at(end));
+        self.end_to_fit(fits, DISTINCT_PAIRS_MAX);
+        self.truncate(asked.limits());
+    }
+
+    /// Ends it at the first tenant that did not fit whole, or with which the tenants' values exceed
+    /// `members_max` together.
+    pub fn end_to_fit(&mut self, mut fits: Vec<(TenantName, Fit)>, members_max: usize) {
+        let mut members = 0;
+        let excess = self.tenants.iter().find(|(_, cells)| {
+            members += cells.values.members().len();
+            members > members_max
+        });
+        fits.extend(excess.map(|(tenant, _)| (tenant.clone(), Fit::Nothing)));
+        let is_on_page =
+            |tenant: &TenantName| self.end.as_ref().is_none_or(|end| *tenant <= end.tenant);
+        match fits
+            .into_iter()
+            .filter(|(tenant, fit)| *fit < Fit::All && is_on_page(tenant))
+            .min()
+        {
+            Some((tenant, Fit::Nothing)) => {
+                self.tenants.retain(|kept, _| *kept < tenant);
+                self.end = self.tenants.keys().next_back().cloned().map(PageEnd::after);
+                self.too_large = self.end.is_none().then_some(tenant);
+            }
+            Some((tenant, _)) => {
+                let last = self
+                    .tenants
+                    .get(&tenant)
+                    .and_then(|cells| cells.groups.last());
+                let group = last.map(|(key, _)| key.clone());
+                self.end_at(PageEnd { tenant, group });
+            }
+            None => {}
+        }
+    }
+
+    /// Replaces the values of a distinct count by their numbers, once all partitions are added.
+    pub fn count_values(&mut self) {
+        for TenantCells {
+            buckets,
+            groups,
+            values,
+        } in self.tenants.values_mut()
+        {
+            let counts = std::mem::take(values).counts(buckets.len(), groups.len());
+            let rows = groups.iter_mut().map(|(_, cells)| cells).chain([buckets]);
+            for (cells, counts) in rows.zip(counts) {
+                let cell = |count: i64| (count > 0).then(|| (0, count.into()));
+                *cells = counts.into_iter().map(cell).collect();
+            }
+        }
+    }
+
+    /// Ends it after so many tenants, or after so many groups.
+    pub fn truncate(&mut self, (tenants_max, mut groups_left): (usize, usize)) {
+        let mut each = self.tenants.iter().zip(1..);
+        let end = each.find_map(|((tenant, cells), number)| {
+            let last = cells.groups.get(groups_left.saturating_sub(1));
+            let group = last.filter(|_| cells.groups.len() > groups_left);
+            groups_left = groups_left.saturating_sub(cells.groups.len());
+            let is_full =
+                (number >= tenants_max || groups_left == 0) && number < self.tenants.len();
+            (group.is_some() || is_full).then(|| PageEnd {
+                tenant: tenant.clone(),
+                group: group.map(|(key, _)| key.clone()),
+            })
+        });
+        end.into_iter().for_each(|end| self.end_at(end));
+    }
+
+    /// Leaves out the tenants whose total is below `least`, also from later pages. One that an
+    /// earlier page has begun stays.
+    pub fn keep_reached(&mut self, least: Decimal, asked: &PageOf) {
+        let begun = asked.after.as_ref().map(|it| &it.tenant);
+        self.tenants.retain(|tenant, cells| {
+            begun == Some(tenant) || asked.aggregate.value(&cells.buckets) >= Some(least)
+        });
+        if let Some(end) = self
+            .end
+            .as_mut()
+            .filter(|it| !self.tenants.contains_key(&it.tenant))
+        {
+            end.group = None;
+        }
+    }
+
+    /// Ends it at `end`, unless it ends earlier already.
+    fn end_at(&mut self, end: PageEnd) {
+        if self
+            .end
+            .as_ref()
+            .is_some_and(|own| own.position() < end.position())
+        {
+            return;
+        }
+        self.tenants.retain(|tenant, _| *tenant <= end.tenant);
+        if let (Some(cells), Some(last)) = (self.tenants.get_mut(&end.tenant), &end.group) {
+            cells.keep_groups(cells.groups.partition_point(|(key, _)| key <= last));
+        }
+        self.end = Some(end);
+    }
+}

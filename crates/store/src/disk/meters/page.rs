@@ -1,0 +1,108 @@
+//! Reads the tenants of a meter's page, on several threads if there are many.
+//!
+//! Invariant: threads claim the tenants in order and finish each one that they claim, so the page
+//! has no gap. A tenant gets the room that was left when it was claimed, and the page is cut to its
+//! limits at the end.
+
+use parking_lot::Mutex;
+
+use super::scanner::Scanner;
+use super::work::Stop;
+use super::{aggregate, distinct};
+use crate::util::threads::on_threads;
+use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, PageEnd, PageOf, TenantName};
+
+/// The most threads of one page. Each may hold a page's worth of groups.
+pub(crate) const THREADS_MAX: usize = 2;
+/// Fewer tenants are read sooner than a thread starts.
+const PARALLEL_TENANTS_MIN: usize = 16;
+/// The most distinct values of a page with several tenants. The first tenant may have more, and
+/// another thread reads the second meanwhile.
+const SHARED_MEMBERS_MAX: usize = DISTINCT_PAIRS_MAX / 3;
+
+/// The page so far.
+#[derive(Default)]
+struct Progress {
+    page: MeterPage,
+    /// The tenants that did not fit whole.
+    cut: Vec<(TenantName, Fit)>,
+    claimed: usize,
+    groups: usize,
+    members: usize,
+    has_stopped: bool,
+}
+
+impl Progress {
+    /// The next tenant's index, and the most groups and members that it may have.
+    fn claim(&mut self, asked: &PageOf, tenants: usize) -> Option<(usize, usize, usize)> {
+        let (tenants_max, groups_max) = asked.limits();
+        let has_room = self.cut.is_empty() && self.groups < groups_max;
+        (has_room && !self.has_stopped && self.claimed < tenants.min(tenants_max)).then_some(())?;
+        let members_max = match self.claimed {
+            0 => asked.members_max(),
+            _ => asked
+                .members_max()
+                .min(SHARED_MEMBERS_MAX)
+                .checked_sub(self.members)?,
+        };
+        self.claimed += 1;
+        // One extra group shows whether the tenant continues on the next page.
+        Some((self.claimed - 1, groups_max - self.groups + 1, members_max))
+    }
+}
+
+fn read_claimed(
+    scanner: &mut Scanner<'_>,
+    tenants: &[TenantName],
+    progress: &Mutex<Progress>,
+) -> Result<(), Stop> {
+    let asked = scanner.query.asked;
+    let claim = || progress.lock().claim(asked, tenants.len());
+    while let Some((index, groups_max, members_max)) = claim() {
+        let tenant = &tenants[index];
+        let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
+        let after = after.and_then(|end| end.group.clone());
+        let mut cells = aggregate::read(scanner, tenant, after, groups_max)?;
+        let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
+        let mut progress = progress.lock();
+        progress.groups += cells.groups.len();
+        progress.members += cells.values.members().len();
+        progress
+            .cut
+            .extend((fit < Fit::All).then(|| (tenant.clone(), fit)));
+        progress.page.tenants.insert(tenant.clone(), cells);
+    }
+    Ok(())
+}
+
+/// Reads as many of `tenants` as fit. `end` is where the page ends if all of them do.
+pub(super) fn read<'r>(
+    asked: &PageOf,
+    (tenants, end): (&[TenantName], Option<PageEnd>),
+    threads: usize,
+    scanner: impl Fn() -> Scanner<'r> + Sync,
+) -> Result<MeterPage, Stop> {
+    let progress = Mutex::new(Progress::default());
+    let threads = if tenants.len() < PARALLEL_TENANTS_MIN {
+        0
+    } else {
+        threads
+    };
+    on_threads(threads, || {
+        let read = read_claimed(&mut scanner(), tenants, &progress);
+        read.inspect_err(|_| progress.lock().has_stopped = true)
+    })?;
+    let Progress {
+        mut page,
+        cut,
+        claimed,
+        ..
+    } = progress.into_inner();
+    let last = tenants[..claimed]
+        .last()
+        .filter(|_| claimed < tenants.len());
+    page.end = last.cloned().map(PageEnd::after).or(end);
+    page.end_to_fit(cut, asked.members_max());
+    page.truncate(asked.limits());
+    Ok(page)
+}
