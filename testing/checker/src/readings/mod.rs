@@ -1,7 +1,9 @@
-//! Readings, corrections and voids of one tenant, and which sums and lists are right for them.
+//! Readings, corrections and voids of one tenant, and which measures and lists are right for them.
 //!
 //! Invariant: in each meter an id counts with a version that was attempted, and in an exact strong
 //! answer with none that an acknowledged one displaces. Once all are acknowledged, one sum is left.
+
+mod hashed;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::{Dice, ORIGIN_S, QUARTER_S};
+pub use hashed::{add_digests, entry_digest};
 
 /// The tenant. It has no items.
 pub const METERED: &str = "with-readings";
@@ -21,8 +24,24 @@ const QUARTERS: u32 = 3;
 const IDS_AT_ONCE: u64 = 12;
 const POSTS_PER_ID: usize = 3;
 
-/// The kinds of reads: the sum of each meter, and then its list.
-pub const READ_TURNS: u64 = 2 * SUM_TURNS;
+#[derive(Debug, Clone, Copy)]
+enum ReadKind {
+    Sum,
+    List,
+    Distinct,
+    Digest,
+}
+
+/// Lists precede digests, because a digest depends on which ids a list shows.
+const READ_KINDS: [ReadKind; 4] = [
+    ReadKind::Sum,
+    ReadKind::List,
+    ReadKind::Distinct,
+    ReadKind::Digest,
+];
+
+/// The number of different reads: each meter's sum, then the lists, distinct users and digests.
+pub const READ_TURNS: u64 = READ_KINDS.len() as u64 * SUM_TURNS;
 /// Those of them that ask for a sum.
 pub const SUM_TURNS: u64 = METERS.len() as u64;
 
@@ -34,29 +53,38 @@ enum Version {
         revision: Reverse<u64>,
         quarter: u32,
         values: Vec<(&'static str, i64)>,
-        model: Option<&'static str>,
+        dimensions: BTreeMap<&'static str, String>,
     },
 }
 
 impl Version {
     /// What it adds to a group of a read if it counts; `None` if it does not have the meter.
     fn share(&self, meter: &str, group: Option<&str>) -> Option<i64> {
-        let Self::Reading {
-            quarter,
-            values,
-            model,
-            ..
-        } = self
-        else {
+        let Self::Reading { values, .. } = self else {
             return Some(0);
         };
         let (_, value) = values.iter().find(|(name, _)| *name == meter)?;
-        Some(if *quarter + 1 < QUARTERS && *model == group {
-            *value
-        } else {
-            0
-        })
+        let counts = self.is_in_period() && self.dimension("model") == group;
+        Some(if counts { *value } else { 0 })
     }
+
+    fn is_in_period(&self) -> bool {
+        matches!(self, Self::Reading { quarter, .. } if quarter + 1 < QUARTERS)
+    }
+
+    fn dimension(&self, name: &str) -> Option<&str> {
+        match self {
+            Self::Void => None,
+            Self::Reading { dimensions, .. } => dimensions.get(name).map(String::as_str),
+        }
+    }
+}
+
+/// Only neighbouring ids share a user, so that one lost void or correction can change the count.
+fn draw_dimensions(id: u64, dice: &mut Dice) -> BTreeMap<&'static str, String> {
+    let model = dice.of(&MODELS).map(|model| ("model", model.to_owned()));
+    let user = (dice.below(6) > 0).then(|| ("user", format!("u{}", id / 2 + dice.below(3))));
+    model.into_iter().chain(user).collect()
 }
 
 /// What clients have sent.
@@ -64,6 +92,8 @@ impl Version {
 pub struct Readings {
     posts: Vec<Vec<(u64, Version)>>,
     acknowledged: BTreeSet<usize>,
+    /// The ids that a list has shown. Any other id may be null: older releases store only hashes.
+    listed: BTreeSet<u64>,
 }
 
 /// A strong read that has begun.
@@ -71,8 +101,9 @@ pub struct Readings {
 pub struct MeterRead {
     pub path: String,
     meter: &'static str,
-    is_list: bool,
+    kind: ReadKind,
     required: BTreeSet<usize>,
+    listed: BTreeSet<u64>,
 }
 
 impl Readings {
@@ -83,6 +114,8 @@ impl Readings {
             dice.below(12) == 0,
         );
         let post = (0..=dice.below(3)).map(|_| {
+            // Some are late, so that their ids are in runs.
+            let id = dice.of(&[first, first, first / 2]) + dice.below(IDS_AT_ONCE);
             let meters = dice.of(&[&METERS[..1], &METERS[1..], &METERS]);
             let version = Version::Reading {
                 revision: Reverse(dice.below(3)),
@@ -91,10 +124,8 @@ impl Readings {
                     .iter()
                     .map(|it| (*it, dice.below(2_000) as i64 - 500))
                     .collect(),
-                model: dice.of(&MODELS),
+                dimensions: draw_dimensions(id, dice),
             };
-            // Some are late, so that their ids are in runs.
-            let id = dice.of(&[first, first, first / 2]) + dice.below(IDS_AT_ONCE);
             (id, if voids { Version::Void } else { version })
         });
         let post = post.collect();
@@ -110,14 +141,14 @@ impl Readings {
                 revision,
                 quarter,
                 values,
-                model,
+                dimensions,
             } => json!({
                 "tenant": METERED,
                 "id": id,
                 "revision": revision.0,
                 "time": ORIGIN_S + quarter * QUARTER_S,
                 "values": BTreeMap::from_iter(values.iter().copied()),
-                "dimensions": {"model": model},
+                "dimensions": {"model": dimensions.get("model"), "user": dimensions.get("user")},
             }),
         });
         let voids = self.posts[post][0].1 == Version::Void;
@@ -144,16 +175,23 @@ impl Readings {
 
     /// Call this before a read is sent. Its `turn` is one of [`READ_TURNS`].
     pub fn begin(&self, turn: u64) -> MeterRead {
-        let (meter, is_list) = (METERS[(turn % SUM_TURNS) as usize], turn >= SUM_TURNS);
+        let meter = METERS[(turn % SUM_TURNS) as usize];
+        let kind = READ_KINDS[(turn / SUM_TURNS) as usize];
         let to = ORIGIN_S + (QUARTERS - 1) * QUARTER_S;
         let query = format!("from={ORIGIN_S}&to={to}&consistency=strong");
+        let measured = format!("/items/{METERED}/meters/{meter}?{query}");
         MeterRead {
-            path: match is_list {
-                true => format!("/items/{METERED}/readings?{query}&meter={meter}&limit=10000"),
-                false => format!("/items/{METERED}/meters/{meter}?{query}&by=model"),
+            path: match kind {
+                ReadKind::Sum => format!("{measured}&by=model"),
+                ReadKind::List => {
+                    format!("/items/{METERED}/readings?{query}&meter={meter}&limit=10000")
+                }
+                ReadKind::Distinct => format!("{measured}&by=model&measure=distinct&of=user"),
+                ReadKind::Digest => format!("{measured}&measure=digest"),
             },
             meter,
-            is_list,
+            kind,
+            listed: self.listed.clone(),
             required: self.acknowledged.clone(),
         }
     }
@@ -193,10 +231,18 @@ impl Readings {
     }
 
     /// Checks the body of an answer with the status 200.
-    pub fn judge(&self, read: &MeterRead, answer: &Value) -> Result<(), String> {
-        match read.is_list {
-            true => self.judge_list(read, answer),
-            false => self.judge_sum(read, answer),
+    pub fn judge(&mut self, read: &MeterRead, answer: &Value) -> Result<(), String> {
+        match read.kind {
+            ReadKind::Sum => self.judge_sum(read, answer),
+            ReadKind::List => {
+                self.judge_list(read, answer)?;
+                let entries = answer["readings"].as_array().into_iter().flatten();
+                let ids = entries.filter_map(|entry| entry["id"].as_str()?.parse::<u64>().ok());
+                self.listed.extend(ids);
+                Ok(())
+            }
+            ReadKind::Distinct => self.judge_distinct(read, answer),
+            ReadKind::Digest => self.judge_digest(read, answer),
         }
     }
 
@@ -221,7 +267,9 @@ impl Readings {
                 let Version::Reading { revision, .. } = version else {
                     return false;
                 };
-                entry["revision"] == revision.0 && version.share(read.meter, model) == value
+                entry["revision"] == revision.0
+                    && version.share(read.meter, model) == value
+                    && version.dimension("user") == entry["dimensions"]["user"].as_str()
             };
             let versions = id.parse().ok().and_then(|id| possible.remove(&id));
             if !versions.is_some_and(|it| it.iter().any(is_it)) {
@@ -272,13 +320,14 @@ mod tests {
             revision: Reverse(revision),
             quarter: 0,
             values: vec![("a", value)],
-            model: None,
+            dimensions: BTreeMap::new(),
         };
         let mut readings = Readings {
             posts: vec![vec![(1, reading(0, 7))], vec![(1, reading(1, 5))]],
             acknowledged: [0].into(),
+            ..Readings::default()
         };
-        let right = |readings: &Readings| {
+        let right = |readings: &mut Readings| {
             let is_right = |sum: &i64| {
                 let group = json!({"dimensions": {"model": null}, "total": sum.to_string()});
                 let answer = json!({"exact": true, "total": sum.to_string(), "groups": [group]});
@@ -286,10 +335,10 @@ mod tests {
             };
             Vec::from_iter([0, 5, 7, 12].into_iter().filter(is_right))
         };
-        assert_eq!(right(&readings), [5, 7]);
+        assert_eq!(right(&mut readings), [5, 7]);
         readings.acknowledge(1);
-        assert_eq!(right(&readings), [5]);
-        let is_list = |entries: &[(u64, &str)]| {
+        assert_eq!(right(&mut readings), [5]);
+        let mut is_list = |entries: &[(u64, &str)]| {
             let entry =
                 |it: &(u64, &str)| json!({"id": "1", "revision": it.0, "values": {"a": it.1}});
             let entries = Value::from_iter(entries.iter().map(entry));
