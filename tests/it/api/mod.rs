@@ -4,6 +4,7 @@
 //! Invariant: each sentence of docs/api.md has a test here or in `reads`.
 
 pub(crate) mod bodies;
+pub(crate) mod distinct;
 pub(crate) mod edge;
 pub(crate) mod events;
 pub(crate) mod fair_usage;
