@@ -15,6 +15,7 @@ from harness import ROOT, Driver, Proxy, Service, problem
 
 # 2025-05-01T12:00:00Z, in milliseconds.
 TIME = 1746100800000
+DAY_MS = 86_400_000
 MAY = {"meter": "cost", "from": "2025-05-01", "to": "2025-06-01"}
 GREATEST = "99999999999999999999.999999999999"
 
@@ -104,6 +105,31 @@ def test_pages_of_groups_and_tenants_are_joined(client: Driver, proxy: Proxy) ->
         assert "status" in client("meter_by_tenant", "a", asked)
     proxy.faults = [changed(truncated=True)]
     assert "inexact" in client("meters", "b")
+
+
+def test_distinct_values_count_once(client: Driver) -> None:
+    rows = [(0, "k", "ann"), (1, "k", "ann"), (1, "l", "ann"), (1, "l", "bob"), (1, "m", None)]
+    for id, (day, model, user) in enumerate(rows):
+        client("add_reading", reading("a", id, 0, time=TIME + day * DAY_MS, dimensions={"model": model, "u&é": user}))
+    client("add_reading", reading("b", 0, 9, dimensions={"u&é": "ann"}))
+    asked = {**MAY, "to": "2025-05-04", "step": "day", "by": ["model"], "measure": "distinct", "of": "u&é"}
+    usage = client("meter", "a", asked)
+    assert (usage["total"], [bucket["value"] for bucket in usage["buckets"]]) == ("2", ["1", "2", "0"])
+    assert groups(usage) == [("k", "1"), ("l", "2"), ("m", "0")]
+    assert [(row["tenant"], row["total"]) for row in client("meter_by_tenant", "", asked)] == [("a", "2"), ("b", "1")]
+    assert client("meter_by_tenant", "", {**asked, "at_least": "2"}) == [usage]
+    assert "of=user" in client("why", "meter", "a", {**MAY, "measure": "distinct"})
+    assert "needs measure=distinct" in client("why", "meter", "a", {**asked, "measure": "max"})
+
+
+def test_digests_keep_all_digits(client: Driver) -> None:
+    for day in range(8):
+        client("add_reading", reading("a", day, 1, time=TIME + day * DAY_MS))
+    asked = {**MAY, "step": "day", "measure": "digest"}
+    usage = client("meter", "a", asked)
+    days = [bucket["value"] for bucket in usage["buckets"]]
+    assert max(map(len, days)) == 29 and sum(map(int, days)) % 2**96 == int(usage["total"])
+    assert client("meter_by_tenant", "", asked) == [usage]
 
 
 def test_an_earlier_release_refuses_only_readings(client: Driver, proxy: Proxy) -> None:

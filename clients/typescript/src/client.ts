@@ -295,11 +295,11 @@ export class Client {
 
   /** Returns the amounts of a meter in a period, with the groups of all pages. */
   async meter(tenant: string, meter: string, asked: MeterQuery & ReadOptions): Promise<MeterUsage> {
-    const { by, where, pageSize, ...period } = asked;
+    const { of, by, where, pageSize, ...period } = asked;
     const names = { tenant: encodable(tenant), meter: meterName(meter) };
     const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
     const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize ?? PAGE_SIZE_MAX })]);
-    select(query, by, where);
+    select(query, by, where, of);
     const call = begin(is(tenant), asked);
     for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, call))) return usage;
     throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
@@ -307,9 +307,9 @@ export class Client {
 
   /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
   async *meterByTenant(meter: string, asked: InvoiceQuery & ReadOptions): AsyncGenerator<MeterUsage, void> {
-    const { by, where, pageSize, atLeast, ...rest } = asked;
+    const { of, by, where, pageSize, atLeast, ...rest } = asked;
     const query = toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX });
-    select(query, by, where);
+    select(query, by, where, of);
     if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
     const path = `/meters/${encodeURIComponent(meterName(meter))}`;
     const call = begin(hasPrefix(query), asked);

@@ -21,8 +21,14 @@ export type Page = { meter: string; next_cursor?: string; warnings?: string[]; e
   | Begun
 );
 
-/** Adds the parameters `by` and `where`. */
-export function select(query: URLSearchParams, by: MeterQuery["by"] = [], where: MeterQuery["where"] = {}): void {
+/** Adds the parameters `by`, `where` and `of`. */
+export function select(
+  query: URLSearchParams,
+  by: MeterQuery["by"] = [],
+  where: MeterQuery["where"] = {},
+  of?: string,
+): void {
+  if (of !== undefined) query.set("of", name(of));
   const names = [by].flat().map(name);
   if (names.length > 0) query.set("by", names.join());
   for (const [key, given] of entries(where)) {

@@ -181,8 +181,10 @@ export interface MeterNames {
 }
 
 export interface MeterQuery extends Omit<Period, "measure"> {
-  /** Default: the sum. */
-  measure?: "sum" | "count" | "max" | "latest";
+  /** Default: the sum. A digest has up to 29 digits, so convert it with `BigInt`, not `Number`. */
+  measure?: "sum" | "count" | "max" | "latest" | "distinct" | "digest";
+  /** With `distinct`, and only then: the dimension whose values count once per bucket, group and total. */
+  of?: string;
   /** The dimensions to group by. */
   by?: string | readonly string[];
   /** For each name, the dimension that a reading must have, or several of which it must have one. Null is none. */

@@ -140,15 +140,19 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
         }
         "lookup_reading" => json!(client.lookup_reading(tenant, id).await.map_err(failed)?),
         "meters" => json!(client.meters(tenant).await.map_err(failed)?),
-        "meter" => json!(
-            client
-                .meter(tenant, &meter(&call[2]))
-                .await
-                .map_err(failed)?
-        ),
+        "meter" => {
+            let usage = match call[2]["of"].as_str() {
+                Some(of) => client.distinct_meter(tenant, &meter(&call[2]), of).await,
+                None => client.meter(tenant, &meter(&call[2])).await,
+            };
+            json!(usage.map_err(failed)?)
+        }
         "meter_by_tenant" => {
             let at_least = call[2]["at_least"].as_str();
-            let mut pages = client.meter_by_tenant(tenant, at_least, &meter(&call[2]));
+            let mut pages = match call[2]["of"].as_str() {
+                Some(of) => client.distinct_meter_by_tenant(tenant, at_least, &meter(&call[2]), of),
+                None => client.meter_by_tenant(tenant, at_least, &meter(&call[2])),
+            };
             let mut rows = Vec::new();
             while let Some(page) = pages.next_page().await.map_err(failed)? {
                 rows.extend(page);
@@ -204,7 +208,8 @@ fn meter(given: &Value) -> MeterRequest {
             from: text("from").unwrap_or_default(),
             to: text("to"),
             step: text("step"),
-            measure: text("measure"),
+            // With `of`, the client supplies this measure.
+            measure: text("measure").filter(|name| name != "distinct" || text("of").is_none()),
             ..UsageRequest::default()
         },
         by: texts(&given["by"]).map(str::to_owned).collect(),

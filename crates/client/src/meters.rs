@@ -31,8 +31,9 @@ pub struct MeterNames {
 pub struct MeterRequest {
     /// Its name.
     pub meter: String,
-    /// The period, between any instants. Its `measure` is `sum`, `count`, `max` or `latest` here;
-    /// `sum` if absent.
+    /// The period, between any instants. Its `measure` is `sum`, `count`, `max`, `latest` or
+    /// `digest` here; `sum` if absent. For `distinct`, see
+    /// [`Client::distinct_meter`](crate::Client::distinct_meter).
     pub period: UsageRequest,
     /// The dimensions to group by.
     pub by: Vec<String>,
@@ -170,7 +171,33 @@ impl PublicClient {
         request: &MeterRequest,
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
-        let (target, query) = request.target(tenants, cursor)?;
+        self.read_meter_page(tenants, request, None, cursor).await
+    }
+
+    /// Like [`meter_page`](Self::meter_page), but counts the distinct values of the dimension `of`.
+    /// The request's `measure` must be absent or `distinct`.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if a tenant has more values than the service's limit.
+    pub async fn distinct_meter_page(
+        &self,
+        tenants: &MeterTenants,
+        request: &MeterRequest,
+        of: &str,
+        cursor: Option<&str>,
+    ) -> Result<MeterPage, ClientError> {
+        self.read_meter_page(tenants, request, Some(of), cursor)
+            .await
+    }
+
+    async fn read_meter_page(
+        &self,
+        tenants: &MeterTenants,
+        request: &MeterRequest,
+        of: Option<&str>,
+        cursor: Option<&str>,
+    ) -> Result<MeterPage, ClientError> {
+        let (target, query) = request.target(tenants, of, cursor)?;
         let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
         let asked = self.ask(get.timeout(USAGE_TIMEOUT)).await;
         let answer: Value = asked.map_err(|it| explain(&target, it))?;
@@ -189,11 +216,16 @@ impl MeterRequest {
     pub(super) fn target(
         &self,
         tenants: &MeterTenants,
+        of: Option<&str>,
         cursor: Option<&str>,
     ) -> Result<(String, Query), ClientError> {
         let filtered = self.filters.iter().map(|(name, _)| name);
         check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
         let mut query = self.period.query();
+        if of.is_some() && self.period.measure.is_none() {
+            query.push(("measure", "distinct".to_owned()));
+        }
+        query.extend(of.map(|name| ("of", name.to_owned())));
         query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
         query.extend(where_params(&self.filters));
         query.extend(cursor.map(|it| ("cursor", it.to_owned())));

@@ -386,6 +386,7 @@ class Client(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: MeterMeasure = "sum",
+        of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
         page_size: int | None = None,
@@ -396,9 +397,11 @@ class Client(_Base):
 
         The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
+        `measure="distinct", of="user"` counts each user once per bucket, group and total.
+        Convert a digest with `int` before any arithmetic: `Decimal` rounds results to 28 digits by default.
         """
         period = _reads.period(start, end, step, tz, measure)
-        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of))
         limit = Deadline(deadline)
         usage = self._read(read, limit, flush)
         while read.has_more:
@@ -414,6 +417,7 @@ class Client(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: MeterMeasure = "sum",
+        of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
         at_least: Amount | None = None,
@@ -423,7 +427,7 @@ class Client(_Base):
         flush: bool = True,
     ) -> Iterator[MeterUsage]:
         """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
-        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of)
         return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
 
     def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> Iterator[T]:
@@ -663,6 +667,7 @@ class AsyncClient(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: MeterMeasure = "sum",
+        of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
         page_size: int | None = None,
@@ -673,9 +678,11 @@ class AsyncClient(_Base):
 
         The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
+        `measure="distinct", of="user"` counts each user once per bucket, group and total.
+        Convert a digest with `int` before any arithmetic: `Decimal` rounds results to 28 digits by default.
         """
         period = _reads.period(start, end, step, tz, measure)
-        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size))
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of))
         limit = Deadline(deadline)
         usage = await self._read(read, limit, flush)
         while read.has_more:
@@ -691,6 +698,7 @@ class AsyncClient(_Base):
         step: Step | None = None,
         tz: str | None = None,
         measure: MeterMeasure = "sum",
+        of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
         at_least: Amount | None = None,
@@ -700,7 +708,7 @@ class AsyncClient(_Base):
         flush: bool = True,
     ) -> AsyncIterator[MeterUsage]:
         """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
-        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size)
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of)
         return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
 
     async def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> AsyncIterator[T]:

@@ -97,7 +97,9 @@ def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Js
     return _InvoiceRun(f"/meters/{quote(_readings.name(name), safe='')}", decode, params, begins_with(prefix))
 
 
-def selection(period: Json, by: str | Iterable[str], where: Where | None, limit: int | None) -> Json:
+def selection(
+    period: Json, by: str | Iterable[str], where: Where | None, limit: int | None, of: str | None = None
+) -> Json:
     filters: list[str] = []
     for name, given in (where or {}).items():
         texts = [given] if isinstance(given, (str, bytes)) or not isinstance(given, Iterable) else list(given)
@@ -105,7 +107,9 @@ def selection(period: Json, by: str | Iterable[str], where: Where | None, limit:
             raise ValueError(f"where needs a value for {name!r}; without one it would select every reading")
         filters += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
     names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
-    return {**period, "by": names or None, "where": filters, "limit": PAGE_SIZE_MAX if limit is None else limit}
+    of = None if of is None else _readings.name(of)
+    limit = PAGE_SIZE_MAX if limit is None else limit
+    return {**period, "of": of, "by": names or None, "where": filters, "limit": limit}
 
 
 def _continues(row: Json) -> bool:

@@ -13,7 +13,7 @@ from uuid import UUID
 Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
-MeterMeasure = Literal["sum", "count", "max", "latest"]
+MeterMeasure = Literal["sum", "count", "max", "latest", "distinct", "digest"]
 Order = Literal["asc", "desc"]
 # A float stands for its `repr`, the shortest decimal that reads back as it.
 Amount = Union[Decimal, SupportsIndex, float, str]

@@ -81,18 +81,26 @@ impl Client {
         tenant: &str,
         request: &MeterRequest,
     ) -> Result<MeterUsage, ReadError<MeterUsage>> {
+        let pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), request);
+        pages.only_tenant().await
+    }
+
+    /// Counts the distinct values of the dimension `of` in a tenant's readings of a meter. The
+    /// request's `measure` must be absent or `distinct`.
+    ///
+    /// Each bucket, each group and the total count a value once, so the counts do not add up.
+    ///
+    /// # Errors
+    /// As for [`meter`](Self::meter); also if the tenant has more values than the service's limit.
+    pub async fn distinct_meter(
+        &self,
+        tenant: &str,
+        request: &MeterRequest,
+        of: &str,
+    ) -> Result<MeterUsage, ReadError<MeterUsage>> {
         let mut pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), request);
-        let only = |mut all: Vec<MeterUsage>| {
-            let usage = all.pop();
-            usage.ok_or_else(|| ClientError::Unexpected("it has no tenant".to_owned()))
-        };
-        match pages.next_page().await {
-            Ok(all) => Ok(only(all.unwrap_or_default())?),
-            Err(ReadError::Inexact(all)) => Err(ReadError::Inexact(only(all)?)),
-            Err(ReadError::Delivery(error)) => Err(error.into()),
-            Err(ReadError::Request(error)) => Err(error.into()),
-            Err(ReadError::Deadline) => Err(ReadError::Deadline),
-        }
+        pages.of = Some(of.to_owned());
+        pages.only_tenant().await
     }
 
     /// The invoice run: lists the amounts of the tenants that begin with `prefix` and have the
@@ -129,11 +137,27 @@ impl Client {
         self.meter_pages(MeterTenants::All { prefix, at_least }, request)
     }
 
+    /// The invoice run of [`distinct_meter`](Self::distinct_meter). It selects tenants like
+    /// [`meter_by_tenant`](Self::meter_by_tenant).
+    pub fn distinct_meter_by_tenant(
+        &self,
+        prefix: &str,
+        at_least: Option<&str>,
+        request: &MeterRequest,
+        of: &str,
+    ) -> MeterPages {
+        MeterPages {
+            of: Some(of.to_owned()),
+            ..self.meter_by_tenant(prefix, at_least, request)
+        }
+    }
+
     fn meter_pages(&self, tenants: MeterTenants, request: &MeterRequest) -> MeterPages {
         MeterPages {
             client: self.clone(),
             tenants,
             request: request.clone(),
+            of: None,
             cursor: None,
             open: None,
             warnings: Vec::new(),
@@ -149,6 +173,8 @@ pub struct MeterPages {
     client: Client,
     tenants: MeterTenants,
     request: MeterRequest,
+    /// The dimension whose distinct values are counted.
+    of: Option<String>,
     cursor: Option<String>,
     /// The last tenant so far, whose groups may continue.
     open: Option<MeterUsage>,
@@ -174,10 +200,27 @@ impl MeterPages {
         within(self.client.deadline, self.read_page()).await
     }
 
+    /// Reads all pages of [`MeterTenants::One`].
+    async fn only_tenant(mut self) -> Result<MeterUsage, ReadError<MeterUsage>> {
+        let only = |mut all: Vec<MeterUsage>| {
+            let usage = all.pop();
+            usage.ok_or_else(|| ClientError::Unexpected("it has no tenant".to_owned()))
+        };
+        match self.next_page().await {
+            Ok(all) => Ok(only(all.unwrap_or_default())?),
+            Err(ReadError::Inexact(all)) => Err(ReadError::Inexact(only(all)?)),
+            Err(ReadError::Delivery(error)) => Err(error.into()),
+            Err(ReadError::Request(error)) => Err(error.into()),
+            Err(ReadError::Deadline) => Err(ReadError::Deadline),
+        }
+    }
+
     async fn read_page(&mut self) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
         while !self.is_done {
             let cursor = self.cursor.as_deref();
-            let (target, query) = self.request.target(&self.tenants, cursor)?;
+            let (target, query) = self
+                .request
+                .target(&self.tenants, self.of.as_deref(), cursor)?;
             let answer = self.client.read(&target, query).await?;
             let page = self.request.page(&self.tenants, cursor, &answer)?;
             page.check_after(self.open.as_ref().map(|it| it.tenant.as_str()))?;
