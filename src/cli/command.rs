@@ -127,7 +127,10 @@ Billable events of all tenants in May:
   headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv
 
 Tokens by model on each day of this month:
-  headcount usage acme --meter tokens --by model --step day")]
+  headcount usage acme --meter tokens --by model --step day
+
+Users who spent tokens this month, for each tenant:
+  headcount usage --meter tokens --measure distinct --of user")]
     Usage(UsageArgs),
     /// Print how many of a tenant's new ids came back in each later bucket.
     ///

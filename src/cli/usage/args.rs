@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use headcount_calendar::{Step, zone};
 use headcount_client::{MeterRequest, MeterTenants, UsageRequest};
-use headcount_model::{BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
+use headcount_model::{Aggregate, BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -17,12 +17,13 @@ use crate::config::InvalidSetting;
 
 const PERIOD: &str = "Period";
 const METERS: &str = "Meters";
-/// The measures of a meter with their meanings. The first is the default.
-const AGGREGATES: [(&str, &str); 4] = [
+/// The measures that only meters have, with their meanings. The first is the default.
+const AGGREGATES: [(&str, &str); 5] = [
     ("sum", "with --meter, the sum of the amounts"),
     ("count", "with --meter, their number"),
     ("max", "with --meter, the greatest"),
     ("latest", "with --meter, that with the latest time"),
+    ("digest", "with --meter, a checksum of the readings"),
 ];
 
 /// The arguments of `headcount usage`.
@@ -79,6 +80,10 @@ pub struct UsageArgs {
     /// Print the amounts of this meter instead of a count of ids.
     #[arg(long, value_name = "NAME", help_heading = METERS, value_parser = name)]
     pub meter: Option<String>,
+    /// With --measure distinct: the dimension whose values to count, such as user.
+    #[arg(long, value_name = "NAME", help_heading = METERS, requires = "meter",
+          value_parser = name)]
+    pub of: Option<String>,
     /// Dimensions to group by, with commas between them.
     #[arg(long, value_name = "NAMES", help_heading = METERS, requires = "meter",
           value_delimiter = ',', value_parser = name)]
@@ -183,7 +188,13 @@ fn amount(text: &str) -> Result<Decimal, String> {
 }
 
 fn measures() -> PossibleValuesParser {
-    let value = |it: &Measure| PossibleValue::new(it.as_str()).help(it.meaning());
+    let value = |measure: &Measure| {
+        let mut help = measure.meaning().to_owned();
+        if *measure == Measure::Distinct {
+            help += "; with --meter, the different values of the dimension --of";
+        }
+        PossibleValue::new(measure.as_str()).help(help)
+    };
     let of_meters = AGGREGATES.map(|(name, meaning)| PossibleValue::new(name).help(meaning));
     PossibleValuesParser::new(Measure::ALL.iter().map(value).chain(of_meters))
 }
@@ -203,8 +214,27 @@ pub enum UsageFormat {
 }
 
 impl UsageArgs {
-    /// Checks that a window has steps of distinct ids.
+    /// Checks the flags that depend on each other.
     pub(in crate::cli) fn check(&self) -> Result<(), InvalidSetting> {
+        self.check_window().and(self.check_of())
+    }
+
+    /// Checks that a meter has both `--measure distinct` and `--of`, or neither.
+    fn check_of(&self) -> Result<(), InvalidSetting> {
+        let is_distinct = self.measure == Aggregate::Distinct.as_str();
+        let (key, fault) = match self.of {
+            Some(_) if !is_distinct => ("of", "it needs --measure distinct"),
+            None if is_distinct && self.meter.is_some() => (
+                "measure",
+                "with --meter, distinct needs the dimension to count; add one such as --of user",
+            ),
+            _ => return Ok(()),
+        };
+        Err(InvalidSetting { key, fault })
+    }
+
+    /// Checks that a window has steps of distinct ids.
+    fn check_window(&self) -> Result<(), InvalidSetting> {
         let fault = match self.window {
             Some(_) if self.meter.is_some() => "meters have no window; drop --window or --meter",
             Some(_) if Measure::named(&self.measure) != Some(Measure::Distinct) => {

@@ -60,7 +60,7 @@ pub(super) struct MeterReport<'a> {
 
 impl<'a> MeterReport<'a> {
     pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, UsageError> {
-        if Measure::named(&args.measure).is_some() {
+        if Measure::named(&args.measure).is_some_and(|measure| measure != Measure::Distinct) {
             return Err(UsageError::MeasureOfIds(args.measure.clone()));
         }
         let (tenants, request) = args.meter_request(meter, Timestamp::now());
@@ -90,7 +90,14 @@ impl Report for MeterReport<'_> {
             limit: Some(limit),
             ..self.request.clone()
         };
-        let page = client.meter_page(&self.tenants, &request, cursor).await?;
+        let page = match &self.args.of {
+            Some(of) => {
+                client
+                    .distinct_meter_page(&self.tenants, &request, of, cursor)
+                    .await?
+            }
+            None => client.meter_page(&self.tenants, &request, cursor).await?,
+        };
         page.check_after(self.seen.last_tenant.as_deref())?;
         Ok(page)
     }

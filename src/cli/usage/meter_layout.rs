@@ -32,6 +32,8 @@ struct Head<'a> {
     tenant: &'a str,
     meter: &'a str,
     measure: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of: Option<&'a str>,
     tz: &'a str,
     total: &'a Option<String>,
     buckets: &'a [MeterBucket],
@@ -161,6 +163,7 @@ impl<'a> MeterLayout<'a> {
             tenant: &usage.tenant,
             meter: self.meter,
             measure: &self.args.measure,
+            of: self.args.of.as_deref(),
             tz: &page.tz,
             total: &usage.total,
             buckets: &usage.buckets,
@@ -176,15 +179,20 @@ impl<'a> MeterLayout<'a> {
     }
 
     fn csv_header(&self, output: &Output) -> String {
+        let [before, after] = COLUMNS.map(|names| names.join(","));
+        let of = if self.args.of.is_some() { ",of" } else { "" };
+        let after = format!("{after},exact{of}");
         // No dimension has a colon in its name, so no two columns have one name.
-        let column =
-            |name: &String| match name == "exact" || COLUMNS.as_flattened().contains(&&**name) {
-                true => format!("dimension:{name},"),
-                false => output.csv_field(name) + ",",
-            };
+        let column = |name: &String| {
+            let mut fixed = before.split(',').chain(after.split(','));
+            if fixed.any(|column| column == name) {
+                format!("dimension:{name},")
+            } else {
+                output.csv_field(name) + ","
+            }
+        };
         let dimensions: String = self.args.by.iter().map(column).collect();
-        let [before, after] = COLUMNS.map(|it| it.join(","));
-        format!("{before},{dimensions}{after},exact\n")
+        format!("{before},{dimensions}{after}\n")
     }
 
     fn csv(
@@ -205,13 +213,15 @@ impl<'a> MeterLayout<'a> {
             .into_iter()
             .chain(dimensions);
         let names = Vec::from_iter(names.map(|it| output.csv_field(it))).join(",");
+        let of = self.args.of.as_deref();
+        let of = of.map_or_else(String::new, |name| format!(",{}", output.csv_field(name)));
         let mut text = String::new();
         for bucket in buckets {
             let (from, to) = (output.csv_field(&bucket.from), output.csv_field(&bucket.to));
             let value = bucket.value.as_deref().unwrap_or_default();
             let value =
                 Decimal::sum(value).map_or_else(|_| output.csv_field(value), |it| it.to_string());
-            let _ = writeln!(text, "{names},{from},{to},{value},{exact}");
+            let _ = writeln!(text, "{names},{from},{to},{value},{exact}{of}");
         }
         text
     }

@@ -4,6 +4,7 @@
 //! share a scale are in one page.
 
 use headcount_client::{MeterBucket, MeterGroup, MeterPage, MeterUsage};
+use headcount_model::Aggregate;
 
 use super::args::UsageArgs;
 use super::table::{aligned, bar, date, span};
@@ -64,7 +65,10 @@ impl MeterTable<'_> {
         let from = usage.buckets.first().map_or("", |it| &it.from);
         let to = usage.buckets.last().map_or("", |it| &it.to);
         let span = span([from, to], self.args.step.as_deref(), &self.page.tz);
-        format!("{} of {}{span}", self.args.measure, self.meter)
+        match &self.args.of {
+            Some(of) => format!("distinct values of {of} in {}{span}", self.meter),
+            None => format!("{} of {}{span}", self.args.measure, self.meter),
+        }
     }
 
     fn label(&self, group: &MeterGroup) -> String {
@@ -90,7 +94,19 @@ impl MeterTable<'_> {
         self.lines(rows.chain([(label.to_owned(), total, false)]).collect())
     }
 
+    /// A digest is not a quantity, so it gets neither commas nor a bar.
+    fn digest_lines(&self, rows: &[Row<'_>]) -> String {
+        let cells = rows.iter().map(|(label, digest, _)| {
+            let digest = visible(digest.unwrap_or("none"), self.terminal).into_owned();
+            (label.as_str(), digest, String::new())
+        });
+        aligned(cells, self.page.exact, self.terminal)
+    }
+
     fn lines(&self, rows: Vec<Row<'_>>) -> String {
+        if self.args.measure == Aggregate::Digest.as_str() {
+            return self.digest_lines(&rows);
+        }
         // A float is good enough for the length of a bar.
         let size = |(_, amount, has_bar): &Row<'_>| {
             let size = amount.filter(|_| *has_bar).and_then(|it| it.parse().ok());

@@ -53,7 +53,9 @@ pub enum UsageError {
     )]
     Partial(Vec<u16>),
     /// This measure was asked of a meter.
-    #[error("--measure {0} counts ids; with --meter, use sum, count, max or latest")]
+    #[error(
+        "--measure {0} counts ids; with --meter, use sum, count, max, latest, distinct or digest"
+    )]
     MeasureOfIds(String),
 }
 

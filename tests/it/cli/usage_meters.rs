@@ -3,7 +3,7 @@
 //! Invariant: amounts keep their digits and stay numbers, dimensions stay text, and no total is
 //! printed twice.
 
-use headcount_client::PublicClient;
+use headcount_client::{Client, MeterRequest, PublicClient};
 use serde_json::{Value, json};
 
 use super::export::{at, failure, output, parsed, problem, scripted};
@@ -165,7 +165,7 @@ fn mistakes_and_incomplete_answers_fail() {
     failure(
         &url,
         "usage --meter m --measure new",
-        "sum, count, max or latest",
+        "sum, count, max, latest, distinct or digest",
     );
     failure(&url, "usage a --meter m", "upgrade the service");
 }
@@ -192,4 +192,78 @@ fn pages_of_groups_are_as_large_as_the_service_allows() {
     failure(&url, "usage --meter m --by d", "403");
     let target = targets.recv().expect("a request");
     assert!(target.contains("&limit=10000&"), "{target}");
+}
+
+/// A node whose tenant `a` uses two models on the first day, and one of them on the second.
+async fn node_with_models() -> Node {
+    let node = Node::start(&["--partitions", "2"]);
+    let readings = [("a", 1, "l"), ("a", 1, "s"), ("a", 2, "l"), ("b", 2, "l")];
+    let readings = readings.map(|(tenant, day, model)| (tenant, day, "5", model.to_owned()));
+    fill(&node, readings).await;
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn distinct_values_count_once_in_each_format() {
+    let node = node_with_models().await;
+    let command = format!("usage --meter cost {MAY} --measure distinct --of");
+    let out = |flags: &str| output(node.url(), &format!("{command} model {flags}"));
+    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let totals = format!("distinct values of model in cost {PERIOD}\na  2  {full}\nb  1  {half}\n");
+    assert_eq!(out("--format table"), totals);
+    let days = format!("2025-05-01  2  {full}\n2025-05-02  1  {half}\ndistinct    2\n");
+    assert!(out("a --step day").ends_with(&days));
+    let csv = "tenant,meter,measure,dimension:of,from,to,value,exact,of\n\
+               a,cost,distinct,,2025-05-01T00:00:00Z,2025-05-03T00:00:00Z,2,true,model\n";
+    assert_eq!(out("--at-least 2 --by of --format csv"), csv);
+    let asked = "/items/a/meters/cost?from=2025-05-01&to=2025-05-03&measure=distinct&of=model";
+    let api = parsed(&node.get(asked).await.text);
+    assert_eq!(parsed(&out("a --json")), api);
+    assert_eq!(parsed(&out("--at-least 2 --format ndjson")), api);
+    let typo = at(node.url(), &format!("{command} modl a")).stderr;
+    assert!(typo.contains("The nearest is \"model\""), "{typo}");
+    for (flags, remedy) in [
+        ("--meter cost --measure distinct", "--of user"),
+        ("--meter cost --of model", "needs --measure distinct"),
+        ("--meter cost --measure distinct --of a,b", "a dimension"),
+        ("--measure distinct --of model", "--meter"),
+        ("--measure digest", "--meter"),
+    ] {
+        let ran = at(node.url(), &format!("usage a {flags}"));
+        assert_eq!(ran.status.code(), Some(2), "{flags}");
+        assert!(ran.stderr.contains(remedy), "{}", ran.stderr);
+    }
+    let ids = parsed(&output(node.url(), "usage a --measure distinct --json"));
+    assert_eq!(ids["total"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_digest_keeps_all_digits_and_has_no_bar() {
+    let node = node_with_models().await;
+    let asked = "/items/a/meters/cost?from=2025-05-01&to=2025-05-03&measure=digest";
+    let api = parsed(&node.get(asked).await.text);
+    let digest = api["total"].as_str().expect("a digest");
+    assert_eq!(digest.len(), 29);
+    for format in ["table", "csv", "json", "ndjson"] {
+        for whose in ["a", "--prefix a"] {
+            let flags = format!("{whose} {MAY} --measure digest --format {format}");
+            let text = output(node.url(), &format!("usage --meter cost {flags}"));
+            assert!(text.contains(digest) && !text.contains('█'), "{text}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn distinct_counts_equal_the_batching_clients() {
+    let node = node_with_models().await;
+    let flags = "--from 2025-05-01 --meter cost --measure distinct --of model --json";
+    let printed = parsed(&output(node.url(), &format!("usage a {flags}")));
+    let client = Client::new(node.url()).expect("a URL");
+    let mut request = MeterRequest::default();
+    (request.meter, request.period.from) = ("cost".into(), "2025-05-01".into());
+    let one = client.distinct_meter("a", &request, "model").await;
+    let mut run = client.distinct_meter_by_tenant("", Some("2"), &request, "model");
+    let all = run.next_page().await.expect("exact").expect("a page");
+    assert_eq!(json!(one.expect("exact").total), printed["total"]);
+    assert_eq!(json!([all.len(), all[0].total]), json!([1, "2"]));
 }
