@@ -59,6 +59,12 @@ const MODELS: [(&str, i64, i64, i64); 3] = [
 ];
 /// Each region, with its percentage of the tokens.
 const REGIONS: [(&str, i64); 3] = [("us", 50), ("eu", 35), ("asia", 15)];
+/// The readings of a day for each tenant, model and region.
+const CALLS: i64 = 3;
+/// A tenant has one user for this many input tokens of a working day.
+const TOKENS_PER_USER: i64 = 40_000;
+/// The days of readings in one post. Posts should be few, because each waits for the disk.
+const POST_DAYS: usize = 31;
 
 /// The arguments of `headcount demo`.
 #[derive(Debug, Args)]
@@ -124,11 +130,12 @@ impl Demo {
                 retry.after(failed.error, |_| ()).await?;
             }
         }
-        // One post, because each waits for the disk.
-        let body: String = (0..=HISTORY_DAYS).map(|day| readings(day, now)).collect();
-        let (body, mut retry) = (Bytes::from(body), Retry::new(RETRY));
-        while let Err(failed) = client.post_readings(body.clone(), false).await {
-            retry.after(failed.error, |_| ()).await?;
+        for days in Vec::from_iter(0..=HISTORY_DAYS).chunks(POST_DAYS) {
+            let body: String = days.iter().map(|day| readings(*day, now)).collect();
+            let (body, mut retry) = (Bytes::from(body), Retry::new(RETRY));
+            while let Err(failed) = client.post_readings(body.clone(), false).await {
+                retry.after(failed.error, |_| ()).await?;
+            }
         }
         // The demo runs even if this can't be written.
         let _ = print(&format!(
@@ -136,7 +143,8 @@ impl Demo {
              real.\n\n\
              Dashboard: {url}\n\
              Or try:    headcount usage demo-shop --step day --url {url}\n\
-             Or:        headcount usage demo-chat --meter cost --by model --url {url}\n\n\
+             Or:        headcount usage demo-chat --meter cost --by model --url {url}\n\
+             Or:        headcount usage --meter cost --measure distinct --of user --url {url}\n\n\
              Ctrl-C stops it and deletes {}, with everything that you post.\n",
             self.0.path().display()
         ));
@@ -187,28 +195,33 @@ fn lifetime(user: i64) -> i64 {
     4_000_000 / (rank * rank) - 4
 }
 
-/// The readings of one day, as NDJSON: one for each tenant, model and region.
+/// The readings of one day, as NDJSON: [`CALLS`] for each tenant, model and region.
 fn readings(day: i64, now: i64) -> String {
     let (date, is_weekend) = date_of(day, now);
     let mut lines = String::new();
     for (tenant, first, last) in METERED {
         let tokens = between(first, last, day) / if is_weekend { 2 } else { 1 };
+        let users = between(first, last, day) / TOKENS_PER_USER;
         for (model, then, today, cents) in MODELS {
-            for (region, percent) in REGIONS {
-                let draw = |nth, below| noise([last, cents + percent, date, nth]) % below;
+            let calls = (0..CALLS).flat_map(|call| REGIONS.map(|region| (call, region)));
+            for (call, (region, percent)) in calls {
+                let draw = |nth, below| noise([last + call, cents + percent, date, nth]) % below;
                 let time = date * DAY_SECONDS + draw(0, DAY_SECONDS);
                 let share = between(then, today, day) * percent * (70 + draw(1, 60));
-                let input = tokens * share / 1_000_000;
+                let input = tokens * share / 1_000_000 / CALLS;
                 let output = input * (15 + draw(2, 20)) / 100;
                 // In 10^-8 dollars. Output costs five times as much.
                 let cost = (input + 5 * output) * cents;
                 let values =
                     format!(r#""input_tokens":{input},"output_tokens":{output},"cost":{cost}e-8"#);
-                let dimensions = format!(r#""model":"{model}","region":"{region}""#);
+                // Users with low numbers come most often.
+                let user = draw(3, 1 + draw(4, users));
+                let dimensions =
+                    format!(r#""model":"{model}","region":"{region}","user":"user-{user}""#);
                 if time <= now {
                     let _ = writeln!(
                         lines,
-                        "{{\"id\":\"{date}-{model}-{region}\",\"tenant\":\"{tenant}\",\
+                        "{{\"id\":\"{date}-{model}-{region}-{call}\",\"tenant\":\"{tenant}\",\
                          \"time\":{time},\"values\":{{{values}}},\"dimensions\":{{{dimensions}}}}}"
                     );
                 }

@@ -7,6 +7,7 @@ use std::fs;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::export::{output, parsed};
 use crate::node::{Node, headcount, run};
 use headcount_testkit::docs::try_run;
 use headcount_testkit::process::{self, Process};
@@ -54,10 +55,25 @@ fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
     let active = |week: usize| cohorts["cohorts"][0]["active"][week].as_u64();
     let is_decaying = [0, 1, 11].map(active).is_sorted_by(|a, b| a > b);
     assert!(is_decaying && active(11) > Some(0), "{cohorts}");
+    assert_users_return(&url, from);
     // A closed terminal, which the demo passes on as SIGTERM.
     demo.signal(rustix::process::Signal::HUP);
     assert!(demo.wait().success());
     assert_eq!(entries(), 0);
+}
+
+/// Checks that a tenant's readings have many users, who return on other days.
+fn assert_users_return(url: &str, from: Timestamp) {
+    let flags = "--meter cost --measure distinct --of user --step day --json";
+    let usage = parsed(&output(
+        url,
+        &format!("usage demo-chat --from {from} {flags}"),
+    ));
+    let number = |text: &Value| text.as_str()?.parse::<u64>().ok();
+    let days = usage["buckets"].as_array().expect("buckets").iter();
+    let visits: u64 = days.filter_map(|day| number(&day["value"])).sum();
+    let users = number(&usage["total"]).expect("a total");
+    assert!((50..visits / 2).contains(&users), "{usage}");
 }
 
 #[test]
