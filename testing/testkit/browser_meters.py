@@ -34,9 +34,9 @@ def reading(number: int, day: int, model: str | None, cost: str) -> dict[str, An
     return {"tenant": "acme", "id": number, "time": time, "values": values, "dimensions": {"model": model}}
 
 
-def saved(page: Page) -> list[list[str]]:
+def saved(page: Page, button: str = "Download CSV") -> list[list[str]]:
     with page.expect_download() as started:
-        page.get_by_role("button", name="Download CSV").click()
+        page.get_by_role("button", name=button).click()
     return list(csv.reader(io.StringIO(started.value.path().read_text(encoding="utf-8-sig"))))
 
 
@@ -90,6 +90,62 @@ def reads_pages_of_groups(page: Page, url: str) -> None:
     assert [row[5] for row in saved(page)] == ["value", "4", "5"]
 
 
+def post_users(page: Page, url: str) -> None:
+    rows = [("team", 1, model, "ann") for model in "abcdefg"]
+    rows += [("team", 2, "a", "ann"), ("team", 2, "a", None), ("team", 2, "b", ODD), ("team", 1, "a", "cy")]
+    rows += [("throng", 1, "a", f"u{number:03}") for number in range(102)]
+    readings = [
+        {**reading(0, day, model, "0"), "tenant": tenant, "id": number, "dimensions": {"model": model, "user": user}}
+        for number, (tenant, day, model, user) in enumerate(rows)
+    ]
+    post(page, url, readings)
+
+
+def leads_to_the_counted_users(page: Page, url: str) -> None:
+    users = page.locator(".counted a")
+    page.unroute_all()
+    visit(page, url, f"{DAYS}&meter=cost", "team")
+    page.get_by_label("Group by").select_option("model")
+    expect(page.get_by_label("Values of")).to_be_hidden()
+    page.get_by_label("Measure").select_option("distinct")
+    expect(total(page)).to_contain_text("3 distinct values of user in cost")
+    assert page.url.endswith("&measure=distinct&of=user&by=model"), page.url
+    expect(page.locator(".legend li")).to_have_text(["a 2", "b 2", "c 1", "d 1", "e 1", "f 1"])
+    expect(page.get_by_text("each is a line. Groups that are only in the download: 1.")).to_be_visible()
+    assert [row[-3:] for row in saved(page)[:2]] == [["value", "exact", "of"], ["2", "true", "user"]]
+    page.get_by_role("button", name="a 2").click()
+    expect(users).to_have_text(["ann", "cy"])
+    page.get_by_title("List the counted values").click()
+    expect(users).to_have_text([ODD, "ann", "cy"])
+    expect(page.get_by_role("heading", name="Counted values of user")).to_be_focused()
+    for key in "End", "Enter":
+        page.get_by_role("slider").press(key)
+    page.reload()
+    expect(users).to_have_text([ODD, "ann"])
+    assert [row[3] for row in saved(page, "Download values")] == ["value", f"'{ODD}", "ann"]
+    check_accessible(page, "distinct users")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    users.first.click()
+    expect(page.locator(".readings td.id")).to_have_text(["9"])
+
+
+def counts_the_users_of_all_tenants(page: Page, url: str) -> None:
+    totals = page.locator(".totals .number a")
+    page.goto(f"{url}/#/usage?{DAYS}&prefix=t&meter=cost&measure=distinct&of=model")
+    expect(totals).to_have_text(["7", "1"])
+    page.get_by_label("Values of").select_option("user")
+    expect(totals).to_have_text(["102", "3"])
+    expect(page.get_by_text("Each tenant's distinct values of user in cost")).to_be_visible()
+    expect(page.locator(".bars")).to_be_hidden()
+    assert saved(page, "Download invoice run")[1][-3:] == ["3", "true", "user"]
+    totals.first.click()
+    page.get_by_role("button", name="Next").click()
+    expect(page.locator(".counted li")).to_have_text(["u100 1 reading", "u101 1 reading"])
+    page.get_by_label("Measure").select_option("count")
+    expect(page.get_by_role("button", name="Older")).to_be_enabled()
+    assert "of=" not in page.url, page.url
+
+
 def run_meters(browser: Browser, url: str) -> None:
     messages: list[str] = []
     page = new_page(browser, messages)
@@ -105,4 +161,7 @@ def run_meters(browser: Browser, url: str) -> None:
     expect(page.get_by_text("Nothing is counted yet")).to_be_hidden()
     page.get_by_role("link", name="Counters").click()
     expect(page.locator("dl > div", has_text="Conflicting readings").locator("dd")).to_have_text("1")
+    post_users(page, url)
+    leads_to_the_counted_users(page, url)
+    counts_the_users_of_all_tenants(page, url)
     assert messages == [], messages

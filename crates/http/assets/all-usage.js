@@ -75,7 +75,7 @@ function results(session) {
     element.hidden = saving.button.disabled = false;
     summary.hidden = table.hidden = totals.rows.length === 0;
     if (!summary.hidden) refill(headline, headlineOf(totals, choice));
-    const remark = choice.measure === "distinct" ? " A total counts an id once, so it is not the sum of the bars." : "";
+    const remark = choice.measure === "distinct" ? ` A total counts ${choice.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
     setText(compared, comparison(totals) + remark);
     chart.element.hidden = !view.content;
     if (view.content) chart.set(totals.buckets, totals.step, view.content);
@@ -107,7 +107,7 @@ function results(session) {
  */
 export function allUsage(address, session) {
   let running = new AbortController();
-  const known = { asked: new Set(), meters: new Set() };
+  const known = { asked: new Set(), meters: new Map() };
   const view = results(session);
   const [problem, loading] = [h("div", { role: "alert" }), h("span", { class: "quiet", role: "status" })];
   /** @type {(signal: AbortSignal) => Promise<number | null>} */
@@ -121,8 +121,8 @@ export function allUsage(address, session) {
       refill(problem, warning(totals));
       setText(loading, "");
       await findMeters(totals.rows.map((row) => row.tenant), known, signal);
-      const meters = [...known.meters].sort();
-      form.offer(meters);
+      const meters = [...known.meters.keys()].sort();
+      form.offer(meters.map((meter) => ({ meter, dimensions: known.meters.get(meter) })));
       if (!meters.length || !isIdle(totals) || address.get("meter") || address.get("measure") || selection.cursor) return next;
       // There are readings, and no ids to show.
       address.set("meter", meters[0]);

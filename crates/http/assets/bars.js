@@ -17,7 +17,7 @@ import { axisLabels, spanLabel } from "./period.js";
  * @property {(at: number) => string[]} cells
  * @property {(at: number) => string} text A bucket in words.
  */
-/** @typedef {{at: number, pick: (at: number) => void}} Picking The bucket that is picked, or -1, and who is told of a click. */
+/** @typedef {{at: number, noun: string, pick: (at: number) => void}} Picking The bucket that is picked, or -1, and who is told of a click. */
 
 /** The chart's height, and the least distance of labels, in pixels. */
 const HEIGHT = 240;
@@ -25,7 +25,6 @@ const LABEL_SPACE = 64;
 /** @type {Record<string, number[]>} Round numbers of buckets between labels. The last is multiplied as needed. */
 const STRIDES = { "15m": [1, 2, 4, 8, 12, 24, 48, 96], hour: [1, 2, 3, 6, 12, 24], day: [1, 2, 7], month: [1, 2, 3, 6, 12] };
 const HINT = "Point at a bar, or use the arrow keys.";
-const PICKING_HINT = "Click a bar for its readings, or use the arrow keys and Enter.";
 
 /** @param {Span} bucket */
 function labelOf(bucket) {
@@ -61,7 +60,7 @@ export function bars() {
   let drawn;
   /** @type {Picking | null} */
   let picking = null;
-  const hint = () => (picking ? PICKING_HINT : HINT);
+  const hint = () => (picking ? `Click a bar for its ${picking.noun}, or use the arrow keys and Enter.` : HINT);
   const plot = h("div", { class: "plot", tabindex: 0, role: "slider", "aria-label": "Bars", "aria-valuemin": 1 });
   const reading = h("p", { class: "reading" }, HINT);
   const [heads, rows] = [h("tr"), h("tbody")];

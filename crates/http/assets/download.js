@@ -9,7 +9,8 @@ import { Failure, count, h, mayPass, read, refill, setText, trouble } from "./do
  * @typedef {object} Listing
  * @property {string} route
  * @property {URLSearchParams} query Without `limit` and `cursor`.
- * @property {"tenant" | "reading"} [unit] What is listed, by default tenants.
+ * @property {"tenant" | "reading" | "value"} [unit] What is listed, by default tenants.
+ * @property {(page: never) => unknown[]} [entriesOf]
  * @property {(json: string) => unknown} [parse]
  * @property {number[]} limits The entries of a request, the most first. After a failure, the next is tried.
  * @property {string} head
@@ -56,8 +57,9 @@ async function save(listing, signal, progress) {
   const parts = [new Blob([`${listing.head}\n`])];
   let [listed, size] = [0, 0];
   progress(listed);
-  for await (const { tenants, readings, exact } of pagesOf(listing, signal)) {
-    const entries = tenants ?? readings ?? [];
+  for await (const page of pagesOf(listing, signal)) {
+    const { tenants, readings, exact } = page;
+    const entries = listing.entriesOf?.(/** @type {never} */ (page)) ?? tenants ?? readings ?? [];
     if (!exact) throw new Failure(null, `The ${readings ? "readings" : "counts"} are not exact`, "See the overview, then try again.");
     const part = new Blob([entries.map((entry) => `${listing.row(/** @type {never} */ (entry))}\n`).join("")]);
     parts.push(part);
@@ -96,7 +98,7 @@ export function download(label, listingOf) {
     try {
       const listing = listingOf();
       const { unit = "tenant" } = listing;
-      const listed = await save(listing, signal, (listed) => say(`${unit === "tenant" ? "Reading tenants" : "Listing readings"}: ${count(listed)}`));
+      const listed = await save(listing, signal, (listed) => say(`${unit === "tenant" ? "Reading tenants" : `Listing ${unit}s`}: ${count(listed)}`));
       say(`Downloaded ${count(listed)} ${unit}${listed === 1 ? "" : "s"}.${listing.remark ? ` ${listing.remark}` : ""}`);
     } catch (error) {
       if (signal.aborted) return;
@@ -107,5 +109,5 @@ export function download(label, listingOf) {
     stop();
   };
   const button = h("button", { type: "button", onclick: () => (running ? cancel() : start()) }, label);
-  return { button, status, cancel };
+  return { button, status, cancel, relabel: (/** @type {string} */ next) => setText(button, (label = next)) };
 }

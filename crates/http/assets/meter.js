@@ -3,7 +3,7 @@
 
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
-import { count, h, trouble } from "./dom.js";
+import { count, h, name, trouble } from "./dom.js";
 import { addDays, addressOf, spanLabel, spanOf, todayIn } from "./period.js";
 import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
 
@@ -12,7 +12,7 @@ export { readings } from "./readings.js";
 /** @typedef {import("./stacks.js").Group} Group */
 /** @typedef {{total: string | null, buckets: (import("./period.js").Span & {value: string | null})[]}} Totals */
 /**
- * @typedef {Totals & {tenant: string, meter: string, measure: string, tz: string, exact: boolean, next_cursor?: string,
+ * @typedef {Totals & {tenant: string, meter: string, measure: string, of?: string, tz: string, exact: boolean, next_cursor?: string,
  *   groups?: (Totals & {dimensions: Record<string, string | null>})[], missing_partitions?: number[]}} Answer
  */
 /** @typedef {(query: URLSearchParams) => Promise<Answer>} Ask */
@@ -30,6 +30,7 @@ const MEANINGS = {
   count: "The number of readings. The total is the sum of the bars.",
   max: "The greatest value of each period.",
   latest: "The last value of each period.",
+  distinct: "A value counts once in each period and once in the total, so the total is not their sum.",
 };
 
 /** @type {(totals: Totals) => import("./stacks.js").Amounts} */
@@ -60,15 +61,16 @@ async function readPages(ask, first, by) {
 
 /** @type {(answer: Answer, by: string[], groups: Group[]) => void} */
 function download(answer, by, groups) {
-  const { tenant, meter, measure, buckets, exact } = answer;
-  const [before, after] = [["tenant", "meter", "measure"], ["from", "to", "value", "exact"]];
+  const { tenant, meter, measure, of, buckets, exact } = answer;
+  const last = of ? `,${csvField(of)}` : "";
+  const [before, after] = [["tenant", "meter", "measure"], ["from", "to", "value", "exact", ...(of ? ["of"] : [])]];
   // As in `headcount usage`. No dimension has a colon in its name, so no two columns have one name.
   const columns = by.map((name) => ([...before, ...after].includes(name) ? `dimension:${name}` : name));
   const head = [...before, ...columns, ...after].map(csvField);
   const rows = (by.length ? groups : [{ names: [], ...amountsOf(answer) }]).map(({ names, values }) => {
     const labels = [tenant, meter, measure, ...names].map((name) => csvField(name ?? "")).join();
     // An amount is a number even with its minus, so it gets no mark.
-    return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}\n`).join("");
+    return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}${last}\n`).join("");
   });
   const name = [meter, tenant].map(filePart).join("-");
   saveCsv([`${head.join()}\n`, ...rows], `${name}-${buckets[0].from.slice(0, 10)}.csv`);
@@ -84,9 +86,11 @@ function whereOf(groups, by) {
 }
 
 /** @type {(answer: Answer) => (HTMLElement | string)[]} */
-const headlineOf = ({ total, meter, measure, exact, buckets, tz }) => [
-  h("span", { class: "total" }, amount(total)),
-  ` ${measure} of `,
+const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }) => [
+  of && total !== "0"
+    ? h("button", { class: "total", title: "List the counted values" }, amount(total))
+    : h("span", { class: "total" }, amount(total)),
+  ...(of ? [` distinct ${total === "1" ? "value" : "values"} of `, name(of), " in "] : [` ${measure} of `]),
   h("bdi", { class: "name" }, meter),
   exact ? "" : " (not exact)",
   h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(buckets))} · ${tz}`),
@@ -100,9 +104,9 @@ const headlineOf = ({ total, meter, measure, exact, buckets, tz }) => [
 export async function readMeter(ask, query) {
   const asked = query.get("by")?.split(",") ?? [];
   const { answer, groups, isCut } = await readPages(ask, query, asked);
-  const { measure, buckets, exact, missing_partitions } = answer;
+  const { measure, of = "", buckets, exact, missing_partitions } = answer;
   const series = seriesOf(isCut ? [] : groups, measure);
-  const unseen = measure === "latest" && !isCut ? groups.length - series.length : 0;
+  const unseen = (measure === "latest" || of) && !isCut ? groups.length - series.length : 0;
   const meaning = [
     MEANINGS[measure],
     series.length && !addsUp(measure) ? "Groups do not add up, so each is a line." : "",
@@ -117,9 +121,9 @@ export async function readMeter(ask, query) {
     headline: headlineOf(answer),
     meaning: meaning.filter(Boolean).join(" "),
     legend: legendOf(series, (some) => whereOf(some, asked)),
-    source: { tenant: answer.tenant, meter: answer.meter, tz: answer.tz, buckets },
+    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets },
     content: contentOf(amountsOf(answer), series, measure),
-    isEmpty: groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
+    isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => download(answer, isCut ? [] : asked, groups),
   };
 }
@@ -137,7 +141,7 @@ export async function whyEmpty(ask, choice, page, signal) {
   const all = await ask(ever).catch(() => null);
   signal.throwIfAborted();
   if (all?.exact && all.total === "0") return h("p", {}, "This tenant has no readings of this meter.");
-  const none = "No amounts were found in this period.";
+  const none = `No ${choice.of ? "readings with this dimension" : "amounts"} were found in this period.`;
   const months = all?.buckets.filter((bucket) => bucket.value !== "0") ?? [];
   if (months.length === 0) return h("p", {}, none);
   const dates = { range: "", from: months[0].from.slice(0, 10), to: months[months.length - 1].to.slice(0, 10), step: "" };

@@ -84,7 +84,8 @@ export function choiceOf(address) {
   const tz = get("tz").replace("GMT ", "GMT+") || "UTC";
   const meter = get("meter");
   const measure = get("measure") || (meter ? "sum" : "distinct");
-  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, by: meter && get("by"), window: get("window") };
+  const of = meter && measure === "distinct" ? get("of") || "user" : "";
+  const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, of, by: meter && get("by"), window: get("window") };
   const { from, to } = RANGES.get(range) ?? {};
   const today = todayIn(tz);
   return from ? { ...choice, from: from(today), to: to?.(today) ?? addDays(today, 1) } : choice;

@@ -1,6 +1,8 @@
-// The readings below a meter's chart: newest first, in pages, and narrowed by a bar or a group.
+// The readings below a meter's chart: newest first, in pages, and narrowed by a bar or a group. Below a distinct
+// count, the list has the counted values instead.
 // Invariant: the rows and the download are those of the narrowing that is shown, which the address has too.
 
+import { COUNTED } from "./counted.js";
 import { Failure, h, name, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { tableOf } from "./entries-view.js";
@@ -9,12 +11,23 @@ import { warning } from "./notices.js";
 import { spanLabel, spanOf } from "./period.js";
 
 /** @typedef {import("./entries.js").Page} Page */
-/** @typedef {{tenant: string, meter: string, tz: string, buckets: import("./period.js").Span[]}} Source What the chart shows. */
+/** @typedef {{tenant: string, meter: string, of: string, tz: string, buckets: import("./period.js").Span[]}} Source What the chart shows. */
 /** @typedef {{bar: string, where: string[]}} Narrowing `bar` is the beginning of a bucket, or empty. */
+/** @typedef {import("./notices.js").Exactness & {rows: HTMLElement | null, remark: string, next_cursor?: string}} Shown */
+/**
+ * @typedef {object} Kind What differs between the lists of readings and of counted values.
+ * @property {string} noun
+ * @property {string} order
+ * @property {string[]} turns The labels of the buttons to the previous and the next page.
+ * @property {(of: string) => (Node | string)[]} titleOf
+ * @property {(selection: import("./counted.js").Selection, cursor: string, signal: AbortSignal) => Promise<Shown>} read
+ * @property {(selection: import("./counted.js").Selection) => import("./download.js").Listing} listingOf
+ */
 /**
  * @typedef {object} Host The page around the list.
  * @property {Pick<ReturnType<typeof import("./bars.js").bars>, "offer">} chart
  * @property {HTMLElement} legend Each of its buttons has a group's `where` in `data-where`, as JSON.
+ * @property {HTMLElement} total A button in it leads to the whole list.
  * @property {() => Narrowing} narrowing
  * @property {(narrowing: Narrowing) => void} narrow Writes it to the address.
  */
@@ -36,12 +49,27 @@ function remarkOf({ readings, exact, next_cursor: next }, isFirst) {
   return `No ${isFirst ? "" : "older "}readings${exact ? "" : " were found"}.`;
 }
 
+/** @type {Kind} */
+const READINGS = {
+  noun: "readings",
+  order: "Newest first",
+  turns: ["Newer", "Older"],
+  titleOf: () => ["Readings"],
+  async read(selection, cursor, signal) {
+    const page = await readPage(selection, cursor, signal);
+    const rows = page.readings.length ? tableOf(page.readings, selection.meter, selection.tz) : null;
+    return { ...page, rows, remark: remarkOf(page, !cursor) };
+  },
+  listingOf,
+};
+
 /** @param {Host} host */
 export function readings(host) {
   /** @type {Source | undefined} */
   let source;
-  /** @type {Page | undefined} */
+  /** @type {Shown | undefined} */
   let page;
+  let kind = READINGS;
   /** @type {string[]} Of each page after the first, up to the one that is shown. */
   let cursors = [];
   let isChartEmpty = false;
@@ -50,11 +78,11 @@ export function readings(host) {
   const barAt = () => source?.buckets.findIndex((it) => it.from === host.narrowing().bar) ?? -1;
   const selection = () => {
     if (!source) throw new Failure(null, "The period is not known yet");
-    const { tenant, meter, buckets } = source;
+    const { tenant, meter, of, tz, buckets } = source;
     const { from, to } = buckets[barAt()] ?? spanOf(buckets);
-    return { tenant, meter, from, to, where: host.narrowing().where };
+    return { tenant, meter, of, tz, from, to, where: host.narrowing().where };
   };
-  const saving = download("Download readings", () => listingOf(selection()));
+  const saving = download("Download readings", () => kind.listingOf(selection()));
   const title = h("h3", { tabindex: -1 }, "Readings");
   const [filters, problem, table] = [h("div", { class: "row filters" }), h("div", { role: "status" }), h("div")];
   const remark = h("p", { class: "quiet", role: "status" });
@@ -68,25 +96,25 @@ export function readings(host) {
   const load = async () => {
     if (!source) return;
     running.abort();
-    const [{ signal }, { meter, tz }] = [(running = new AbortController()), source];
+    const { signal } = (running = new AbortController());
     try {
-      page = await readPage(selection(), cursors.at(-1) ?? "", signal);
+      page = await kind.read(selection(), cursors.at(-1) ?? "", signal);
       refill(problem, warning(page));
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof Failure)) throw error;
       page = undefined;
-      refill(problem, trouble(`The readings could not be listed. ${error.message}`, error.detail));
+      refill(problem, trouble(`The ${kind.noun} could not be listed. ${error.message}`, error.detail));
     }
-    setText(remark, page ? remarkOf(page, cursors.length === 0) : "");
-    refill(table, page?.readings.length ? tableOf(page.readings, meter, tz) : null);
+    setText(remark, page?.remark ?? "");
+    refill(table, page?.rows ?? null);
     table.inert = false;
     const focused = document.activeElement;
     [newer.disabled, older.disabled] = [cursors.length === 0, !page?.next_cursor];
     pages.hidden = newer.disabled && older.disabled;
     if ([newer, older].some((it) => it === focused && it.disabled)) title.focus();
     // The chart says so itself. Readings that add up to 0 are still listed.
-    element.hidden = isChartEmpty && pages.hidden && !page?.readings.length;
+    element.hidden = isChartEmpty && pages.hidden && !page?.rows;
   };
   /** The last rows stay in view, dimmed, so that the page does not jump. */
   const expire = () => {
@@ -123,23 +151,40 @@ export function readings(host) {
   const mark = () => {
     if (!source) return;
     const [{ buckets }, at, { where }] = [source, barAt(), host.narrowing()];
-    host.chart.offer({ at, pick: (picked) => narrow({ bar: picked === at ? "" : buckets[picked].from }) });
+    host.chart.offer({ at, noun: kind.noun, pick: (picked) => narrow({ bar: picked === at ? "" : buckets[picked].from }) });
     const groups = [...host.legend.querySelectorAll("button")];
     for (const group of groups) group.ariaPressed = String(group.dataset.where === JSON.stringify(where));
     const set = [at < 0 ? null : filter([spanLabel(buckets[at])], { bar: "" }), where.length ? filter(groupLabel(where), { where: [] }) : null];
-    const hint = `Newest first. Choose a bar${groups.length ? " or a group" : ""} to narrow them.`;
+    const hint = `${kind.order}. Choose a bar${groups.length ? " or a group" : ""} to narrow them.`;
     refill(filters, set.some(Boolean) ? set : h("span", { class: "quiet" }, hint));
   };
   host.legend.addEventListener("click", ({ target }) => {
     const group = target instanceof Element ? target.closest("button") : null;
     if (group?.dataset.where) narrow({ where: group.ariaPressed === "true" ? [] : JSON.parse(group.dataset.where) });
   });
+  host.total.addEventListener("click", ({ target }) => {
+    if (!(target instanceof HTMLButtonElement)) return;
+    narrow({ bar: "", where: [] });
+    title.focus();
+    title.scrollIntoView();
+  });
+  /** @param {Kind} next */
+  const switchTo = (next) => {
+    if (kind === next) return;
+    kind = next;
+    [newer.textContent, older.textContent] = kind.turns;
+    pages.ariaLabel = `Pages of the ${kind.noun}`;
+    saving.relabel(`Download ${kind.noun}`);
+    table.replaceChildren();
+  };
 
   return {
     element,
     /** @type {(next: Source, isEmpty: boolean) => void} Follows a new answer of the chart. A later page stays as it is. */
     show(next, isEmpty) {
       [source, isChartEmpty] = [next, isEmpty];
+      switchTo(next.of ? COUNTED : READINGS);
+      refill(title, kind.titleOf(next.of));
       saving.button.disabled = false;
       element.hidden &&= isEmpty;
       mark();

@@ -43,8 +43,8 @@ export function seriesOf(groups, measure) {
     groups: [group],
   }));
   const rest = groups.filter((group) => !largest.has(group));
-  // An answer does not say which group's latest value is the latest of all.
-  if (rest.length === 0 || measure === "latest") return series;
+  // An answer does not say which group's latest value is the latest of all, or which values groups share.
+  if (rest.length === 0 || measure === "latest" || measure === "distinct") return series;
   const total = combine(rest.map((group) => group.total), measure);
   const values = rest[0].values.map((_, at) => combine(rest.map((group) => group.values[at]), measure));
   return [...series, { label: `other (${count(rest.length)})`, isOwn: true, color: "--chart-other", total, values, groups: rest }];
@@ -94,7 +94,7 @@ export function contentOf(whole, series, measure) {
   return {
     key: JSON.stringify([measure, whole.values, series.map((it) => ({ ...it, groups: null }))]),
     layers: series.length ? grouped() : [{ color: "--chart-1", values: heights(whole) }],
-    isWhole: measure === "count",
+    isWhole: measure === "count" || measure === "distinct",
     tick: (value) => short.format(value || 0),
     heads: [series.length ? "All" : "Value", ...series.map(nameOf)],
     cells: (at) => [whole, ...series].map((it) => amount(it.values[at])),

@@ -51,14 +51,15 @@ function spark(values, color) {
 
 /** @type {(totals: Totals, choice: Choice) => (HTMLElement | string | null)[]} */
 export function headlineOf({ rows, buckets, exact, isWhole }, choice) {
-  const { meter, measure, tz } = choice;
+  const { meter, measure, of, tz } = choice;
+  const what = of ? [" distinct values of ", name(of), " in "] : [` ${measure} of `];
   const total = sumOf(rows.map((row) => row.total));
   const hasSum = isWhole && isAdditive(choice);
   const tenants = isWhole ? `${count(rows.length)} ${rows.length === 1 ? "tenant" : "tenants"} · ` : "";
   const change = hasSum ? changeOf(total, sumOf(rows.map((row) => row.before))) : "–";
   return [
     hasSum ? h("span", { class: "total" }, amount(total)) : "Each tenant's",
-    ...(meter ? [` ${measure} of `, name(meter)] : [` ${measure} ${hasSum && total === "1" ? "id" : "ids"}`]),
+    ...(meter ? [...what, name(meter)] : [` ${measure} ${hasSum && total === "1" ? "id" : "ids"}`]),
     exact ? "" : " (not exact)",
     change === "–" ? null : " · ",
     change === "–" ? null : h("span", { class: "change" }, change),
@@ -73,10 +74,12 @@ const ranked = (rows) => rows.toSorted((a, b) =>
 /** @type {(rows: Row[], colorOf: (row: Row) => string, choice: Choice) => HTMLElement} */
 function tableOf(rows, colorOf, choice) {
   const [ofTotal, ofBefore] = [paddingFor(rows.map((row) => row.total)), paddingFor(rows.map((row) => row.before))];
+  /** @type {(row: Row, label: Node | string) => HTMLElement} */
+  const link = (row, label) => h("a", { href: `#/tenants/${encodeURIComponent(row.tenant)}?${addressOf(choice)}` }, label);
   const line = (/** @type {Row} */ row) => h("tr", {},
-    h("th", { scope: "row" }, h("a", { href: `#/tenants/${encodeURIComponent(row.tenant)}?${addressOf(choice)}` }, name(row.tenant))),
+    h("th", { scope: "row" }, link(row, name(row.tenant))),
     h("td", { class: "trend" }, spark(row.values, colorOf(row))),
-    h("td", { class: "number", "data-padding": ofTotal(row.total) }, amount(row.total)),
+    h("td", { class: "number", "data-padding": ofTotal(row.total) }, choice.of ? link(row, amount(row.total)) : amount(row.total)),
     h("td", { class: "number before", "data-padding": ofBefore(row.before) }, amount(row.before)),
     h("td", { class: "number" }, changeOf(row.total, row.before)));
   const heads = [["Tenant", ""], ["Trend", "trend"], ["Total", "number"], ["Before", "number before"], ["Change", "number"]];

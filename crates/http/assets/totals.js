@@ -17,7 +17,7 @@ import { queryOf, spanOf } from "./period.js";
 /** The tenants of a page, and of a request of the invoice run: the most that the service gives, then ever fewer. */
 const PAGE_TENANTS = 20;
 const RUN_LIMITS = [1000, 100, 10, 1];
-/** The most meters that are offered. */
+/** The most meters that are offered, and the most dimensions of each. */
 const METERS_MAX = 200;
 
 /** @param {string} meter */
@@ -78,19 +78,22 @@ export async function readTotals(selection, signal) {
 /**
  * Adds the meters of tenants to `meters`: one request at a time, and none for a tenant in `asked`.
  * @param {string[]} tenants
- * @param {{asked: Set<string>, meters: Set<string>}} known
+ * @param {{asked: Set<string>, meters: Map<string, string[]>}} known Each meter has its dimensions.
  * @param {AbortSignal} signal
  */
 export async function findMeters(tenants, { asked, meters }, signal) {
   for (const tenant of tenants.filter((it) => !asked.has(it))) {
-    /** @type {Promise<{meters: {meter: string}[]}>} */
+    /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
     const listing = read(`tenant/meters?${new URLSearchParams({ tenant, consistency: "eventual" })}`, signal);
     // The list is a convenience: any name can be typed.
     const answer = await listing.catch(() => null);
     signal.throwIfAborted();
     if (!answer) return;
     asked.add(tenant);
-    for (const { meter } of answer.meters) if (meters.size < METERS_MAX) meters.add(meter);
+    for (const { meter, dimensions } of answer.meters) {
+      const names = [...new Set([...meters.get(meter) ?? [], ...dimensions])].slice(0, METERS_MAX);
+      if (meters.has(meter) || meters.size < METERS_MAX) meters.set(meter, names.sort());
+    }
   }
 }
 
@@ -101,7 +104,7 @@ export async function findMeters(tenants, { asked, meters }, signal) {
  * @returns {import("./download.js").Listing}
  */
 export function invoiceRun(selection, span) {
-  const { meter, measure } = selection;
+  const { meter, measure, of } = selection;
   const query = wholeQuery({ ...selection, cursor: "" }, span);
   // What was posted at other coordinators is billed too.
   query.set("consistency", "strong");
@@ -111,9 +114,9 @@ export function invoiceRun(selection, span) {
     route: routeOf(meter),
     query,
     limits: RUN_LIMITS,
-    head: meter ? "tenant,meter,measure,from,to,value,exact" : "tenant,measure,from,to,count,exact",
+    head: meter ? `tenant,meter,measure,from,to,value,exact${of && ",of"}` : "tenant,measure,from,to,count,exact",
     // An amount is a number even with its minus, so it gets no mark.
-    row: (/** @type {Entry} */ { tenant, total, buckets: [{ from, to }] }) => `${csvField(tenant)},${labels},${from},${to},${total ?? ""},true`,
+    row: (/** @type {Entry} */ { tenant, total, buckets: [{ from, to }] }) => `${csvField(tenant)},${labels},${from},${to},${total ?? ""},true${of && `,${csvField(of)}`}`,
     name: `${filePart(meter || "usage")}-${span.from.slice(0, 10)}${isRunning ? "-so-far" : ""}.csv`,
     command: "headcount usage --format csv",
     remark: isRunning ? "The period has not ended, so the totals are not final." : "",

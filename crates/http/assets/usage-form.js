@@ -12,7 +12,7 @@ const STEPS = { "": "Automatic", "15m": "15 minutes", hour: "Hour", day: "Day", 
 const WINDOWS = { "15m": [4, 96], hour: [6, 24, 168], day: [7, 14, 28, 30, 90], week: [2, 4, 13], month: [3, 6, 12], year: [2, 3] };
 /** The value of the entry that lets the user type a meter. No meter's name has a slash. */
 const TYPED = "/";
-const METER_MEASURES = [["sum", "Sum"], ["count", "Count"], ["max", "Maximum"], ["latest", "Latest"]];
+const METER_MEASURES = [["sum", "Sum"], ["count", "Count"], ["max", "Maximum"], ["latest", "Latest"], ["distinct", "Distinct values"]];
 
 /** @type {(options: string[][]) => HTMLSelectElement} */
 const select = (options) => h("select", {}, options.map(([value, label]) => h("option", { value }, label)));
@@ -47,22 +47,41 @@ function commonFields(more) {
   const zone = text({ list: "zones", maxlength: 64 });
   const measure = select([["distinct", "Distinct ids"], ["new", "New ids"], ...more]);
   const [ofIds, ofMeters] = [[...measure.options], [...select(METER_MEASURES).options]];
-  let shown = { from: "", to: "", meter: "" };
+  const of = select([]);
+  let shown = { from: "", to: "", meter: "", of: "" };
+  /** @type {Meter[]} */
+  let meters = [];
+  const dimensionsOf = (/** @type {string} */ meter) => meters.find((known) => known.meter === meter)?.dimensions ?? [];
+  /** @param {string} meter */
+  const counted = (meter) => {
+    if (!meter || measure.value !== "distinct") return "";
+    const names = dimensionsOf(meter);
+    if (of.value && (meter === shown.meter || !names.length)) return of.value;
+    return [of.value, "user", ...names].find((name) => names.includes(name)) ?? "";
+  };
+  const offer = (/** @type {Meter[]} */ next) => {
+    meters = next;
+    const names = shown.of ? [...new Set([...dimensionsOf(shown.meter), shown.of])] : [];
+    refill(of, names.map((value) => h("option", { value }, value)));
+    of.value = shown.of;
+    reveal(of, Boolean(shown.of));
+  };
   const get = (/** @type {string} */ meter) => {
     // An address may have instants, which these fields can't show. They stay until a day is chosen.
     const from = first.value === addDays(shown.from, 0) ? shown.from : first.value;
     const to = last.value === addDays(shown.to, -1) ? shown.to : addDays(last.value, 1);
-    // Ids and meters share no measure.
+    // Ids and meters have their own measures.
     if (!meter !== !shown.meter) measure.replaceChildren((meter ? ofMeters : ofIds)[0]);
-    return { range: range.value, from, to, step: "", tz: zone.value.trim(), meter, measure: measure.value, by: "", window: "" };
+    return { range: range.value, from, to, step: "", tz: zone.value.trim(), meter, measure: measure.value, of: counted(meter), by: "", window: "" };
   };
   const set = (/** @type {Choice} */ choice) => {
     shown = choice;
+    offer(meters);
     measure.replaceChildren(...(choice.meter ? ofMeters : ofIds));
     [range.value, zone.value, measure.value] = [choice.range, choice.tz, choice.measure];
     [first.value, last.value] = [addDays(choice.from, 0), addDays(choice.to, -1)];
   };
-  return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, get, set };
+  return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, of, get, set, offer };
 }
 
 /** @type {(fields: Record<string, HTMLElement>, submit: () => void) => HTMLFormElement} */
@@ -90,7 +109,7 @@ export function usageForm(apply) {
   /** @type {Meter[]} */
   let meters = [];
   const dimensions = () => meters.find((it) => it.meter === meter.value)?.dimensions ?? [];
-  const canRoll = () => common.measure.value === "distinct" && step.value !== "none";
+  const canRoll = () => !meter.value && common.measure.value === "distinct" && step.value !== "none";
   const submit = () => {
     const choice = common.get(meter.value);
     // Another meter may lack the dimension, and with another step 30 days would become 30 weeks.
@@ -98,10 +117,11 @@ export function usageForm(apply) {
     if (!canRoll() || (step.value || "day") !== (shown.step || "day")) rolling.value = "";
     apply({ ...choice, step: step.value, by: by.value, window: rolling.value });
   };
-  const fields = { ...common.days, Step: step, "Time zone": common.zone, Meter: meter, Measure: common.measure, "Rolling window": rolling, "Group by": by };
+  const fields = { ...common.days, Step: step, "Time zone": common.zone, Meter: meter, Measure: common.measure, "Values of": common.of, "Rolling window": rolling, "Group by": by };
   const element = formOf(fields, submit);
   const offer = (/** @type {Meter[]} */ next) => {
     meters = next;
+    common.offer(next);
     offerNames(meter, "None (ids)", meters.map((it) => it.meter), shown.meter);
     offerNames(by, "Nothing", dimensions(), shown.by);
     reveal(meter, meter.length > 1);
@@ -131,7 +151,7 @@ export function allUsageForm(apply) {
     if (meter.value === TYPED && !typed.value) return typed.focus();
     apply({ ...common.get(meter.value === TYPED ? typed.value : meter.value), prefix: prefix.value, cursor: "" });
   };
-  const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Tenant prefix": prefix };
+  const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Values of": common.of, "Tenant prefix": prefix };
   const element = formOf(fields, submit);
   /** @type {(value: string) => void} */
   const list = (value) => {
@@ -139,8 +159,9 @@ export function allUsageForm(apply) {
     refill(meter, [...select([...names, [TYPED, "Another…"]]).options]);
     meter.value = value;
   };
-  const offer = (/** @type {string[]} */ next) => {
-    meters = next;
+  const offer = (/** @type {Meter[]} */ next) => {
+    meters = next.map((known) => known.meter);
+    common.offer(next);
     list(meter.value);
   };
   const set = (/** @type {import("./totals.js").Selection} */ selection) => {

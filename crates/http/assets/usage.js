@@ -142,7 +142,9 @@ function results(address) {
     shown = report;
     save.disabled = result.hidden = false;
     refill(problem, warning(report), report.notice ?? null);
+    const hadFocus = total.contains(document.activeElement);
     refill(total, report.headline);
+    if (hadFocus) total.querySelector("button")?.focus({ preventScroll: true });
     setText(meaning, report.meaning);
     // New numbers leave a heat map where its user has scrolled it.
     const { scrollLeft = 0, scrollTop = 0 } = legend.querySelector(".heat") ?? {};
@@ -152,7 +154,7 @@ function results(address) {
     legend.querySelector(".heat")?.scrollTo(scrollLeft, scrollTop);
     [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
     if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
-    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend })).element);
+    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend, total })).element);
     below.hidden = !report.source;
     if (report.source) list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);

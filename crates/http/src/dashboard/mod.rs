@@ -76,6 +76,7 @@ const FILES: &[File] = &[
 /// The files that the page loads only when their part is shown.
 const LATER_FILES: &[File] = &[
     module!("cohorts.js"),
+    module!("counted.js"),
     module!("entries.js"),
     module!("entries-view.js"),
     module!("flagged.js"),
