@@ -21,6 +21,9 @@ def fit_meters(case: schemathesis.Case) -> None:
         parameters.update({name: valid[name] for name in valid.keys() & parameters.keys()})
     for name in "cursor", "values", "revision_field":
         case.query.pop(name, None)
+    if "of" in case.query or case.query.get("measure") == "distinct":
+        # Each needs the other.
+        case.query.update(measure="distinct", of="model")
     if "cloudevents" in (case.media_type or ""):
         case.query["values"] = "cost=data"
     for reading in case.body if isinstance(case.body, list) else [case.body]:

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a new measure fails here until the other clients and the dashboard have it.
 
-use headcount_model::Measure;
+use headcount_model::{Aggregate, Measure};
 
 /// Each file, and what stands in its line with the list.
 const LISTS: [(&str, &str); 3] = [
@@ -14,15 +14,34 @@ const LISTS: [(&str, &str); 3] = [
     ("crates/http/assets/usage-form.js", "const measure = select"),
 ];
 
+/// The same for meters, with the measures that each list omits.
+const METER_LISTS: [(&str, &str, &[Aggregate]); 3] = [
+    (LISTS[0].0, "MeterMeasure = Literal", &[]),
+    (LISTS[1].0, "measure?: \"sum\"", &[]),
+    // A checksum makes no chart.
+    (LISTS[2].0, "const METER_MEASURES", &[Aggregate::Digest]),
+];
+
+fn assert_listed(path: &str, mark: &str, measure: &str) {
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+    let text = std::fs::read_to_string(file).expect(path);
+    let line = text.lines().find(|line| line.contains(mark)).expect(mark);
+    let name = format!("\"{measure}\"");
+    assert!(line.contains(&name), "{path} lacks the measure {name}");
+}
+
 #[test]
 fn the_clients_and_the_dashboard_name_every_measure() {
     for (path, mark) in LISTS {
-        let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-        let text = std::fs::read_to_string(file).expect(path);
-        let line = text.lines().find(|it| it.contains(mark)).expect(mark);
         for measure in Measure::ALL {
-            let name = format!("\"{}\"", measure.as_str());
-            assert!(line.contains(&name), "{path} lacks the measure {name}");
+            assert_listed(path, mark, measure.as_str());
+        }
+    }
+    for (path, mark, omitted) in METER_LISTS {
+        for measure in Aggregate::ALL {
+            if !omitted.contains(measure) {
+                assert_listed(path, mark, measure.as_str());
+            }
         }
     }
 }
