@@ -23,17 +23,20 @@ use headcount_counter::{CounterTask, LocalCounter};
 use headcount_http::{BodyLimits, CounterApp, Endpoint, ServerLimits, counter_routes, serve};
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
-    Batch, BatchId, CounterName, Epoch, ItemHash, Partition, Partitioning, TenantItems, TenantName,
+    Aggregate, Batch, BatchId, CounterName, Epoch, ItemHash, PageOf, Partition, Partitioning,
+    Period, Quarter, TenantItems, TenantName,
 };
+use headcount_rpc::messages::HASHED_METERS_PATH;
 use headcount_rpc::{
-    Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, Peer, QueryError, ReadRequirement,
-    Replica, TenantRange,
+    Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, MeterQuery, Peer, QueryError,
+    ReadRequirement, Replica, TenantRange,
 };
 use headcount_rpc_client::{NodeClient, RemoteCounter};
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 const SECRET: &str = "0123456789abcdef";
@@ -370,4 +373,69 @@ async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
     // A request of its own would have failed as a whole, with a status of HTTP.
     let absent = QueryError::Unreachable("c1-p2 is not at this address any more".into());
     assert_eq!(counts, [Ok(1), Ok(0), Err(absent)]);
+}
+
+fn meter_query(aggregate: Aggregate) -> MeterQuery {
+    let page = PageOf {
+        tenants: Vec::new(),
+        meter: "m".to_owned(),
+        aggregate,
+        distinct: None,
+        period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid"),
+        instants_ms: Vec::new(),
+        by: Vec::new(),
+        filter: [].into(),
+        after: None,
+        limits: (1, 1),
+    };
+    MeterQuery {
+        question: page.into(),
+        key: None,
+    }
+}
+
+/// The URL of a proxy that misspells the path of hashed measures, so that the node answers 404.
+async fn without_hashed_measures(url: &str) -> String {
+    let node = url.trim_start_matches("http://").to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("bound"));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = client.into_split();
+            let upstream = TcpStream::connect(&node).await.expect("connected");
+            let (mut responses, mut to_node) = upstream.into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+            tokio::spawn(async move {
+                let (start, mut buffer) = (format!("POST {HASHED_METERS_PATH}"), [0; 4_096]);
+                while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+                    if buffer[..length].starts_with(start.as_bytes()) {
+                        buffer[start.len() - 1] = b'_';
+                    }
+                    to_node.write_all(&buffer[..length]).await.expect("written");
+                }
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn an_older_node_answers_sums_but_no_hashed_measures() {
+    let (_log, _counter, url) = node().await;
+    let older = without_hashed_measures(&url).await;
+    for (url, expected) in [(url, Ok(())), (older, Err(QueryError::Unknown))] {
+        let (remote, nothing) = (
+            remote("c1", &url, secret(SECRET)),
+            ReadRequirement::default(),
+        );
+        let read = async |aggregate| {
+            remote
+                .read(&meter_query(aggregate), &nothing)
+                .await
+                .map(drop)
+        };
+        assert_eq!(read(Aggregate::Distinct).await, expected);
+        assert_eq!(read(Aggregate::Digest).await, expected);
+        assert_eq!(read(Aggregate::Sum).await, Ok(()));
+    }
 }

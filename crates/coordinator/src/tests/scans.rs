@@ -4,8 +4,10 @@
 
 use super::scripted::SCAN_TIME;
 use super::*;
-use headcount_model::{CheckedTenant, GroupName, Measure, Period, Quarter, Version};
-use headcount_rpc::{Scanned, UsageQuery};
+use headcount_model::{
+    Aggregate, CheckedTenant, GroupName, Measure, PageOf, Period, Quarter, Version,
+};
+use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
 
 async fn total(world: &World) -> Result<(u64, bool), ReadError> {
     let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
@@ -108,5 +110,55 @@ async fn what_an_older_node_takes_is_taken_before_all_have_agreed_to_keep_ids() 
         assert_eq!(coordinator.awaited_for_lists(), awaited);
         assert!(coordinator.write(reading(128)).await.is_ok());
         assert_eq!(coordinator.write(reading(129)).await.is_ok(), version == 6);
+    }
+}
+
+fn meter_query(aggregate: Aggregate) -> MeterQuery {
+    let page = PageOf {
+        tenants: Vec::new(),
+        meter: "m".to_owned(),
+        aggregate,
+        distinct: None,
+        period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid"),
+        instants_ms: Vec::new(),
+        by: Vec::new(),
+        filter: [].into(),
+        after: None,
+        limits: (1, 1),
+    };
+    MeterQuery {
+        question: page.into(),
+        key: None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hashed_measures_need_one_upgraded_counter_and_sums_need_none() {
+    let world = World::new(3);
+    world.start().await;
+    let options = ReadOptions {
+        consistency: Consistency::Session,
+        after: None,
+        also_after: Vec::new(),
+        timeout: Duration::from_millis(100),
+    };
+    let is_exact = async |aggregate| {
+        let read = world
+            .coordinator
+            .read(&meter_query(aggregate), &options)
+            .await;
+        read.map(|read| read.exact)
+    };
+    world.counters[0].set(Mode::Older);
+    world.counters[1].set(Mode::Older);
+    for (third, expected) in [
+        (Mode::Older, Err(ReadError::OlderCounter)),
+        (Mode::Answers, Ok(true)),
+        (Mode::Gone, Err(ReadError::OlderCounter)),
+    ] {
+        world.counters[2].set(third);
+        assert_eq!(is_exact(Aggregate::Distinct).await, expected);
+        assert_eq!(is_exact(Aggregate::Digest).await, expected);
+        assert_eq!(is_exact(Aggregate::Sum).await, Ok(true));
     }
 }

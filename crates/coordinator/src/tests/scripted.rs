@@ -27,6 +27,8 @@ pub(super) enum Mode {
     Answers,
     /// It rejects queries that must wait: its limit of waiting queries is reached.
     Busy,
+    /// Its release knows neither distinct counts nor digests.
+    Older,
     Silent,
     Gone,
 }
@@ -211,7 +213,7 @@ impl Answers<CountsQuery> for Scripted {
                     if inside.mode == Mode::Busy && must_wait {
                         return Err(QueryError::Busy);
                     }
-                    let answers = matches!(inside.mode, Mode::Answers | Mode::Busy);
+                    let answers = matches!(inside.mode, Mode::Answers | Mode::Busy | Mode::Older);
                     if answers && !must_wait {
                         let (covered, cold) = inside.covered(requirement);
                         inside.carried = (requirement.batches.len(), covered.len());
@@ -304,10 +306,17 @@ impl Answers<ContainsQuery> for Scripted {
 impl Answers<MeterQuery> for Scripted {
     fn read<'a>(
         &'a self,
-        _: &'a MeterQuery,
+        query: &'a MeterQuery,
         asked: &'a ReadRequirement,
     ) -> Answering<'a, MeterQuery> {
         async move {
+            let is_hashed = query
+                .question
+                .page()
+                .is_some_and(|page| page.aggregate.is_hashed());
+            if is_hashed && self.0.lock().mode == Mode::Older {
+                return Err(QueryError::Unknown);
+            }
             let one = CountsQuery([super::tenant()].into());
             let Answer { coverage, value } = self.read(&one, asked).await?;
             let value = Metered {
