@@ -26,7 +26,7 @@ use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
 use super::{CheckedTenant, NameError, Quarter, TenantName, Version, check_item_id};
-use crate::reading::{VersionParts, meters_in, split_at};
+use crate::reading::{VersionParts, split_at};
 
 /// Less than every character of a tenant's name.
 const SEPARATOR: char = '\x01';
@@ -218,6 +218,13 @@ impl GroupName {
         split_reading(&self.0).map(|(version, id)| (Version::trusted(version), id))
     }
 
+    /// Like [`Self::reading`], but borrows the text of the version.
+    #[inline]
+    #[must_use]
+    pub fn reading_texts(&self) -> Option<(&str, Option<&str>)> {
+        split_reading(&self.0)
+    }
+
     /// The text of the id of a reading, if it has that.
     #[inline]
     #[must_use]
@@ -227,7 +234,7 @@ impl GroupName {
 
     /// Its name without the text of an id.
     #[inline]
-    pub(crate) fn without_id(&self) -> &str {
+    fn without_id(&self) -> &str {
         &self.0[..self.0.len() - self.reading_id().map_or(0, |id| id.len() + 1)]
     }
 
@@ -244,12 +251,6 @@ impl GroupName {
         split_reading(&self.0).is_some_and(|(version, id)| {
             id.is_some() || VersionParts::of(version).is_some_and(|it| it.exceeds_former_limits())
         })
-    }
-
-    /// The number of values of a group of readings.
-    #[inline]
-    pub(crate) fn values(&self) -> Option<usize> {
-        split_reading(&self.0).map(|(version, _)| meters_in(version).count())
     }
 
     /// The group that has the ids of its keys.

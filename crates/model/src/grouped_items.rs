@@ -10,6 +10,7 @@ use std::ops::Deref;
 use smallvec::{SmallVec, smallvec};
 
 use super::name_order::each_ascending;
+use super::reading::meters_in;
 use super::{GroupKind, GroupName, ItemHash, Miss, Misses, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
@@ -55,8 +56,9 @@ impl TenantItems {
     pub fn readings_weight(&self) -> usize {
         /// Half of what a row takes besides its text.
         const ROW_BYTES: usize = 64;
-        self.tenant.values().map_or(0, |values| {
-            self.hashes.len() * (1 + values) * (ROW_BYTES + self.tenant.without_id().len())
+        self.tenant.reading_texts().map_or(0, |(version, id)| {
+            let text_bytes = self.tenant.as_str().len() - id.map_or(0, |id| id.len() + 1);
+            self.hashes.len() * (1 + meters_in(version).count()) * (ROW_BYTES + text_bytes)
         })
     }
 }

@@ -367,7 +367,9 @@ pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
 }
 
 impl<'v> VersionParts<'v> {
-    pub(crate) fn of(text: &'v str) -> Option<Self> {
+    /// Splits the text of a [`Version`]; `None` for a void.
+    #[must_use]
+    pub fn of(text: &'v str) -> Option<Self> {
         let end = text.bytes().rposition(|byte| byte == b'/')?;
         let (labels, numbers) = (text.get(..end)?, text.get(end + 1..)?);
         let Labels {

@@ -22,7 +22,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, names_in};
+use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_in};
 
 /// The maximum size of an id.
 const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX;
@@ -138,7 +138,18 @@ impl<'c> ChunkRow<'c> {
         version: &'c Version,
         buffer: &'c mut Vec<u8>,
     ) -> Self {
-        let parts = version.parts();
+        Self::of_text(hash, id, version.as_str(), buffer)
+    }
+
+    /// Like `new`, for the text of a version.
+    #[inline]
+    pub(crate) fn of_text(
+        hash: ItemHash,
+        id: &'c str,
+        version: &'c str,
+        buffer: &'c mut Vec<u8>,
+    ) -> Self {
+        let parts = VersionParts::of(version).unwrap_or_default();
         buffer.clear();
         for (_, value) in parts.values() {
             amounts::put(buffer, value);

@@ -112,3 +112,56 @@ impl Change {
         }
     }
 }
+
+/// The first version of a new id, as it was posted. Nearly every change is one, and this form needs
+/// no allocation.
+pub(crate) struct FirstVersion {
+    pub(crate) tenant: TenantName,
+    pub(crate) hash: ItemHash,
+    pub(crate) group: GroupName,
+    /// Whether the group has the text of the id.
+    pub(crate) has_id: bool,
+}
+
+impl FirstVersion {
+    /// The texts of the version and of the id.
+    #[inline]
+    pub(crate) fn texts(&self) -> (&str, &str) {
+        let (version, id) = self.group.reading_texts().unwrap_or_default();
+        (version, id.filter(|_| self.has_id).unwrap_or_default())
+    }
+}
+
+/// A change that waits for its commit.
+pub(crate) enum StagedChange {
+    First(FirstVersion),
+    Other(Box<Change>),
+}
+
+impl StagedChange {
+    #[inline]
+    pub(crate) fn id(&self) -> (&TenantName, ItemHash) {
+        match self {
+            Self::First(first) => (&first.tenant, first.hash),
+            Self::Other(change) => (&change.tenant, change.hash),
+        }
+    }
+
+    /// Edits the record that the id will have.
+    pub(crate) fn update(&mut self, edit: impl FnOnce(&mut Record)) {
+        match self {
+            Self::Other(change) => edit(&mut change.after),
+            Self::First(first) => {
+                let ((version, id), mut after) = (first.texts(), Record::default());
+                after.add(&Version::trusted(version), id);
+                edit(&mut after);
+                *self = Self::Other(Box::new(Change {
+                    tenant: first.tenant.clone(),
+                    hash: first.hash,
+                    before: Record::default(),
+                    after,
+                }));
+            }
+        }
+    }
+}

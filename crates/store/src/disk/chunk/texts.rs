@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 
 use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::CParameter;
 
 use super::numbers::{self, length, put_bytes, take_bytes};
 use crate::util::bytes::Cursor;
@@ -19,6 +20,8 @@ use crate::util::bytes::Cursor;
 const COMPRESSED_BYTES_MIN: usize = 128;
 /// The fastest level that has entropy coding, which is all that random ids gain from.
 const ZSTD_LEVEL: i32 = 1;
+/// Shorter matches occur by chance among digits, and cost more than their literals.
+const MATCH_BYTES_MIN: u32 = 7;
 
 thread_local! {
     /// Reused, because creating a decompressor takes longer than decompressing a chunk.
@@ -138,6 +141,10 @@ impl TextEncoder {
         (self.plain.len() >= COMPRESSED_BYTES_MIN).then_some(())?;
         if self.compressor.is_none() {
             self.compressor = Compressor::new(ZSTD_LEVEL).ok();
+            self.compressor
+                .as_mut()?
+                .set_parameter(CParameter::MinMatch(MATCH_BYTES_MIN))
+                .ok()?;
         }
         self.frame.clear();
         (self.frame).reserve(zstd::zstd_safe::compress_bound(self.plain.len()));

@@ -10,13 +10,12 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Bound;
-use std::slice;
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
-use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
@@ -76,6 +75,21 @@ impl OfTenant {
                 let row = ChunkRow::new(*hash, id, entry, buffer);
                 self.chunks.push_line(&ChunkRow { count, ..row });
             });
+        }
+    }
+
+    #[inline]
+    fn add_first(
+        &mut self,
+        first: &FirstVersion,
+        hasher: &DefaultHashBuilder,
+        buffer: &mut Vec<u8>,
+    ) {
+        let (version, id) = first.texts();
+        let row = ChunkRow::of_text(first.hash, id, version, buffer);
+        self.push_record(&row, hasher);
+        if !version.is_empty() {
+            self.chunks.push_line(&row);
         }
     }
 
@@ -144,27 +158,33 @@ impl Meters {
 
     /// Adds a change to records, lines and shapes.
     pub(crate) fn apply(&mut self, change: &Change) {
-        self.add(slice::from_ref(change), true);
+        self.add(change, true);
     }
 
     /// Like `apply`, for several changes that all belong to one tenant.
-    pub(crate) fn apply_all(&mut self, changes: &[Change]) {
-        self.add(changes, true);
+    pub(crate) fn apply_all(&mut self, changes: &[StagedChange]) {
+        let Some((tenant, _)) = changes.first().map(StagedChange::id) else {
+            return;
+        };
+        self.update(tenant, |own, hasher, buffer| {
+            for change in changes {
+                match change {
+                    StagedChange::First(first) => own.add_first(first, hasher, buffer),
+                    StagedChange::Other(change) => own.add(change, true, hasher, buffer),
+                }
+            }
+        });
     }
 
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &Change) {
-        self.add(slice::from_ref(change), false);
+        self.add(change, false);
     }
 
-    fn add(&mut self, changes: &[Change], with_lines: bool) {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        if let Some(Change { tenant, .. }) = changes.first() {
-            self.update(tenant, |own, hasher| {
-                (changes.iter()).for_each(|it| own.add(it, with_lines, hasher, &mut buffer));
-            });
-        }
-        self.buffer = buffer;
+    fn add(&mut self, change: &Change, with_lines: bool) {
+        self.update(&change.tenant, |own, hasher, buffer| {
+            own.add(change, with_lines, hasher, buffer)
+        });
     }
 
     /// Changes a tenant, and keeps account of its size.
@@ -172,7 +192,7 @@ impl Meters {
     fn update(
         &mut self,
         tenant: &TenantName,
-        change: impl FnOnce(&mut OfTenant, &DefaultHashBuilder),
+        change: impl FnOnce(&mut OfTenant, &DefaultHashBuilder, &mut Vec<u8>),
     ) {
         let own = self.tenants.entry(tenant.clone()).or_insert_with(|| {
             self.bytes += TENANT_BYTES + 2 * tenant.as_str().len();
@@ -180,14 +200,14 @@ impl Meters {
         });
         let bytes = |own: &OfTenant| own.chunks.size.memory_bytes + own.index.len() * INDEXED_BYTES;
         let before = bytes(own);
-        change(own, &self.hasher);
+        change(own, &self.hasher, &mut self.buffer);
         self.bytes = self.bytes + bytes(own) - before;
     }
 
     /// Adds all readings of a newer memtable.
     pub(crate) fn absorb(&mut self, other: &Self) {
         for (tenant, OfTenant { chunks, .. }) in &other.tenants {
-            self.update(tenant, |own, hasher| {
+            self.update(tenant, |own, hasher, _| {
                 let records = chunks.records.iter().flat_map(|it| it.rows());
                 records.for_each(|row| own.push_record(&row, hasher));
                 let lines = chunks.lines.iter().flat_map(|it| it.lines.rows());

@@ -14,9 +14,16 @@ use headcount_model::{GroupName, ItemHash, TenantName, Version};
 pub(crate) struct Fact<'g> {
     pub(crate) group: &'g GroupName,
     pub(crate) hash: ItemHash,
-    pub(crate) version: Version,
+    /// The text of the version.
+    version: &'g str,
     /// The id text; empty if unknown.
     pub(crate) id: &'g str,
+}
+
+impl Fact<'_> {
+    pub(crate) fn version(&self) -> Version {
+        Version::trusted(self.version)
+    }
 }
 
 /// The facts of one id; at least one.
@@ -38,13 +45,13 @@ impl FactsOfId<'_> {
     }
 
     fn change(self, record: &Record) -> bool {
-        (self.all.iter()).any(|it| record.yields_to(&it.version, it.id))
+        (self.all.iter()).any(|fact| record.yields_to(&fact.version(), fact.id))
     }
 
     /// The change that these facts make to the record `before`, if any.
     pub(crate) fn applied_to(self, before: Record) -> Option<Change> {
         let mut after = self.change(&before).then(|| before.clone())?;
-        (self.all.iter()).for_each(|it| after.add(&it.version, it.id));
+        (self.all.iter()).for_each(|fact| after.add(&fact.version(), fact.id));
         Some(Change {
             tenant: self.tenant.clone(),
             hash: self.hash,
@@ -61,7 +68,7 @@ impl<'g> Facts<'g> {
     pub(crate) fn new(readings: impl IntoIterator<Item = (&'g GroupName, ItemHash)>) -> Self {
         let mut tenants = std::collections::BTreeMap::<&str, (TenantName, Vec<_>)>::new();
         for (group, hash) in readings {
-            let (tenant, Some((version, id))) = (group.tenant(), group.reading()) else {
+            let (tenant, Some((version, id))) = (group.tenant(), group.reading_texts()) else {
                 continue;
             };
             // Fast path: a batch's groups are sorted, so the tenant is usually the last one.

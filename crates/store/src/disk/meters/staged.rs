@@ -10,10 +10,10 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::facts::{Fact, FactsOfId};
 use crate::StoreError;
-use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::{Miss, TenantName};
+use headcount_model::{ItemHash, Miss, TenantName};
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
@@ -21,7 +21,7 @@ const DISPLACED_BYTES: usize = 256;
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct StagedReadings {
-    changes: Vec<Change>,
+    changes: Vec<StagedChange>,
     /// The indexes of the changes, by the hashes of their ids.
     indexes: HashTable<usize>,
     hasher: DefaultHashBuilder,
@@ -31,8 +31,8 @@ pub(crate) struct StagedReadings {
     pub(crate) has_overflowed: bool,
 }
 
-fn digest_of(hasher: &DefaultHashBuilder, change: &Change) -> u64 {
-    hasher.hash_one((&change.tenant, number(change.hash)))
+fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash)) -> u64 {
+    hasher.hash_one((tenant, number(hash)))
 }
 
 /// The result of staging readings.
@@ -49,13 +49,14 @@ impl<'f> Outcome<'f> {
     /// Adds facts to a record, and notes each fact's outcome.
     fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record) {
         for fact in facts.all {
-            (self.misses).extend(record.versions.miss(&fact.version).map(|it| (fact, it)));
-            if record.versions.is_contradicted_by(&fact.version) {
+            let version = fact.version();
+            (self.misses).extend(record.versions.miss(&version).map(|it| (fact, it)));
+            if record.versions.is_contradicted_by(&version) {
                 self.conflicts.push(facts.tenant);
             }
-            if record.yields_to(&fact.version, fact.id) {
+            if record.yields_to(&version, fact.id) {
                 self.changing.push(fact);
-                record.add(&fact.version, fact.id);
+                record.add(&version, fact.id);
             }
         }
     }
@@ -69,26 +70,42 @@ impl StagedReadings {
         look_up: impl FnOnce() -> Result<Record, StoreError>,
         outcome: &mut Outcome<'f>,
     ) -> Result<(), StoreError> {
-        let digest = self.hasher.hash_one((facts.tenant, number(facts.hash)));
-        let is_id = |it: &Change| it.hash == facts.hash && it.tenant == *facts.tenant;
-        if let Some(index) = self.indexes.find(digest, |it| is_id(&self.changes[*it])) {
-            outcome.add(facts, &mut self.changes[*index].after);
+        let FactsOfId { tenant, hash, all } = facts;
+        let digest = digest_of(&self.hasher, (tenant, hash));
+        let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
+        if let Some(index) = self.indexes.find(digest, is_id) {
+            self.changes[*index].update(|record| outcome.add(facts, record));
             return Ok(());
         }
-        let (before, changing) = (look_up()?, outcome.changing.len());
-        let mut after = before.clone();
-        outcome.add(facts, &mut after);
-        if outcome.changing.len() > changing && !self.has_overflowed {
-            if !before.versions.is_empty() {
+        let (before, tenant) = (look_up()?, tenant.clone());
+        let change = if let [only] = all
+            && before.versions.is_empty()
+        {
+            outcome.changing.push(only);
+            StagedChange::First(FirstVersion {
+                tenant,
+                hash,
+                group: only.group.clone(),
+                has_id: !only.id.is_empty(),
+            })
+        } else {
+            let (mut after, changing) = (before.clone(), outcome.changing.len());
+            outcome.add(facts, &mut after);
+            if outcome.changing.len() == changing {
+                return Ok(());
+            } else if !before.versions.is_empty() {
                 self.displaced_bytes += DISPLACED_BYTES + 2 * before.bytes();
             }
-            self.changes.push(Change {
-                tenant: facts.tenant.clone(),
-                hash: facts.hash,
+            StagedChange::Other(Box::new(Change {
+                tenant,
+                hash,
                 before,
                 after,
-            });
-            let rehash = |it: &usize| digest_of(&self.hasher, &self.changes[*it]);
+            }))
+        };
+        if !self.has_overflowed {
+            self.changes.push(change);
+            let rehash = |index: &usize| digest_of(&self.hasher, self.changes[*index].id());
             (self.indexes).insert_unique(digest, self.changes.len() - 1, rehash);
         }
         Ok(())
@@ -107,11 +124,13 @@ impl StagedReadings {
     /// Reserves capacity for `ids` more ids.
     pub(crate) fn reserve(&mut self, ids: usize) {
         self.changes.reserve(ids);
-        (self.indexes).reserve(ids, |it| digest_of(&self.hasher, &self.changes[*it]));
+        (self.indexes).reserve(ids, |index| {
+            digest_of(&self.hasher, self.changes[*index].id())
+        });
     }
 
     pub(crate) fn apply_to(&self, meters: &mut Meters) {
-        for of_tenant in self.changes.chunk_by(|one, next| one.tenant == next.tenant) {
+        for of_tenant in self.changes.chunk_by(|one, next| one.id().0 == next.id().0) {
             meters.apply_all(of_tenant);
         }
     }
