@@ -20,7 +20,7 @@ pub const DISTINCT_PAIRS_MAX: usize = 2_100_000;
 /// The most members of a page that is small enough to need no permit for its memory.
 pub const DISTINCT_PAIRS_SMALL: usize = 1 << 13;
 /// The most members to add at once. A set may exceed its limit by that many before it is checked.
-pub const DISTINCT_BATCH_MAX: usize = 1 << 18;
+pub(crate) const DISTINCT_BATCH_MAX: usize = 1 << 18;
 
 const NO_GROUP: u16 = u16::MAX;
 const MEMBER_BYTES: usize = size_of::<u128>();

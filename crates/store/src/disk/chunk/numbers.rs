@@ -51,15 +51,17 @@ pub(super) fn take(cursor: &mut Cursor<'_>, count: usize) -> Option<Vec<u64>> {
             }
         }
         width => {
-            let width = Some(u32::from(width)).filter(|width| *width <= WIDTH_MAX)?;
-            let mut bytes = cursor.take((count * width as usize).div_ceil(8))?.iter();
-            let (mut pending, mut bits) = (0_u64, 0);
-            for number in &mut numbers {
-                while bits < width {
-                    (pending, bits) = (pending | u64::from(*bytes.next()?) << bits, bits + 8);
-                }
-                *number = number.wrapping_add(pending & ((1 << width) - 1));
-                (pending, bits) = (pending >> width, bits - width);
+            let width = Some(usize::from(width)).filter(|width| *width <= WIDTH_MAX as usize)?;
+            // With the padding, each number is one unaligned load.
+            let padded = [
+                cursor.take((count * width).div_ceil(8))?,
+                &[0; size_of::<u64>()],
+            ]
+            .concat();
+            for (index, number) in numbers.iter_mut().enumerate() {
+                let bit = index * width;
+                let word = u64::from_le_bytes(*padded[bit / 8..].first_chunk()?);
+                *number = number.wrapping_add(word >> (bit % 8) & ((1 << width) - 1));
             }
         }
     }

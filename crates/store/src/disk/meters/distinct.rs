@@ -1,30 +1,87 @@
 //! Collects the distinct values of a dimension for one tenant, once the page's groups are known.
 //!
 //! Invariant: the set exceeds its limit by at most one batch, and the scan stops there.
+//!
+//! Most values repeat, so a batch removes duplicates by their text before anything is hashed or
+//! sorted.
+
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+use hashbrown::hash_table::Entry;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::query::{Query, Row};
 use super::scanner::{Access, Scanner};
 use super::work::Stop;
-use crate::disk::chunk::projection::{Dimension, Projection};
-use headcount_model::{
-    DISTINCT_BATCH_MAX, DISTINCT_PAIRS_SMALL, Fit, GroupKey, ItemHash, Member, TenantCells,
-    TenantName,
-};
+use crate::disk::chunk::projection::Projection;
+use headcount_model::{Fit, GroupKey, ItemHash, Member, TenantCells, TenantName};
 
-/// The hash of each row's value. A dictionary entry is hashed once, and only if a row has it.
-fn hashes_of(dimension: &Dimension, rows: &[Row]) -> impl Iterator<Item = ItemHash> {
-    let (mut texts, mut known) = (
-        Vec::with_capacity(rows.len()),
-        vec![None; dimension.texts.len()],
-    );
-    let indexes = Vec::from_iter(rows.iter().map(|row| {
-        *known[dimension.codes[row.at]].get_or_insert_with(|| {
-            texts.push(dimension.text(row.at));
-            texts.len() - 1
-        })
-    }));
-    let hashes = ItemHash::of_ids(texts);
-    indexes.into_iter().map(move |index| hashes[index])
+/// The most values of a batch: with one more chunk, they fit a table of 2^17 slots.
+const BATCH_VALUES_MAX: usize = 110_000;
+/// The bytes of texts that a batch may have for each of these.
+const VALUE_BYTES: usize = 40;
+
+/// A value in a bucket and a group. Its text is a range of the batch's texts.
+struct Occurrence {
+    text: Range<u32>,
+    cell: (u16, Option<u16>),
+}
+
+impl Occurrence {
+    #[inline]
+    fn key<'t>(&self, texts: &'t str) -> (&'t str, (u16, Option<u16>)) {
+        (
+            &texts[self.text.start as usize..self.text.end as usize],
+            self.cell,
+        )
+    }
+}
+
+/// The different occurrences that are not in the set yet.
+#[derive(Default)]
+struct Batch {
+    texts: String,
+    table: HashTable<Occurrence>,
+    hasher: DefaultHashBuilder,
+}
+
+impl Batch {
+    #[inline]
+    fn add(&mut self, text: &str, bucket: usize, group: Option<usize>) {
+        let Self {
+            texts,
+            table,
+            hasher,
+        } = self;
+        let cell = (bucket as u16, group.map(|index| index as u16));
+        let is_same = |known: &Occurrence| known.key(texts) == (text, cell);
+        let rehash = |known: &Occurrence| hasher.hash_one(known.key(texts));
+        if let Entry::Vacant(slot) = table.entry(hasher.hash_one((text, cell)), is_same, rehash) {
+            let start = texts.len() as u32;
+            texts.push_str(text);
+            slot.insert(Occurrence {
+                text: start..texts.len() as u32,
+                cell,
+            });
+        }
+    }
+
+    fn is_full(&self, members_max: usize) -> bool {
+        self.table.len().max(self.texts.len() / VALUE_BYTES) > members_max.min(BATCH_VALUES_MAX)
+    }
+
+    fn take_members(&mut self) -> Vec<Member> {
+        let hashes = ItemHash::of_ids(self.table.iter().map(|known| known.key(&self.texts).0));
+        let members = self.table.iter().zip(hashes).map(|(known, hash)| {
+            let (bucket, group) = known.cell;
+            Member::new(hash, bucket.into(), group.map(usize::from))
+        });
+        let members = members.collect();
+        self.table.clear();
+        self.texts.clear();
+        members
+    }
 }
 
 /// The index of each row's group in the page, if it is there.
@@ -53,34 +110,24 @@ pub(super) fn collect(
     cells: &mut TenantCells,
     members_max: usize,
 ) -> Result<Fit, Stop> {
-    let (query, mut batch, mut fit) = (scanner.query, Vec::new(), Fit::All);
+    let (query, mut batch, mut fit) = (scanner.query, Batch::default(), Fit::All);
     let Some(counted) = query.counted else {
         return Ok(fit);
     };
-    let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, mut rows| {
-        let dimension = &lines.dimensions[counted];
-        rows.retain(|row| !dimension.text(row.at).is_empty());
-        let found = hashes_of(dimension, &rows).zip(groups_of(query, lines, &rows, cells));
-        batch.extend(
-            found
-                .zip(&rows)
-                .map(|((value, group), row)| Member::new(value, row.bucket, group)),
-        );
-        // Each batch is merged with the whole set, so batches grow with it.
-        if batch.len()
-            >= cells
-                .values
-                .members()
-                .len()
-                .clamp(DISTINCT_PAIRS_SMALL, DISTINCT_BATCH_MAX / 2)
-        {
-            fit = fit.min(cells.add_values(&batch, members_max));
-            batch.clear();
+    let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
+        for (row, group) in rows.iter().zip(groups_of(query, lines, &rows, cells)) {
+            match lines.dimensions[counted].text(row.at) {
+                "" => {}
+                text => batch.add(text, row.bucket, group),
+            }
+        }
+        if batch.is_full(members_max) {
+            fit = fit.min(cells.add_values(&batch.take_members(), members_max));
         }
         (fit > Fit::Nothing).then_some(()).ok_or(Stop::Overflow)
     });
     match scanned {
         Err(Stop::Overflow) => Ok(Fit::Nothing),
-        scanned => scanned.map(|()| fit.min(cells.add_values(&batch, members_max))),
+        scanned => scanned.map(|()| fit.min(cells.add_values(&batch.take_members(), members_max))),
     }
 }

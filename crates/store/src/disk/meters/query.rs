@@ -122,7 +122,9 @@ impl<'q> Query<'q> {
 
     /// Keeps the rows that have the meter and pass the filter.
     pub(super) fn retain_matching(&self, projection: &Projection, rows: &mut Vec<Row>) {
-        rows.retain(|row| projection.has_meter[row.at]);
+        if projection.has_meter.contains(&false) {
+            rows.retain(|row| projection.has_meter[row.at]);
+        }
         for (column, wanted) in &self.filter {
             let dimension = &projection.dimensions[*column];
             let mut passes = vec![None; dimension.texts.len()];

@@ -17,6 +17,7 @@ use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Order, TenantName};
 
+/// About one chunk of lines.
 const BLOCKS_AHEAD: u64 = 2;
 
 /// How to read a stretch (the lines of one summary).
