@@ -25,9 +25,11 @@
 use super::dimensions::{Column, Schema, SplitChunk};
 use super::numbers::{self, length, put_bytes, take_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{Chunk, ChunkRow, Kind, NO_HASH, Slot, amounts, legacy, meters_of, wide};
+use super::{Chunk, ChunkRow, Kind, NO_HASH, Slot, amounts, legacy, meters_of, names_of, wide};
 use crate::util::bytes::{Cursor, put_varint};
-use headcount_model::{DIMENSION_BYTES_MAX, ItemHash, VERSION_BYTES_MAX, push_text};
+use headcount_model::{
+    DIMENSION_BYTES_MAX, DIMENSIONS_MAX, ItemHash, VERSION_BYTES_MAX, push_text,
+};
 
 const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
@@ -179,8 +181,13 @@ impl<'b> FixedColumns<'b> {
         let rows = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
         let shapes = length(cursor).filter(|shapes| *shapes <= rows)?;
         let signed = |zigzag: u64| (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+        let are_valid = |shapes: &Texts| {
+            shapes
+                .iter()
+                .all(|shape| names_of(shape).count() <= DIMENSIONS_MAX)
+        };
         Some(Self {
-            shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX)?,
+            shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX).filter(are_valid)?,
             shape_of: take_indexes(cursor, rows, shapes)?,
             times_ms: take_times(cursor, rows, kind)?,
             revisions: numbers::take(cursor, rows)?,

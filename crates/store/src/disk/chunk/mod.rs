@@ -27,9 +27,7 @@ use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_
 /// The maximum size of an id.
 const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX;
 /// Rows share the texts of their dimensions if these are equal and at least this long.
-const SHARED_BYTES_MIN: usize = 48;
-/// The number of earlier rows whose texts can be found for sharing.
-const RECENT_ROWS: usize = 32;
+const SHARED_BYTES_MIN: usize = 96;
 
 /// The hash of rows that have none, or whose hash was not decoded.
 pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
@@ -195,13 +193,29 @@ struct Slot {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunk {
     slots: Vec<Slot>,
-    /// The distinct shapes: a hash that speeds up the search, and a range of `texts`.
-    shapes: Vec<(u32, Range<u32>)>,
+    /// The distinct shapes, and the distinct long dimensions.
+    shapes: Dictionary,
+    shared: Dictionary,
     /// Shapes, dimensions and ids.
     texts: String,
     amounts: Vec<u8>,
-    /// A direct-mapped cache from the hash of long dimensions to a row that may have them.
-    recent: [u16; RECENT_ROWS],
+}
+
+/// For each text, a hash that speeds up the search, and a range of the chunk's texts. A chunk is
+/// too small for a hash table to pay off.
+type Dictionary = Vec<(u32, Range<u32>)>;
+
+/// The index of `text`, which is added if it is absent.
+fn intern(dictionary: &mut Dictionary, texts: &mut String, text: &str) -> usize {
+    let (hash, start) = (name_hash(text, STORED_SEEDS) as u32, texts.len() as u32);
+    let found = dictionary
+        .iter()
+        .position(|(other, at)| *other == hash && texts[wide(at)] == *text);
+    found.unwrap_or_else(|| {
+        texts.push_str(text);
+        dictionary.push((hash, start..texts.len() as u32));
+        dictionary.len() - 1
+    })
 }
 
 #[inline]
@@ -230,7 +244,7 @@ impl Chunk {
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.slots.capacity() * size_of::<Slot>()
-            + self.shapes.capacity() * size_of::<(u32, Range<u32>)>()
+            + (self.shapes.capacity() + self.shared.capacity()) * size_of::<(u32, Range<u32>)>()
             + self.texts.capacity()
             + self.amounts.capacity()
     }
@@ -327,37 +341,22 @@ impl Chunk {
         start..self.texts.len() as u32
     }
 
-    /// Stores the dimensions of the next row, unless a recent row has the same long ones.
+    /// Stores the dimensions of the next row, unless another row has the same long ones.
     #[inline]
     fn share_texts(&mut self, texts: &str) -> Range<u32> {
-        if texts.len() >= SHARED_BYTES_MIN {
-            let recent = &mut self.recent[name_hash(texts, STORED_SEEDS) as usize % RECENT_ROWS];
-            let row = std::mem::replace(recent, self.slots.len() as u16);
-            if let Some(slot) = self.slots.get(usize::from(row))
-                && self.texts[wide(&slot.texts)] == *texts
-            {
-                return slot.texts.clone();
-            }
+        if texts.len() < SHARED_BYTES_MIN {
+            return self.push_text(texts);
         }
-        self.push_text(texts)
+        let index = intern(&mut self.shared, &mut self.texts, texts);
+        self.shared[index].1.clone()
     }
 
-    /// The index of `shape`, added if absent. A chunk has too few shapes for a hash table to pay
-    /// off, and most rows have the shape of the previous row.
+    /// The index of `shape`, added if absent. Most rows have the shape of the previous row.
     #[inline]
     fn index_of(&mut self, shape: &str) -> u32 {
         let previous = self.slots.last().map(|slot| slot.shape);
-        if let Some(index) = previous.filter(|index| self.shape(*index as usize) == shape) {
-            return index;
-        }
-        let hash = name_hash(shape, STORED_SEEDS) as u32;
-        let mut known = self.shapes.iter();
-        let found = known.position(|(other, at)| *other == hash && self.texts[wide(at)] == *shape);
-        found.unwrap_or_else(|| {
-            let text = self.push_text(shape);
-            self.shapes.push((hash, text));
-            self.shapes.len() - 1
-        }) as u32
+        let same = previous.filter(|index| self.shape(*index as usize) == shape);
+        same.unwrap_or_else(|| intern(&mut self.shapes, &mut self.texts, shape) as u32)
     }
 
     /// Computes the hashes of the rows that have an id.
@@ -379,6 +378,7 @@ impl Chunk {
     pub(crate) fn shrink_to_fit(&mut self) {
         self.slots.shrink_to_fit();
         self.shapes.shrink_to_fit();
+        self.shared.shrink_to_fit();
         self.texts.shrink_to_fit();
         self.amounts.shrink_to_fit();
     }
@@ -386,6 +386,7 @@ impl Chunk {
     pub(crate) fn clear(&mut self) {
         self.slots.clear();
         self.shapes.clear();
+        self.shared.clear();
         self.texts.clear();
         self.amounts.clear();
     }

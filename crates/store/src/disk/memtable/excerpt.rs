@@ -17,7 +17,7 @@ use headcount_model::{TenantName, names_in};
 /// The rows of a full chunk.
 pub(crate) const CHUNK_ROWS: usize = 256;
 /// The fixed memory overhead of a chunk or a shape, excluding rows and text.
-const OVERHEAD_BYTES: usize = 264;
+const OVERHEAD_BYTES: usize = 224;
 /// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
 const SHAPE_ROW_BYTES: usize = 64;
 

@@ -20,6 +20,9 @@ const PARALLEL_TENANTS_MIN: usize = 16;
 /// another thread reads the second meanwhile.
 const SHARED_MEMBERS_MAX: usize = DISTINCT_PAIRS_MAX / 3;
 
+/// Held by the one page of the process that has threads. Further pages keep the cores busy anyway.
+static PARALLEL: Mutex<()> = Mutex::new(());
+
 /// The page so far.
 #[derive(Default)]
 struct Progress {
@@ -83,12 +86,10 @@ pub(super) fn read<'r>(
     scanner: impl Fn() -> Scanner<'r> + Sync,
 ) -> Result<MeterPage, Stop> {
     let progress = Mutex::new(Progress::default());
-    let threads = if tenants.len() < PARALLEL_TENANTS_MIN {
-        0
-    } else {
-        threads
-    };
-    on_threads(threads, || {
+    let parallel = (tenants.len() >= PARALLEL_TENANTS_MIN)
+        .then(|| PARALLEL.try_lock())
+        .flatten();
+    on_threads(parallel.as_ref().map_or(0, |_| threads), || {
         let read = read_claimed(&mut scanner(), tenants, &progress);
         read.inspect_err(|_| progress.lock().has_stopped = true)
     })?;
