@@ -283,7 +283,8 @@ impl PartitionedCoordinator {
         let (mut sum, mut missing) = (None, Vec::new());
         for partition in self.partitioning.all() {
             let (_, read) = self.read_partition(partition, query, &options).await?;
-            if !read.as_ref().is_some_and(|read| read.exact) {
+            let waits = options.consistency != Consistency::Eventual;
+            if read.as_ref().is_none_or(|read| waits && !read.exact) {
                 // That partition has used up the wait.
                 options.timeout = Duration::ZERO;
             }

@@ -109,6 +109,11 @@ pub trait Combine: Query {
     /// Whether it lists tenants, which takes a counter much longer than other queries.
     const IS_LISTING: bool = false;
 
+    /// Whether an answer may be so large that only one counter's is taken.
+    fn is_large(&self) -> bool {
+        false
+    }
+
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
 
@@ -162,6 +167,10 @@ impl Combine for UsageQuery {
 
 impl Combine for MeterQuery {
     type Output = Metered;
+
+    fn is_large(&self) -> bool {
+        self.question.is_large()
+    }
 
     /// Takes one answer whole, and never for its sum: a correction may lower that.
     fn combine(&self, selection: &Selection<Metered>) -> Metered {

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hedging::HEDGE_DELAY;
-use super::{ReadError, Reader, Selection};
+use super::{Combine, ReadError, Reader, Selection};
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
@@ -23,7 +24,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 impl Reader {
     /// Gathers answers to a query that takes long. `deadline` limits the wait for a counter that
     /// covers the requirement, not the work.
-    pub(super) async fn scan<Q: ReplicaQuery>(
+    pub(super) async fn scan<Q: Combine + ReplicaQuery>(
         &self,
         members: &MemberSet,
         query: &Q,
@@ -41,12 +42,26 @@ impl Reader {
             wait: requirement.wait.min(left),
             ..requirement.clone()
         };
+        // A large answer is fetched from one counter at a time, until one has given it.
+        let is_answered = &Mutex::new(false);
         let ask = |member| async move {
-            tokio::select! {
+            let turn = if query.is_large() {
+                Some(is_answered.lock().await)
+            } else {
+                None
+            };
+            if turn.as_deref() == Some(&true) {
+                return Err(QueryError::Busy);
+            }
+            let answer = tokio::select! {
                 biased;
                 answer = self.ask(member, query, requirement, floor, deadline) => answer,
                 error = until_silent(member) => Err(error),
+            };
+            if let Some(mut is_answered) = turn {
+                *is_answered = answer.is_ok();
             }
+            answer
         };
         let (delay, deadline) = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
         let gathered = self.hedged_query(members, delay, deadline, ask).await;

@@ -8,6 +8,8 @@
 //! small. If a tenant has more distinct values than all partitions may send at once, a last attempt
 //! asks for that tenant alone, from one partition after the other.
 
+use std::time::Duration;
+
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::counts::read_with;
@@ -78,6 +80,15 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
     }
 }
 
+/// An attempt that is not exact has used up the read's timeout. Returns whether that is so.
+fn stop_waiting_if_late(attempt: &Held, options: &mut ReadOptions) -> bool {
+    let is_late = !attempt.read.exact && options.consistency != Consistency::Eventual;
+    if is_late {
+        options.timeout = Duration::ZERO;
+    }
+    is_late
+}
+
 /// The error for a tenant with too many distinct values. `next` is where an invoice run continues.
 fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
     let skip = next.map(|end| format!(" To skip this tenant, pass cursor={}", end.cursor()));
@@ -112,12 +123,21 @@ impl MeterReads<'_> {
     }
 
     /// Reads a page of a meter.
-    pub(super) async fn page(self, asked: &PageOf, options: ReadOptions) -> Result<Held, Problem> {
-        let mut held = self.shrunk_page(asked, options.clone()).await?;
+    pub(super) async fn page(
+        self,
+        asked: &PageOf,
+        mut options: ReadOptions,
+    ) -> Result<Held, Problem> {
+        let mut held = self.shrunk_page(asked, &mut options).await?;
         if let Some(tenant) = held.read.value.page.too_large.take() {
+            stop_waiting_if_late(&held, &mut options);
+            let (exact, missing) = (held.read.exact, std::mem::take(&mut held.read.missing));
             drop(held);
             // Boxed, because it is rare.
             held = Box::pin(self.large_tenant(asked, tenant, options)).await?;
+            // Only the first answer shows that no tenant precedes this one.
+            held.read.exact &= exact;
+            held.read.missing.extend(missing);
         }
         if asked.distinct.is_some() {
             held.read.value.page.count_values();
@@ -148,7 +168,7 @@ impl MeterReads<'_> {
     }
 
     /// Reads a page that all partitions can build at once.
-    async fn shrunk_page(self, asked: &PageOf, options: ReadOptions) -> Result<Held, Problem> {
+    async fn shrunk_page(self, asked: &PageOf, options: &mut ReadOptions) -> Result<Held, Problem> {
         let partitions = self.partitions();
         let [small, large] =
             [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX].map(|it| shrunk(asked, partitions, it));
@@ -157,14 +177,13 @@ impl MeterReads<'_> {
         let is_first_of_one = asked.limits().0 == 1 && asked.after.is_none();
         if bytes > UNWEIGHED_BYTES_MAX && is_unweighed && is_first_of_one {
             let held = self.weighed(small.into(), 0, options.clone()).await?;
-            // One that is not exact has used up its time.
-            let is_late = !held.read.exact && options.consistency != Consistency::Eventual;
+            let is_late = stop_waiting_if_late(&held, options);
             let page = &held.read.value.page;
             if page.too_large.is_none() && (page.end.is_none() || is_late) {
                 return Ok(held);
             }
         }
-        self.weighed(large.into(), bytes, options).await
+        self.weighed(large.into(), bytes, options.clone()).await
     }
 
     /// Reads a page of a list.

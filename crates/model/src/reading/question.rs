@@ -10,7 +10,7 @@ use super::list::{EntryPage, ListOf};
 use super::meters::{PageOf, TenantSpan};
 use super::page::MeterPage;
 use super::versions::Versions;
-use crate::{ItemHash, TenantName};
+use crate::{DISTINCT_PAIRS_SMALL, ItemHash, TenantName};
 
 /// A question about readings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +62,13 @@ impl MeterQuestion {
                 _ => None,
             },
         }
+    }
+
+    /// Whether its answer may have megabytes of distinct values.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.page()
+            .is_some_and(|asked| asked.members_max() > DISTINCT_PAIRS_SMALL)
     }
 
     /// Whether release 0.4 cannot answer it.

@@ -20,8 +20,8 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
-    DISTINCT_PAIRS_SMALL, ErasedTenants, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd, PageOf,
-    TenantName, TenantSpan, names_in,
+    ErasedTenants, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd, PageOf, TenantName,
+    TenantSpan, names_in,
 };
 
 /// A query in progress, with the data that it has taken from the memtables.
@@ -54,9 +54,7 @@ impl Begun {
 
     /// Whether it may need so much memory that it must run as a long scan.
     pub(crate) fn is_large(&self) -> bool {
-        self.question
-            .page()
-            .is_some_and(|asked| asked.members_max() > DISTINCT_PAIRS_SMALL)
+        self.question.is_large()
     }
 
     /// Takes the data that the query needs from a memtable.
