@@ -1,4 +1,4 @@
-"""The year of `year.py` as readings, with two values and two dimensions. The question is always the last month alone.
+"""The year of `year.py` as readings, with two values, a model, a region and a user. Questions are about the last month.
 
 Invariant: an answer that differs from the drawn readings fails the run. `cargo xtask bench` runs this; the last line is
 the result.
@@ -27,21 +27,22 @@ from year import MONTH, MONTHS, START, draw, median
 
 MODELS = 4
 REGIONS = 3
+USERS = 50_000
 BODY_READINGS = 10_000
 # A period from 09:23:41 on the month's first day, to the same time on its last.
 ODD = 33_821, MONTH - DAY + 33_821
 LINE = (
     '{"id":"' + 32 * "x" + '","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
-    '"dimensions":{"model":"model-#","region":"region-#"}}\n'
+    '"dimensions":{"model":"model-#","region":"region-#","user":"user-#####"}}\n'
 )
-# The sums of `cost` in units of 0.0001, by question.
+# The results in units of 0.0001, by question.
 Answers = dict[str, list[int]]
 
 
 def columns(events: Events) -> list[Numbers]:
-    """Id, tenant, time, tokens, cost in units of 0.0001, model and region."""
+    """Id, tenant, time, tokens, cost in units of 0.0001, model, region and user."""
     random, count = np.random.default_rng(int(events.ids[0])), len(events.ids)
-    ranges = (100, 1_000), (1, 10_000), (0, MODELS), (0, REGIONS)
+    ranges = (100, 1_000), (1, 10_000), (0, MODELS), (0, REGIONS), (0, USERS)
     return [events.ids, events.tenants, events.times, *(random.integers(*it, size=count) for it in ranges)]
 
 
@@ -62,8 +63,13 @@ def bodies(events: Events) -> Iterator[bytes]:
             yield lines[at : at + BODY_READINGS].tobytes()
 
 
+def a_user(events: Events) -> int:
+    """A user who has readings in the largest tenant."""
+    return int(columns(events)[-1][events.tenants == 0][0])
+
+
 def answers(events: Events) -> Answers:
-    _, tenants, times, _, cost, model, _ = columns(events)
+    _, tenants, times, _, cost, model, _, user = columns(events)
     cells = model * (MONTH // DAY) + (times - START) % MONTH // DAY
     invoice = np.bincount(tenants, cost).astype(int).tolist()
     by_model = np.bincount(tenants * MODELS + model, cost).astype(int)
@@ -71,15 +77,24 @@ def answers(events: Events) -> Answers:
     within = (times - START) % MONTH
     odd = int(cost[(tenants == 0) & (within >= ODD[0]) & (within < ODD[1])].sum())
     models = by_model[by_model > 0].tolist()
-    return {"sum": invoice[:1], "odd": [odd], "grouped": grouped, "invoice": invoice, "models": models}
+    return {
+        "sum": invoice[:1],
+        "odd": [odd],
+        "grouped": grouped,
+        "invoice": invoice,
+        "models": models,
+        "max": [int(cost[tenants == 0].max())],
+        "user": [int(cost[(tenants == 0) & (user == a_user(events))].sum())],
+        "users": [10_000 * len(np.unique(user[tenants == 0]))],
+    }
 
 
 def units(amounts: Iterator[str]) -> list[int]:
     return [int(Decimal(it) * 10_000) for it in amounts]
 
 
-def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
-    start = START + month * MONTH
+def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
+    start, expected = START + month * MONTH, answers(events)
     period = f"from={start}&to={start + MONTH}"
 
     def total(period: str = period) -> list[int]:
@@ -96,9 +111,16 @@ def ask_headcount(service: Headcount, month: int, expected: Answers) -> Figures:
         tenants = service.read(f"/meters/cost?{period}&limit=10000&by=model")["tenants"]
         return units(group["total"] for tenant in tenants for group in tenant["groups"])
 
-    odd = partial(total, f"from={start + ODD[0]}&to={start + ODD[1]}")
-    questions: dict[str, Callable[[], list[int]]]
-    questions = {"sum": total, "odd": odd, "grouped": grouped, "invoice": invoice, "models": models}
+    questions: dict[str, Callable[[], list[int]]] = {
+        "sum": total,
+        "odd": partial(total, f"from={start + ODD[0]}&to={start + ODD[1]}"),
+        "grouped": grouped,
+        "invoice": invoice,
+        "models": models,
+        "max": partial(total, f"{period}&measure=max"),
+        "user": partial(total, f"{period}&where=user:user-{a_user(events):05}"),
+        "users": partial(total, f"{period}&measure=distinct&of=user"),
+    }
     figures = {f"{name}_us": 1e6 * median(ask, expected[name]) for name, ask in questions.items()}
     # They are new ids of the same tenant, in a month after the year.
     others = draw(MONTHS + 1, 2_000_000, 1)
@@ -140,7 +162,7 @@ def headcount(options: argparse.Namespace) -> Figures:
         figures = {"items_per_s": count / took, "disk_bytes_per_reading": files / count}
         figures["rss_bytes"] = service.memory_bytes("VmHWM")
         figures["exported_per_s"] = export_rate(options.program, service, options.months - 1, options.events)
-        return figures | ask_headcount(service, options.months - 1, answers(events))
+        return figures | ask_headcount(service, options.months - 1, events)
 
 
 def closings(options: argparse.Namespace) -> Figures:
@@ -165,20 +187,26 @@ def closings(options: argparse.Namespace) -> Figures:
 def in_sql(run: Callable[[str], str], table: str, day: str, options: argparse.Namespace) -> Figures:
     """Neither database gets inserts while it answers."""
     start = START + (options.months - 1) * MONTH
-    last = f"select sum(cost) from {table} where time >= {start} and time < {start + MONTH}"
-    expected = answers(draw(options.months - 1, options.events, options.tenants))
+    last = f"from {table} where time >= {start} and time < {start + MONTH}"
+    events = draw(options.months - 1, options.events, options.tenants)
+    expected = answers(events)
+    # ClickHouse computes `count(distinct)` with `uniqExact`.
+    measures = {"max": "max(cost)", "users": "count(distinct user_id)"}
     rests = {
         "sum": "and tenant = 0",
         "odd": f"and tenant = 0 and time >= {start + ODD[0]} and time < {start + ODD[1]}",
         "grouped": f"and tenant = 0 group by model, {day} order by model, {day}",
         "invoice": "group by tenant order by tenant",
         "models": "group by tenant, model order by tenant, model",
+        "max": "and tenant = 0",
+        "user": f"and tenant = 0 and user_id = 'user-{a_user(events):05}'",
+        "users": "and tenant = 0",
     }
 
-    def ask(rest: str) -> list[int]:
-        return units(iter(run(f"{last} {rest}").split()))
+    def ask(name: str) -> list[int]:
+        return units(iter(run(f"select {measures.get(name, 'sum(cost)')} {last} {rests[name]}").split()))
 
-    return {f"{name}_us": 1e6 * median(partial(ask, rest), expected[name]) for name, rest in rests.items()}
+    return {f"{name}_us": 1e6 * median(partial(ask, name), expected[name]) for name in rests}
 
 
 def each_month(options: argparse.Namespace) -> Iterator[None]:
@@ -189,15 +217,16 @@ def each_month(options: argparse.Namespace) -> Iterator[None]:
 
 
 SELECTED = (
-    "select a, b, c, d, toDecimal64(e, 4) / 10000, 'model-' || toString(f), 'region-' || toString(g) "
-    "from file('readings.bin', RowBinary, 'a UInt32, b UInt32, c UInt32, d UInt32, e UInt32, f UInt32, g UInt32')"
+    "select a, b, c, d, toDecimal64(e, 4) / 10000, 'model-' || toString(f), 'region-' || toString(g), "
+    "'user-' || leftPad(toString(h), 5, '0') from file('readings.bin', RowBinary, "
+    "'a UInt32, b UInt32, c UInt32, d UInt32, e UInt32, f UInt32, g UInt32, h UInt32')"
 )
 
 
 FROM_NDJSON = (
     "select id, toUInt32(substring(tenant, 2)), time, values.input_tokens, values.cost, dimensions.model, "
-    "dimensions.region from file('{}', JSONEachRow, 'id String, tenant String, time UInt32, "
-    "values Tuple(input_tokens Int64, cost Decimal64(4)), dimensions Tuple(model String, region String)')"
+    "dimensions.region, dimensions.user from file('{}', JSONEachRow, 'id String, tenant String, time UInt32, "
+    "values Tuple(input_tokens Int64, cost Decimal64(4)), dimensions Tuple(model String, region String, user String)')"
 )
 
 
@@ -207,7 +236,7 @@ def clickhouse(options: argparse.Namespace) -> Figures:
     sessions = [importlib.import_module("chdb.session").Session("data") for _ in range(CONNECTIONS)]
     sessions[0].query(
         "create table readings (id String, tenant UInt32, time UInt32, input_tokens Int64, cost Decimal64(4), "
-        "model LowCardinality(String), region LowCardinality(String)) engine ReplacingMergeTree "
+        "model LowCardinality(String), region LowCardinality(String), user_id String) engine ReplacingMergeTree "
         f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id) settings fsync_after_insert = 1"
     )
 
@@ -272,12 +301,13 @@ def postgres(options: argparse.Namespace) -> Figures:
     with psql() as run:
         kinds = "id bigint, tenant int, time bigint, input_tokens bigint, cost numeric, model text, region text"
         # Only reads are measured, and the log of the load would take up to 8 GB of disk.
-        run(f"create unlogged table readings ({kinds})")
+        run(f"create unlogged table readings ({kinds}, user_id text)")
         for _ in each_month(options):
             Path("readings.csv").write_bytes(query(SELECTED, "CSV").bytes())
             run(f"copy readings from '{Path.cwd()}/readings.csv' csv")
         run("alter table readings add unique (tenant, id)")
-        run("create index on readings (tenant, time) include (cost, model); create index on readings using brin (time)")
+        run("create index on readings (tenant, time) include (cost, model, user_id)")
+        run("create index on readings using brin (time)")
         run("vacuum analyze readings")
         return in_sql(run, "readings", f"time / {DAY}", options)
 

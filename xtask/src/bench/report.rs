@@ -102,7 +102,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 54] = [
+const COLUMNS: [(&str, &[&str]); 57] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -132,6 +132,9 @@ const COLUMNS: [(&str, &[&str]); 54] = [
     ("by day and model, µs", &["grouped_us"]),
     ("invoice run, µs", &["month_12_invoice_us", "invoice_us"]),
     ("by model, µs", &["models_us"]),
+    ("max, µs", &["max_us"]),
+    ("one user, µs", &["user_us"]),
+    ("distinct users, µs", &["users_us"]),
     ("between odd instants, µs", &["odd_us"]),
     ("first closing, s", &["first_closing_seconds"]),
     ("twelfth closing, s", &["last_closing_seconds"]),
