@@ -23,6 +23,10 @@ const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
 /// patterns of callers.
 const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 
+/// The type of the problem that asks for an upgrade, and what this client adds to its detail.
+const OLDER_COUNTER_TYPE: &str = "urn:headcount:problem:older-counter";
+const OLDER_COUNTER: &str = " (older-counter)";
+
 /// How the type of each problem of a coordinator begins.
 pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
 /// What this client adds to the detail of another server's refusal, likewise.
@@ -134,6 +138,12 @@ impl ClientError {
         matches!(self, Self::Refused { detail, .. } if detail.starts_with(SCAN_TOO_LARGE))
     }
 
+    /// Whether the request needs an upgrade of a node of the cluster.
+    #[must_use]
+    pub fn is_older_counter(&self) -> bool {
+        matches!(self, Self::Unavailable { detail, .. } if detail.contains(OLDER_COUNTER))
+    }
+
     /// Adds to the `detail` of a refusal what the user of a command can do about it. A node can
     /// only name the header that it misses.
     #[must_use]
@@ -214,6 +224,8 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
     };
     if problem.kind.as_deref() == Some(SCAN_TOO_LARGE_TYPE) {
         detail.insert_str(0, SCAN_TOO_LARGE);
+    } else if problem.kind.as_deref() == Some(OLDER_COUNTER_TYPE) {
+        detail += OLDER_COUNTER;
     }
     let is_reopening = problem.kind.as_deref() == Some(REOPENING_TYPE);
     if status >= 500 || TRY_AGAIN.contains(&status) || is_reopening {

@@ -8,6 +8,7 @@ mod batching;
 mod cohorts;
 mod error;
 mod flagged;
+mod lookups;
 mod meters;
 mod node_url;
 mod post;

@@ -123,6 +123,7 @@ impl Divide for MeterQuery {
             | MeterQuestion::PageBetween(_)
             | MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
+            | MeterQuestion::ById(..)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -146,7 +147,8 @@ impl Divide for MeterQuery {
                 .chain(&found.page.too_large)
                 .any(meant),
             MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
-            // They only serve a warning.
+            MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && meant(tenant),
+            // The names do not say whose they are.
             MeterQuestion::NamesIn(_) => false,
             MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
             MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),

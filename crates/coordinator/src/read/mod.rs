@@ -116,7 +116,7 @@ pub enum ReadError {
     #[error("too many scans of usage are running")]
     TooManyScans,
     /// The counters that answered run a release that does not know the query.
-    #[error("a counter runs an older release, which does not know this measure")]
+    #[error("a counter runs an older release, which does not know this kind of read")]
     OlderCounter,
 }
 

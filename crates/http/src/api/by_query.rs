@@ -16,7 +16,7 @@ use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer
 use super::items::{self, ItemAnswer};
 use super::meters::{self, MeterAnswer, MetersAnswer};
 use super::reading_list::{self, ListParams, ReadingsAnswer};
-use super::readings::{self, ReadingAnswer};
+use super::reading_lookup::{self, ReadingAnswer};
 use super::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
 use crate::app::App;
 use crate::connection::caller::Caller;
@@ -148,7 +148,7 @@ pub(crate) async fn get_reading_by_query(
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     let names = (query.take("tenant")?, query.take("id")?);
-    readings::get_reading(app, caller, grant, PathParams(names), query).await
+    reading_lookup::get_reading(app, caller, grant, PathParams(names), query).await
 }
 
 /// Lists the readings of a tenant, for names that a proxy would change in a path.

@@ -133,9 +133,9 @@ mod tests {
     use crate::api::events::EVENTS_ROUTE;
     use crate::api::items::ITEMS_ROUTE;
     use crate::request::params::{
-        ALL_METER_PARAMS, ALL_USAGE_PARAMS, COHORTS_PARAMS, COUNT_PARAMS, COUNTS_PARAMS,
-        ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS, METER_PARAMS, POST_PARAMS,
-        READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
+        ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
+        COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS,
+        METER_PARAMS, POST_PARAMS, READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -229,6 +229,8 @@ mod tests {
                 "/items/{tenant}/meters" => COUNT_PARAMS,
                 "/items/{tenant}/meters/{meter}" => METER_PARAMS,
                 "/meters/{meter}" => ALL_METER_PARAMS,
+                "/meters" => ALL_METERS_PARAMS,
+                "/readings/by-id" => BY_ID_PARAMS,
                 "/tenant/meters" => &[&["tenant"], COUNT_PARAMS].concat(),
                 "/tenant/meter" => &[&["tenant", "meter"], METER_PARAMS].concat(),
                 "/events" => EVENTS_PARAMS,

@@ -1,4 +1,4 @@
-//! `GET /items/{tenant}/meters`, `GET /items/{tenant}/meters/{meter}`, `GET /meters/{meter}`.
+//! `GET /meters` and `GET /meters/{meter}`, and the same below `/items/{tenant}`.
 //!
 //! Invariant: numbers are decimal strings, which no reader rounds. The total of a tenant is on one
 //! page of an invoice run, and limits apply after the partitions are added up.
@@ -20,7 +20,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::meter_query::{self, NameText, SelectionParams, TENANTS_MAX, page_of};
 use crate::request::params::{
-    ALL_METER_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
+    ALL_METER_PARAMS, ALL_METERS_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
 };
 use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
@@ -188,6 +188,19 @@ pub(crate) struct MetersAnswer<'a> {
     /// The tenant.
     tenant: &'a str,
     /// Those in which any reading counts, ascending.
+    meters: Vec<MeterNames>,
+    /// `true` if there are more than 100,000 names, of which some are left out; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    truncated: bool,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+}
+
+/// The meters of all selected tenants together.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct AllMetersAnswer {
+    /// The meters in which any reading counts, ascending.
     meters: Vec<MeterNames>,
     /// `true` if there are more than 100,000 names, of which some are left out; otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -435,6 +448,54 @@ pub(crate) async fn get_meters(
     let meters = read.value.names.into_iter();
     let answer = MetersAnswer {
         tenant: &name,
+        meters: meters
+            .map(|(meter, dimensions)| MeterNames { meter, dimensions })
+            .collect(),
+        truncated: read.value.has_more_names,
+        exact: read.exact,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Lists the meters that any tenant has, with the names of their dimensions.
+#[utoipa::path(
+    get,
+    path = "/meters",
+    tag = "meters",
+    params(
+        (
+            "prefix" = Option<String>,
+            Query,
+            max_length = 256,
+            description = "Only the meters of tenants with this prefix.",
+        ),
+        super::ReadParams,
+    ),
+    responses(
+        (status = 200, description = "The meters of the tenants.", body = AllMetersAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_all_meters(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    grant: Grant,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(ALL_METERS_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let prefix = params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default();
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let read = reads
+        .ask(MeterQuestion::NamesIn(spans(&grant, prefix)), options)
+        .await?;
+    let meters = read.value.names.into_iter();
+    let answer = AllMetersAnswer {
         meters: meters
             .map(|(meter, dimensions)| MeterNames { meter, dimensions })
             .collect(),

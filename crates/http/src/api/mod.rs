@@ -24,6 +24,7 @@ pub(crate) mod post;
 pub(crate) mod purge;
 mod reading_body;
 mod reading_list;
+mod reading_lookup;
 mod reading_schema;
 pub(crate) mod readings;
 pub(crate) mod tenants;
@@ -191,11 +192,13 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(usage::get_all_usage))
         .described(read, routes!(cohorts::get_cohorts))
         .fast(write, Fast::Readings, routes!(readings::post_readings))
-        .described(read, routes!(readings::get_reading))
+        .described(read, routes!(reading_lookup::get_reading))
+        .described(read, routes!(reading_lookup::get_readings_by_id))
         .described(read, routes!(reading_list::get_readings))
         .described(read, routes!(meters::get_meters))
         .described(read, routes!(meters::get_meter))
         .described(read, routes!(meters::get_meter_run))
+        .described(read, routes!(meters::get_all_meters))
         .described(read, routes!(growth::get_growing))
         .described(read, routes!(by_query::get_item_by_query))
         .described(read, routes!(by_query::get_usage_by_query))

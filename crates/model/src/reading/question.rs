@@ -12,6 +12,9 @@ use super::page::MeterPage;
 use super::versions::Versions;
 use crate::{DISTINCT_PAIRS_SMALL, ItemHash, TenantName};
 
+/// The bytes of versions after which one partition leaves out further ids.
+pub const BY_ID_BYTES_MAX: usize = 512 << 10;
+
 /// A question about readings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -29,6 +32,8 @@ pub enum MeterQuestion {
     List(Box<ListOf>),
     /// For [`Metered::names`], of all these tenants together.
     NamesIn(Vec<TenantSpan>),
+    /// For [`Metered::by_id`].
+    ById(TenantName, BTreeSet<ItemHash>),
 }
 
 impl From<PageOf> for MeterQuestion {
@@ -46,7 +51,11 @@ impl MeterQuestion {
     pub fn page(&self) -> Option<&PageOf> {
         match self {
             Self::Page(asked) | Self::PageBetween(asked) => Some(asked),
-            Self::Names(_) | Self::NamesIn(_) | Self::Versions(..) | Self::List(_) => None,
+            Self::Names(_)
+            | Self::NamesIn(_)
+            | Self::Versions(..)
+            | Self::ById(..)
+            | Self::List(_) => None,
         }
     }
 
@@ -54,7 +63,7 @@ impl MeterQuestion {
     #[must_use]
     pub fn tenant(&self) -> Option<&TenantName> {
         match self {
-            Self::Names(tenant) | Self::Versions(tenant, _) => Some(tenant),
+            Self::Names(tenant) | Self::Versions(tenant, _) | Self::ById(tenant, _) => Some(tenant),
             Self::List(asked) => Some(&asked.tenant),
             Self::NamesIn(_) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
@@ -75,7 +84,7 @@ impl MeterQuestion {
     #[must_use]
     pub fn is_extended(&self) -> bool {
         match self {
-            Self::PageBetween(_) | Self::List(_) | Self::NamesIn(_) => true,
+            Self::PageBetween(_) | Self::List(_) | Self::NamesIn(_) | Self::ById(..) => true,
             Self::Page(_) | Self::Names(_) | Self::Versions(..) => false,
         }
     }
@@ -92,6 +101,10 @@ pub struct Metered {
     pub has_more_names: bool,
     /// The versions of an id.
     pub versions: Versions,
+    /// The versions of the known ones among several ids; `None` for those that did not fit into
+    /// [`BY_ID_BYTES_MAX`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub by_id: BTreeMap<ItemHash, Option<Versions>>,
     /// A page of a list.
     #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
     pub list: EntryPage,
@@ -131,6 +144,7 @@ impl Metered {
         }
         self.has_more_names |= other.has_more_names;
         self.versions.absorb(&other.versions);
+        self.by_id.extend(other.by_id);
         self.ids += other.ids;
     }
 }

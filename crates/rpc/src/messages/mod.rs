@@ -12,7 +12,7 @@
 //! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
 //! | `POST /internal/v1/usage/shaped` (windows, cohorts) | the same | the same |
 //! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<Metered>` |
-//! | `POST /internal/v1/meters/hashed` (distinct values, digests) | the same | the same |
+//! | `POST /internal/v1/meters/hashed` (distinct, digest, several ids) | the same | the same |
 //! | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /internal/v1/status` | | [`Status`](super::Status) |
 //! | `GET /internal/v1/growth` | | [`Growth`](headcount_model::Growth) |
@@ -63,7 +63,7 @@ pub const USAGE_PATH: &str = "/internal/v1/usage";
 pub const SHAPED_USAGE_PATH: &str = "/internal/v1/usage/shaped";
 /// The path of queries about readings.
 pub const METERS_PATH: &str = "/internal/v1/meters";
-/// The path of queries for distinct values and digests. Release 0.5 answers it with 404.
+/// The path of queries for distinct values, digests and several ids, which release 0.5 lacks.
 pub const HASHED_METERS_PATH: &str = "/internal/v1/meters/hashed";
 /// The path of requests about erased tenants.
 pub const ERASURE_PATH: &str = "/internal/v1/erasure";

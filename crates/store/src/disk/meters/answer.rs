@@ -4,6 +4,7 @@
 //! counts per meter and dimension names) are merged before use, so a meter whose readings are all
 //! cancelled does not appear.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lookup::RecordLookup;
@@ -20,8 +21,8 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
-    ErasedTenants, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd, PageOf, TenantName,
-    TenantSpan, names_in,
+    BY_ID_BYTES_MAX, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd,
+    PageOf, TenantName, TenantSpan, names_in,
 };
 
 /// A query in progress, with the data that it has taken from the memtables.
@@ -31,8 +32,8 @@ pub(crate) struct Begun {
     memory: Vec<Excerpt>,
     /// The last tenant up to which all excerpts are complete; `None` if none was truncated.
     horizon: Option<TenantName>,
-    /// The memtables' part of the requested id's record.
-    record: Record,
+    /// The memtables' part of the requested ids' records.
+    records: BTreeMap<ItemHash, Record>,
     ids: u64,
     /// The threads that read a page of many tenants; 0 for the calling thread.
     pub(crate) threads: usize,
@@ -46,7 +47,7 @@ impl Begun {
             erased,
             memory: Vec::new(),
             horizon: None,
-            record: Record::default(),
+            records: BTreeMap::new(),
             ids,
             threads: 0,
         }
@@ -69,7 +70,12 @@ impl Begun {
             MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
             MeterQuestion::Versions(tenant, hash) => {
-                meters.add_record(tenant, *hash, &mut self.record);
+                meters.add_record(tenant, *hash, self.records.entry(*hash).or_default());
+            }
+            MeterQuestion::ById(tenant, hashes) => {
+                for hash in hashes {
+                    meters.add_record(tenant, *hash, self.records.entry(*hash).or_default());
+                }
             }
         }
     }
@@ -107,13 +113,39 @@ impl Begun {
             }
             MeterQuestion::NamesIn(spans) => self.add_names(spans, runs, work, &mut found)?,
             MeterQuestion::Versions(tenant, hash) => {
-                let stored = RecordLookup::new(runs).find(&[], tenant, *hash)?;
-                found.versions = stored.versions;
-                found.versions.absorb(&self.record.versions);
+                found.versions = self
+                    .record(&mut RecordLookup::new(runs), tenant, *hash)?
+                    .versions;
+            }
+            MeterQuestion::ById(tenant, hashes) => {
+                let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
+                for &hash in hashes {
+                    let (record, fits) = (
+                        self.record(&mut lookup, tenant, hash)?,
+                        bytes < BY_ID_BYTES_MAX,
+                    );
+                    bytes += record.bytes();
+                    if !record.versions.is_empty() {
+                        found.by_id.insert(hash, fits.then_some(record.versions));
+                    }
+                }
             }
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }
         Ok(found)
+    }
+
+    fn record(
+        &self,
+        lookup: &mut RecordLookup<'_>,
+        tenant: &TenantName,
+        hash: ItemHash,
+    ) -> Result<Record, StoreError> {
+        let mut record = lookup.find(&[], tenant, hash)?;
+        self.records
+            .get(&hash)
+            .inspect(|recent| record.absorb(recent));
+        Ok(record)
     }
 
     fn shape_rows(&self, meter: Option<&str>) -> Vec<RowBuffer> {

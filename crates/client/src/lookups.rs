@@ -1,0 +1,66 @@
+//! Reads that cover many tenants or many ids in one request.
+//!
+//! Invariant: they are strong, so an answer is exact.
+
+use serde::Deserialize;
+
+use crate::public::endpoint;
+use crate::usage::USAGE_TIMEOUT;
+use crate::{ClientError, MeterNames, PublicClient, ReadError, ReadingLookup};
+
+const STRONG: (&str, &str) = ("consistency", "strong");
+
+#[derive(Deserialize)]
+struct AllMeters {
+    meters: Vec<MeterNames>,
+    #[serde(default)]
+    truncated: bool,
+}
+
+#[derive(Deserialize)]
+struct ById {
+    readings: Vec<ReadingLookup>,
+}
+
+impl PublicClient {
+    /// Returns the meters of all tenants that begin with `prefix`, by a strong read.
+    ///
+    /// # Errors
+    /// [`ReadError`]. A list that the service has cut short is inexact. Release 0.5 answers 404.
+    pub async fn all_meters(
+        &self,
+        prefix: &str,
+    ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
+        let get = self
+            .http
+            .get(endpoint(&self.base, "meters")?)
+            .timeout(USAGE_TIMEOUT);
+        let AllMeters { meters, truncated } =
+            self.ask(get.query(&[STRONG, ("prefix", prefix)])).await?;
+        if truncated {
+            Err(ReadError::Inexact(meters))
+        } else {
+            Ok(meters)
+        }
+    }
+
+    /// Looks up 1 to 256 ids of a tenant's readings, by a strong read. The ids are sent in the URL,
+    /// which many proxies limit to 8 KiB.
+    ///
+    /// # Errors
+    /// [`ClientError`]. Release 0.5 answers 404.
+    pub async fn lookup_readings(
+        &self,
+        tenant: &str,
+        ids: &[&str],
+    ) -> Result<Vec<ReadingLookup>, ClientError> {
+        let mut query = vec![STRONG, ("tenant", tenant)];
+        query.extend(ids.iter().map(|id| ("id", *id)));
+        let get = self.http.get(endpoint(&self.base, "readings/by-id")?);
+        let ById { readings } = self.ask(get.query(&query)).await?;
+        let incomplete = || ClientError::Unexpected("it lacks some of the ids".to_owned());
+        (readings.len() == ids.len())
+            .then_some(readings)
+            .ok_or_else(incomplete)
+    }
+}

@@ -1,0 +1,201 @@
+//! `GET /items/{tenant}/readings/{id}`, `GET /readings/by-id`: what counts of ids.
+//!
+//! Invariant: an id has the same answer alone and among others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::meter_reads::MeterReads;
+use super::reading_list::UtcTime;
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams, item_hash};
+use crate::response::Whole;
+use headcount_model::{Decimal, MeterQuestion, Versions};
+
+/// The most ids of one request.
+const IDS_MAX: usize = 256;
+
+/// The ids to look up.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct ByIdParams {
+    /// The tenant.
+    #[param(inline, example = "asd")]
+    tenant: super::counts::TenantText,
+    /// An id. Repeat it for up to 256 ids.
+    #[param(min_items = 1, max_items = 256)]
+    id: Vec<String>,
+}
+
+/// What counts of an id in one meter.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Counting<'a> {
+    /// A decimal number without an exponent.
+    #[schema(value_type = String)]
+    value: Decimal,
+    /// Its time, in UTC.
+    #[schema(value_type = String, format = DateTime)]
+    time: UtcTime,
+    /// Its revision.
+    revision: u64,
+    /// Its dimensions.
+    #[schema(value_type = BTreeMap<String, String>)]
+    dimensions: BTreeMap<&'a str, &'a str>,
+}
+
+/// What counts of an id.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ReadingAnswer<'a> {
+    /// The tenant.
+    tenant: &'a str,
+    /// The id.
+    id: &'a str,
+    /// Whether it is voided, and so never counts.
+    voided: bool,
+    /// `true` if the tenant is erased; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    erased: bool,
+    /// By meter; empty for an id that is unknown or voided.
+    meters: BTreeMap<String, Counting<'a>>,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+}
+
+/// What counts of several ids.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ReadingsByIdAnswer<'a> {
+    /// One answer for each id, in the order of the request.
+    readings: Vec<ReadingAnswer<'a>>,
+    /// Whether the answer includes everything that the read requires.
+    exact: bool,
+}
+
+fn counting(versions: &Versions) -> BTreeMap<String, Counting<'_>> {
+    let meters = versions.counting().map(|(meter, version)| {
+        let parts = version.parts();
+        let counting = Counting {
+            value: parts.value(meter).unwrap_or_default(),
+            time: UtcTime(parts.time_ms),
+            revision: parts.revision,
+            dimensions: parts.dimensions().collect(),
+        };
+        (meter.to_owned(), counting)
+    });
+    meters.collect()
+}
+
+/// Returns what counts of a reading in each meter, for disputes.
+#[utoipa::path(
+    get,
+    path = "/items/{tenant}/readings/{id}",
+    tag = "meters",
+    params(super::TenantParam, super::IdParam, super::ReadParams),
+    responses(
+        (status = 200, description = "What counts of the id.", body = ReadingAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_reading(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    grant: Grant,
+    PathParams((name, id)): PathParams<(String, String)>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(ITEM_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let question = MeterQuestion::Versions(grant.tenant(&name)?, item_hash(&id)?);
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let read = reads.ask(question, options).await?;
+    let versions = &read.value.versions;
+    let answer = ReadingAnswer {
+        tenant: &name,
+        id: &id,
+        voided: versions.is_void(),
+        meters: counting(versions),
+        erased: versions.is_empty() && app.is_erased(&name).await,
+        exact: read.exact,
+    };
+    app.large_answer(&grant, &answer)
+}
+
+/// Returns what counts of several readings of one tenant.
+#[utoipa::path(
+    get,
+    path = "/readings/by-id",
+    tag = "meters",
+    params(ByIdParams, super::ReadParams),
+    responses(
+        (status = 200, description = "What counts of each id.", body = ReadingsByIdAnswer),
+        super::ReadProblems,
+        super::KeyProblems,
+    ),
+)]
+pub(crate) async fn get_readings_by_id(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    grant: Grant,
+    mut params: QueryParams,
+) -> Result<Whole, Problem> {
+    params.only(BY_ID_PARAMS)?;
+    let (name, options) = (
+        params.take("tenant")?,
+        params.read_options(app.coordinator.partitioning())?,
+    );
+    let hashes = params
+        .all("id")
+        .map(item_hash)
+        .collect::<Result<Vec<_>, _>>()?;
+    if !(1..=IDS_MAX).contains(&hashes.len()) {
+        return Err(Problem::invalid_parameter(format!(
+            "id must be given 1 to {IDS_MAX} times."
+        )));
+    }
+    let question = MeterQuestion::ById(grant.tenant(&name)?, hashes.iter().copied().collect());
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let read = reads.ask(question, options).await?;
+    let (found, unknown) = (&read.value.by_id, Versions::default());
+    let erased = found.is_empty() && app.is_erased(&name).await;
+    let readings = params.all("id").zip(&hashes).map(|(id, hash)| {
+        let versions = found.get(hash).map_or(Some(&unknown), Option::as_ref)?;
+        Some(ReadingAnswer {
+            tenant: &name,
+            id,
+            voided: versions.is_void(),
+            meters: counting(versions),
+            erased,
+            exact: read.exact,
+        })
+    });
+    let too_large = || {
+        Problem::invalid_parameter(
+            "These readings are too large for one answer. Ask for fewer ids.",
+        )
+    };
+    let readings = readings.collect::<Option<_>>().ok_or_else(too_large)?;
+    app.large_answer(
+        &grant,
+        &ReadingsByIdAnswer {
+            readings,
+            exact: read.exact,
+        },
+    )
+}
