@@ -1,143 +1,177 @@
-//! What the earlier closings have of each tenant: a checksum of each period's totals, and where the
-//! entries are.
+//! What the earlier closings have of each tenant, read from their indexes.
 //!
-//! Invariant: a checksum is linear in sums and counts. So the totals of all closings add up to that
-//! of the service's answer, in 16 bytes however many groups there are.
+//! Invariant: memory does not grow with the number of closings. All tenants have a [`Balance`],
+//! which sums their periods. An [`Account`] has each period, and exists only while its tenant is
+//! being closed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
-use std::ops::{AddAssign, Range};
+use std::io::{self, BufRead, BufReader};
+use std::iter::Peekable;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
-use headcount_model::{DECIMALS, Decimal};
+use headcount_model::{Decimal, ItemHash};
+use serde::Deserialize;
 
-use crate::entries::{self, Indexed};
 use crate::error::{At, Error};
-use crate::folder::{Closing, ENTRIES};
-use crate::totals::{Group, Total};
+use crate::index::{Digests, Record};
+use crate::manifest::Manifest;
+use crate::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 
-/// What a closing keeps of a meter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Measure {
-    Sum,
-    Count,
+/// The sums of a tenant's open periods.
+#[derive(Debug, Default)]
+pub(crate) struct Balance {
+    /// The number of periods that are final for this tenant, because it was erased.
+    pub erased_periods: usize,
+    /// The digests of those periods, and of the later ones.
+    pub erased: Digests,
+    pub digests: Digests,
+    /// Whether any period after the erased ones has billed it, even a final one.
+    pub is_billed: bool,
 }
 
-impl Measure {
-    pub(crate) const ALL: [Self; 2] = [Self::Count, Self::Sum];
+pub(crate) type Balances = BTreeMap<String, Balance>;
 
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Sum => "sum",
-            Self::Count => "count",
-        }
-    }
+/// What the books have of one period of a tenant.
+#[derive(Debug, Default)]
+pub(crate) struct Booked {
+    pub digests: Digests,
+    pub measures: BTreeMap<String, Decimal>,
+    /// The closing and the bytes of each block of entries, the oldest first.
+    pub blocks: Vec<(usize, Range<u64>)>,
 }
 
-/// The sum of amounts, each times a hash of what it measures, modulo 2^128.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Checksum(u128);
-
-impl Checksum {
-    pub(crate) fn of(meter: &str, group: &Group, measure: Measure, amount: Decimal) -> Self {
-        let key = serde_json::to_vec(&(meter, group, measure.as_str())).unwrap_or_default();
-        let hash = blake3::hash(&key);
-        let weight = u128::from_le_bytes(*hash.as_bytes().first_chunk().unwrap_or(&[0; 16]));
-        let (whole, fraction) = amount.parts();
-        let units = whole.wrapping_mul(10_i128.pow(DECIMALS as u32));
-        let units = units.wrapping_add(fraction.into()).cast_unsigned();
-        // An odd weight is invertible, so a single difference is never missed.
-        Self((weight | 1).wrapping_mul(units))
-    }
-
-    fn of_total(total: &Total, group: &Group) -> Self {
-        let mut sum = Self::of(&total.meter, group, Measure::Sum, total.value);
-        sum += Self::of(&total.meter, group, Measure::Count, total.count.into());
-        sum
-    }
-}
-
-impl AddAssign for Checksum {
-    fn add_assign(&mut self, other: Self) {
-        self.0 = self.0.wrapping_add(other.0);
-    }
-}
-
-/// The checksums of a tenant's totals.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Checksums {
-    /// By the number of each period that has totals, with their groups.
-    pub periods: BTreeMap<usize, Checksum>,
-    /// Of all periods together, without groups.
-    pub overall: Checksum,
-}
-
-impl Checksums {
-    pub(crate) fn add(&mut self, period: usize, total: &Total) {
-        *self.periods.entry(period).or_default() += Checksum::of_total(total, &total.dimensions);
-        self.overall += Checksum::of_total(total, &Group::new());
-    }
-
-    pub(crate) fn of_period(&self, period: usize) -> Checksum {
-        self.periods.get(&period).copied().unwrap_or_default()
-    }
-}
-
-/// Where some entries of a tenant are.
-#[derive(Debug)]
-pub(crate) struct Block {
-    /// The number of the closing that has them.
-    pub closing: usize,
-    pub range: Range<u64>,
-    pub period: usize,
-    pub has_voids: bool,
-}
-
-/// What the books have of one tenant, apart from its final periods.
+/// What the books have of a tenant's open periods.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
-    /// The number of periods that are final, because the tenant was erased.
-    pub final_periods: usize,
-    pub checksums: Checksums,
-    /// In the order in which they were written.
-    pub blocks: Vec<Block>,
+    pub periods: BTreeMap<usize, Booked>,
+    /// The ids that were refunded as voided, and so must never count again.
+    pub voided: HashSet<ItemHash>,
 }
 
-pub(crate) type Accounts = BTreeMap<String, Account>;
+impl Account {
+    /// Adds up the lines that [`Accounts::take`] returned.
+    pub(crate) fn read(lines: Vec<u8>, open: &Range<usize>) -> io::Result<Self> {
+        let mut account = Self::default();
+        for record in serde_json::Deserializer::from_slice(&lines).into_iter() {
+            account.add(record?, open);
+        }
+        Ok(account)
+    }
 
-/// Reads the accounts of closings that are verified.
-pub(crate) fn read(closings: &[Closing]) -> Result<Accounts, Error> {
-    let (mut accounts, mut periods) = (Accounts::new(), HashMap::new());
-    for (number, Closing { manifest, .. }) in closings.iter().enumerate() {
-        periods.insert(&manifest.period.from, number);
+    fn add(&mut self, record: Record, open: &Range<usize>) {
+        for hash in &record.unvoided {
+            self.voided.remove(hash);
+        }
+        if open.contains(&record.period) {
+            self.voided.extend(record.voided);
+            let booked = self.periods.entry(record.period).or_default();
+            booked.digests.add_all(&record.digests);
+            for (charge, value) in record.measures {
+                let billed = booked.measures.entry(charge).or_default();
+                *billed = *billed + value;
+            }
+            booked
+                .blocks
+                .extend((!record.block.is_empty()).then_some((record.closing, record.block)));
+        }
+    }
+}
+
+fn each_line(
+    indexes: &[PathBuf],
+    mut take: impl FnMut(&str, &Path) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut line = String::new();
+    for path in indexes {
+        let mut file = BufReader::new(File::open(path).at(path)?);
+        while file.read_line(&mut line).at(path)? > 0 {
+            take(&line, path)?;
+            line.clear();
+        }
+    }
+    Ok(())
+}
+
+/// Reads the balances from indexes that are verified.
+pub(crate) fn balances(
+    closed: &[&Manifest],
+    indexes: &[PathBuf],
+    open: &Range<usize>,
+) -> Result<Balances, Error> {
+    let mut balances = Balances::new();
+    for (number, manifest) in closed.iter().enumerate() {
         for tenant in &manifest.erased {
-            accounts.entry(tenant.clone()).or_default().final_periods = number + 1;
+            balances.entry(tenant.clone()).or_default().erased_periods = number + 1;
         }
     }
-    for (number, closing) in closings.iter().enumerate() {
-        for total in closing.totals()? {
-            let total = total?;
-            let unknown = || Error::damaged(&closing.dir, "a total is of no period of this folder");
-            let period = *periods.get(&total.from).ok_or_else(unknown)?;
-            let account = accounts.entry(total.tenant.clone()).or_default();
-            if period >= account.final_periods {
-                account.checksums.add(period, &total);
-            }
+    each_line(indexes, |line, path| {
+        let record: Record = serde_json::from_str(line).at(path)?;
+        if record.closing >= closed.len() || record.period > record.closing {
+            return Err(Error::damaged(
+                path,
+                "a line is of no period of this folder",
+            ));
         }
-        let path = &closing.dir.join(ENTRIES);
-        let add = |Indexed { header, range }: Indexed<'_>| {
-            // The block that ends the file has no tenant.
-            if !header.tenant.is_empty() {
-                let account = accounts.entry(header.tenant.to_owned()).or_default();
-                let block = Block {
-                    closing: number,
-                    range,
-                    period: header.period,
-                    has_voids: header.has_voids,
-                };
-                (account.blocks).extend((block.period >= account.final_periods).then_some(block));
+        let balance = balances.entry(record.tenant).or_default();
+        let is_erased = record.period < balance.erased_periods;
+        balance.is_billed |= !is_erased;
+        if open.contains(&record.period) {
+            let sum = if is_erased {
+                &mut balance.erased
+            } else {
+                &mut balance.digests
+            };
+            sum.add_all(&record.digests);
+        }
+        Ok(())
+    })?;
+    Ok(balances)
+}
+
+/// The records of some tenants, sorted by tenant: its name, a zero byte, a sequence number and the
+/// line.
+pub(crate) struct Accounts(Peekable<Sorted>);
+
+impl Accounts {
+    pub(crate) fn sort(
+        indexes: &[PathBuf],
+        is_wanted: impl Fn(&str) -> bool,
+        scratch: &Path,
+    ) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Named<'a> {
+            #[serde(borrow)]
+            tenant: Cow<'a, str>,
+        }
+        let (mut sorter, mut sequence) = (Sorter::new(scratch, SORT_BYTES_MAX), 0_u64);
+        each_line(indexes, |line, path| {
+            let Named { tenant } = serde_json::from_str(line).at(path)?;
+            sequence += 1;
+            if is_wanted(&tenant) {
+                let fields = [
+                    tenant.as_bytes(),
+                    &[0],
+                    &sequence.to_be_bytes(),
+                    line.as_bytes(),
+                ];
+                sorter.push(&fields).at(scratch)?;
             }
-        };
-        entries::index(File::open(path).at(path)?, add).at(path)?;
+            Ok(())
+        })?;
+        Ok(Self(sorter.finish().at(scratch)?.peekable()))
     }
-    Ok(accounts)
+
+    /// The lines of a tenant. Each wanted tenant must be taken, in the order of the names.
+    pub(crate) fn take(&mut self, tenant: &str) -> io::Result<Vec<u8>> {
+        let (mut lines, prefix) = (Vec::new(), [tenant.as_bytes(), &[0]].concat());
+        let is_later =
+            |next: &io::Result<Vec<u8>>| next.as_ref().is_ok_and(|next| !next.starts_with(&prefix));
+        while let Some(sorted) = self.0.next_if(|next| !is_later(next)).transpose()? {
+            lines.extend_from_slice(&sorted[prefix.len() + size_of::<u64>()..]);
+        }
+        Ok(lines)
+    }
 }

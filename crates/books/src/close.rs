@@ -7,6 +7,7 @@
     reason = "a run waits for all tasks that it starts"
 )]
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,18 +15,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_model::Aggregate;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::accounts::{self, Accounts};
-use crate::error::{Error, LOSSES_MAX};
-use crate::folder::{self, Closing, ENTRIES, Unfinished};
+use crate::accounts::{self, Account, Accounts};
+use crate::error::{At, Error, LOSSES_MAX};
+use crate::folder::{self, Closing, Unfinished};
 use crate::manifest::Manifest;
+use crate::periods::Periods;
 use crate::plan::{Plan, Request};
 use crate::service::{PARALLEL_MAX, Service};
-use crate::survey::{Survey, Work};
+use crate::survey::{Survey, Task};
 use crate::tenant::{Outcome, Run, Tenant};
+use crate::{meter_checks, neighbours};
 
 /// The tenants that may be finished while a large one before them is not.
 const AHEAD_MAX: usize = 64;
@@ -43,7 +47,7 @@ pub struct Options {
     pub retry_for: Duration,
     /// What to close.
     pub request: Request,
-    /// Whether to list all earlier periods, also those whose totals are as billed.
+    /// Whether to list all open periods, also those whose digests are as billed.
     pub recheck: bool,
     /// Whether to go on if the service has lost data.
     pub refund_missing: bool,
@@ -94,16 +98,22 @@ pub async fn close(
         (closings, planned) = plan(options)?;
     }
     tell(Event::Stage("checking the books"));
-    let verified = stream::iter(closings).map(|it| blocking(|| it.verify().map(|()| it)));
+    let last = closings.last().map(|closing| closing.manifest.clone());
+    let verified = stream::iter(closings).map(|closing| {
+        let is_final = last
+            .as_ref()
+            .is_some_and(|last| last.is_final(&closing.manifest.period.to));
+        blocking(move || closing.verify(is_final).map(|()| closing))
+    });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
     match planned {
-        Plan::New(manifest) => close_new(options, &closings, *manifest, &tell).await,
+        Plan::New(manifest) => close_new(options, closings, *manifest, &tell).await,
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
-            let is_ignored = options.request.asks_beyond(&closing.manifest.period);
+            let is_ignored = options.request.asks_beyond(&closing.manifest);
             if is_ignored || options.recheck || options.refund_missing {
-                let why = "this period is closed already, so --meter, --by, --recheck and \
-                           --refund-missing change nothing";
+                let why = "this period is closed already, so --meter, --ignore-meter, --by, \
+                           --recheck and --refund-missing change nothing";
                 tell(Event::Warning(why));
             }
             Ok(closing)
@@ -111,92 +121,176 @@ pub async fn close(
     }
 }
 
-async fn close_new(
-    options: &Options,
-    closings: &[Closing],
-    mut manifest: Manifest,
+/// Reads what the service has, and warns of what the new closing would miss or bill twice.
+async fn survey(
+    service: &Service,
+    (new, previous): (&Manifest, Option<&Manifest>),
+    periods: &Periods,
+    folder: &Path,
     tell: &Tell,
-) -> Result<Closing, Error> {
-    manifest.previous = closings.last().map(|it| it.hash.clone());
-    let service = Service::new(&options.url, &options.key, options.retry_for)?;
-    let manifests = closings.iter().map(|it| &it.manifest).chain([&manifest]);
-    let periods = Vec::from_iter(manifests.map(|it| it.period.clone()));
-    let accounts = accounts::read(closings)?;
-    tell(Event::Stage("comparing totals"));
-    let survey = Survey::read(&service, &manifest.tenants, &periods).await?;
-    let warn = |text: &str| tell(Event::Warning(text));
-    (survey.check_meters(&service, &manifest.tenants, &periods, warn)).await?;
-    let work = survey.work(&accounts, periods.len(), options.recheck);
-    let folder: Option<&Path> = (!options.dry_run).then_some(&options.folder);
-    let mut unfinished = Unfinished::begin(folder)?;
-    let on_page = Arc::clone(tell);
-    let run = Run {
-        service,
-        runtime: Handle::current(),
-        periods,
-        entry_files: closings.iter().map(|it| it.dir.join(ENTRIES)).collect(),
-        scratch: unfinished.dir().to_owned(),
-        refund_missing: options.refund_missing,
-        on_page: Box::new(move |entries| on_page(Event::Listed(entries))),
-        is_stopped: AtomicBool::new(false),
-    };
-    let (mut losses, mut left) = (Vec::new(), work.len());
-    let keep = |tenant: String, outcome| {
-        left -= 1;
-        tell(Event::Stage(&format!("{left} tenants to go")));
+) -> Result<Survey, Error> {
+    tell(Event::Stage("comparing digests"));
+    let survey = Survey::read(service, &new.tenants, periods).await?;
+    let names = service.names(&new.tenants, survey.tenants.keys()).await?;
+    let warnings = [
+        meter_checks::check_names(new, previous, &names)?,
+        meter_checks::unbilled(service, new, &names).await?,
+        neighbours::warnings(folder, &new.tenants, periods.open()),
+    ];
+    warnings
+        .iter()
+        .flatten()
+        .for_each(|text| tell(Event::Warning(text)));
+    if survey.measure != Aggregate::Digest {
+        let why = "the service has no digests, so all open periods are listed again; upgrade it";
+        tell(Event::Warning(why));
+    }
+    Ok(survey)
+}
+
+/// Collects the outcomes of the tenants.
+struct Collector<'a> {
+    manifest: Manifest,
+    unfinished: Unfinished,
+    makes_final: bool,
+    losses: Vec<String>,
+    tenants_left: usize,
+    tell: &'a Tell,
+}
+
+impl Collector<'_> {
+    fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
+        self.tenants_left -= 1;
+        (self.tell)(Event::Stage(&format!(
+            "{} tenants to go",
+            self.tenants_left
+        )));
         match outcome {
+            Outcome::Drafted { is_busy: true, .. } if self.makes_final => {
+                return Err(Error::Busy(tenant));
+            }
             Outcome::Drafted {
                 draft,
                 is_busy,
                 has_losses,
+                has_unbilled,
             } => {
-                unfinished.add(*draft)?;
-                manifest.missing.extend(has_losses.then(|| tenant.clone()));
-                manifest.busy.extend(is_busy.then_some(tenant));
+                self.unfinished.add(*draft)?;
+                if has_unbilled {
+                    (self.tell)(Event::Warning(&format!(
+                        "the tenant {tenant:?} was reopened, and has usage in the periods that \
+                         its erasure made final. Readings that were not billed before the erasure \
+                         stay unbilled; a second folder can close a period that was missed"
+                    )));
+                }
+                self.manifest
+                    .missing
+                    .extend(has_losses.then(|| tenant.clone()));
+                self.manifest.busy.extend(is_busy.then_some(tenant));
             }
-            Outcome::Erased => manifest.erased.push(tenant),
-            Outcome::Lost(remedies) => losses.extend(remedies),
+            Outcome::Erased => self.manifest.erased.push(tenant),
+            Outcome::Lost(remedies) => self.losses.extend(remedies),
             Outcome::Stopped => {}
         }
-        match losses.len() < LOSSES_MAX {
-            true => Ok(()),
-            false => Err(Error::Lost(std::mem::take(&mut losses))),
+        if self.losses.len() >= LOSSES_MAX {
+            return Err(Error::Lost(std::mem::take(&mut self.losses)));
         }
-    };
-    close_tenants(Arc::new(run), accounts, work, keep).await?;
-    match losses.is_empty() {
-        true => unfinished.finish(manifest),
-        false => Err(Error::Lost(losses)),
+        Ok(())
     }
 }
 
-/// Gives each outcome to `keep`, in the order of the tenants, until either fails.
+async fn close_new(
+    options: &Options,
+    closings: Vec<Closing>,
+    mut manifest: Manifest,
+    tell: &Tell,
+) -> Result<Closing, Error> {
+    manifest.previous = closings.last().map(|closing| closing.hash.clone());
+    let service = Service::new(&options.url, &options.key, options.retry_for)?;
+    let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
+    let (periods, previous) = (
+        Periods::new(&closed, &manifest.period),
+        closed.last().copied(),
+    );
+    let survey = survey(
+        &service,
+        (&manifest, previous),
+        &periods,
+        &options.folder,
+        tell,
+    )
+    .await?;
+    tell(Event::Stage("reading the books"));
+    let mut unfinished = Unfinished::begin((!options.dry_run).then_some(&options.folder))?;
+    let (indexes, scratch) = (
+        unfinished.earlier_indexes(&closings)?,
+        unfinished.dir().to_owned(),
+    );
+    let (balances, measure) = (
+        accounts::balances(&closed, &indexes, &periods.open)?,
+        survey.measure,
+    );
+    let tasks = survey.tasks(balances, &periods.open, options.recheck);
+    let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
+    let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;
+    let mut collector = Collector {
+        makes_final: manifest.final_before != previous.and_then(|last| last.final_before.clone()),
+        manifest,
+        unfinished,
+        losses: Vec::new(),
+        tenants_left: tasks.len(),
+        tell,
+    };
+    let on_page = Arc::clone(tell);
+    let run = Run {
+        service,
+        measure,
+        runtime: Handle::current(),
+        periods,
+        closings,
+        scratch,
+        recheck: options.recheck,
+        refund_missing: options.refund_missing,
+        on_page: Box::new(move |entries| on_page(Event::Listed(entries))),
+        is_stopped: AtomicBool::new(false),
+    };
+    close_tenants(Arc::new(run), accounts, tasks, &mut collector).await?;
+    if !collector.losses.is_empty() {
+        return Err(Error::Lost(collector.losses));
+    }
+    collector.unfinished.finish(collector.manifest)
+}
+
+/// Gives each outcome to the collector, in the order of the tenants, until either fails.
 async fn close_tenants(
     run: Arc<Run>,
     mut accounts: Accounts,
-    work: Work,
-    mut keep: impl FnMut(String, Outcome) -> Result<(), Error>,
+    tasks: BTreeMap<String, Task>,
+    collector: &mut Collector<'_>,
 ) -> Result<(), Error> {
     let turns = &Semaphore::new(PARALLEL_MAX);
-    let work = stream::iter(work).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
-    let outcomes = work.map(|(name, periods)| {
-        let (run, account) = (Arc::clone(&run), accounts.remove(&name).unwrap_or_default());
+    let tasks = stream::iter(tasks).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
+    let outcomes = tasks.map(|(name, task)| {
+        let (run, account) = (Arc::clone(&run), accounts.take(&name));
         async move {
             let _turn = turns.acquire().await;
             blocking(move || {
+                let account =
+                    Account::read(account.at(&run.scratch)?, &task.open).at(&run.scratch)?;
                 let tenant = Tenant {
                     run: &run,
                     name: &name,
+                    task: &task,
                     account: &account,
                 };
-                tenant.close(periods).map(|outcome| (name, outcome))
+                tenant.close().map(|outcome| (name, outcome))
             })
             .await
         }
     });
     let (mut outcomes, mut kept) = (outcomes.buffered(AHEAD_MAX), Ok(()));
     while let Some(closed) = outcomes.next().await {
-        kept = kept.and_then(|()| closed.and_then(|(name, outcome)| keep(name, outcome)));
+        kept = kept.and_then(|()| closed.and_then(|(name, outcome)| collector.add(name, outcome)));
         run.is_stopped.store(kept.is_err(), Ordering::Relaxed);
     }
     kept

@@ -6,94 +6,143 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::iter::Peekable;
 use std::path::Path;
 
-use headcount_model::Version;
-use serde::{Deserialize, Serialize};
+use headcount_model::{Version, VersionParts};
 
 use crate::entries::Line;
-use crate::sort::{Record, Sorted, Sorter};
-
-/// What the allocator adds to the two strings of a record.
-const OVERHEAD_BYTES: usize = 32;
+use crate::sort::Sorter;
 
 /// Where an entry was met.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Listed,
     Billed,
+    /// Refunded because another version had displaced it.
+    Corrected,
+    /// Refunded because it was voided or lost.
     Refunded,
-    /// Refunded because its id was voided.
-    Voided,
-    /// The same in a period that is not listed, where only the void matters.
-    VoidedElsewhere,
-    /// Any other line of such a period. After a void, it shows that its loss was accepted.
-    Elsewhere,
-}
-
-/// Why a change may show that the service has lost data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Doubt {
-    /// It was billed, and the list has neither it nor a successor.
-    Gone,
-    /// It was refunded as voided, and is listed again.
-    Unvoided,
-}
-
-/// An entry with an id. The order of the fields is that of the sort.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Met {
-    id: String,
-    /// How many were met before it.
-    turn: u64,
-    origin: Origin,
-    version: String,
-}
-
-/// What a closing must enter. The order of the fields is that of the sort: equal content is
-/// adjacent, and there entries without ids come first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Change {
-    pub time_ms: u64,
-    pub version: String,
-    pub id: Option<String>,
-    pub sign: i8,
-    pub doubt: Option<Doubt>,
-}
-
-impl Record for Met {
-    fn heap_bytes(&self) -> usize {
-        self.id.len() + self.version.len() + OVERHEAD_BYTES
-    }
-}
-
-impl Record for Change {
-    fn heap_bytes(&self) -> usize {
-        self.id.as_ref().map_or(0, String::len) + self.version.len() + OVERHEAD_BYTES
-    }
 }
 
 impl Origin {
+    const ALL: [Self; 4] = [Self::Listed, Self::Billed, Self::Corrected, Self::Refunded];
+
     /// What an entry adds to the difference.
     fn sign(self) -> i8 {
         match self {
-            Self::Listed | Self::Refunded | Self::Voided => 1,
+            Self::Listed | Self::Corrected | Self::Refunded => 1,
             Self::Billed => -1,
-            Self::VoidedElsewhere | Self::Elsewhere => 0,
         }
     }
 }
 
+/// Why a change may show that the service has lost data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// It was billed, and the list has neither it nor a successor.
+    Gone,
+    /// It was refunded as corrected, and is listed again.
+    Uncorrected,
+    /// Its id was refunded as voided, and is listed again.
+    Unvoided,
+}
+
+impl Doubt {
+    const ALL: [Self; 3] = [Self::Gone, Self::Uncorrected, Self::Unvoided];
+}
+
+/// What an entry does to the books.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Effect {
+    /// 1 to bill it, -1 to refund it, 0 if it needs no line.
+    pub sign: i8,
+    /// Whether it is one of the entries that the period has after this closing.
+    pub is_kept: bool,
+    pub doubt: Option<Doubt>,
+}
+
+impl Effect {
+    const NEW: Self = Self {
+        sign: 1,
+        ..Self::KEPT
+    };
+    const KEPT: Self = Self {
+        sign: 0,
+        is_kept: true,
+        doubt: None,
+    };
+}
+
+/// An entry with its effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub time_ms: u64,
+    pub version: Version,
+    pub id: Option<String>,
+    pub effect: Effect,
+}
+
+fn unreadable() -> io::Error {
+    io::Error::other("a temporary file is damaged")
+}
+
 impl Change {
-    fn new(id: Option<String>, version: &Version, sign: i8, doubt: Option<Doubt>) -> Self {
-        Self {
-            time_ms: version.parts().time_ms,
-            version: version.as_str().to_owned(),
+    /// Adds a change to a sort in which equal content is adjacent, with entries without ids first.
+    fn push(sorter: &mut Sorter<'_>, id: &str, version: &str, effect: Effect) -> io::Result<()> {
+        let time = VersionParts::of(version)
+            .unwrap_or_default()
+            .time_ms
+            .to_be_bytes();
+        let doubt = effect.doubt.map_or(u8::MAX, |doubt| doubt as u8);
+        let effect = [0, effect.sign.cast_unsigned(), effect.is_kept.into(), doubt];
+        sorter.push(&[&time, version.as_bytes(), &[0], id.as_bytes(), &effect])
+    }
+
+    fn read(sorted: &[u8]) -> Option<Self> {
+        let (time, rest) = sorted.split_first_chunk()?;
+        let (texts, &[_, sign, is_kept, doubt]) = rest.split_last_chunk()?;
+        let (version, id) = str::from_utf8(texts).ok()?.split_once('\0')?;
+        Some(Self {
+            time_ms: u64::from_be_bytes(*time),
+            version: Version::trusted(version),
+            id: (!id.is_empty()).then(|| id.to_owned()),
+            effect: Effect {
+                sign: sign.cast_signed(),
+                is_kept: is_kept == 1,
+                doubt: Doubt::ALL.get(usize::from(doubt)).copied(),
+            },
+        })
+    }
+}
+
+/// An entry in the sort by id: a hash of the id, which makes comparisons short; the id and a zero
+/// byte; a sequence number; the origin; and the version.
+struct Met<'a> {
+    /// The bytes up to the zero byte, which the entries of one id share.
+    key: &'a [u8],
+    id: &'a str,
+    origin: Origin,
+    version: &'a str,
+}
+
+impl<'a> Met<'a> {
+    fn read(sorted: &'a [u8]) -> Option<Self> {
+        const NUMBER_BYTES: usize = size_of::<u64>();
+        let id = std::ffi::CStr::from_bytes_until_nul(sorted.get(NUMBER_BYTES..)?)
+            .ok()?
+            .to_str()
+            .ok()?;
+        let (key, rest) = sorted.split_at(NUMBER_BYTES + id.len() + 1);
+        let (origin, version) = rest.get(NUMBER_BYTES..)?.split_first()?;
+        Some(Self {
+            key,
             id,
-            sign,
-            doubt,
-        }
+            origin: *Origin::ALL.get(usize::from(*origin))?,
+            version: str::from_utf8(version).ok()?,
+        })
     }
 }
 
@@ -103,9 +152,26 @@ pub(crate) fn rank(version: &Version) -> (Reverse<u64>, u64) {
     (Reverse(parts.revision), parts.time_ms)
 }
 
-/// The changes of one id. `met` is in the order of meeting: the books first, the oldest first.
-fn changes_of(id: &str, met: &[(Origin, Version)]) -> Vec<Change> {
-    let in_meter = |version: &Version, meter: &str| version.only_in(|it| it == meter);
+fn in_meter(version: &Version, meter: &str) -> Option<Version> {
+    version.only_in(|other| other == meter)
+}
+
+/// Whether the books last refunded a listed version as corrected. Versions of equal rank may take
+/// turns, because a meter that is not billed can decide between them.
+fn was_corrected(met: &[(Origin, Version)], listed: &Version, meter: &str) -> bool {
+    let booked = met
+        .iter()
+        .filter(|(origin, version)| *origin != Origin::Listed && rank(version) == rank(listed));
+    let mut booked =
+        booked.filter_map(|(origin, version)| Some((*origin, in_meter(version, meter)?)));
+    booked
+        .clone()
+        .all(|(_, version)| Some(version) == in_meter(listed, meter))
+        && matches!(booked.next_back(), Some((Origin::Corrected, _)))
+}
+
+/// The effects of one id. `met` is in the order of meeting: the books first, the oldest first.
+fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     // A version only ever gives way to one that wins, so the later page has the winner.
     let mut winners = BTreeMap::new();
     let mut surplus = HashMap::<_, i64>::new();
@@ -119,40 +185,52 @@ fn changes_of(id: &str, met: &[(Origin, Version)]) -> Vec<Change> {
             *surplus.entry(in_meter(version, meter)).or_default() += i64::from(origin.sign());
         }
     }
-    let last_booked = met.iter().map(|it| it.0).rfind(|it| *it != Origin::Listed);
-    let was_voided = matches!(last_booked, Some(Origin::Voided | Origin::VoidedElsewhere));
-    let mut changes = Vec::new();
+    let kept = winners
+        .iter()
+        .filter_map(|(meter, version)| in_meter(version, meter));
+    let mut effects = Vec::from_iter(kept.map(|version| (version, Effect::KEPT)));
     for (origin, version) in met.iter().rev() {
         let sign = origin.sign();
         let take = |meter: &&str| {
             let left = surplus.entry(in_meter(version, meter)).or_default();
-            let is_left = left.signum() == i64::from(sign) && sign != 0;
+            let is_left = left.signum() == i64::from(sign);
             *left -= i64::from(sign * i8::from(is_left));
             is_left
         };
         let taken = Vec::from_iter(version.meters().filter(take));
-        let Some(changed) = version.only_in(|it| taken.contains(&it)) else {
+        let Some(changed) = version.only_in(|meter| taken.contains(&meter)) else {
             continue;
         };
         let has_successor = |meter| {
             winners
                 .get(meter)
-                .is_some_and(|it| rank(it) <= rank(version))
+                .is_some_and(|winner| rank(winner) <= rank(version))
         };
+        let mut taken = taken.into_iter();
         let doubt = match sign {
-            1 => was_voided.then_some(Doubt::Unvoided),
-            _ => (!taken.into_iter().all(has_successor)).then_some(Doubt::Gone),
+            1 => taken
+                .any(|meter| was_corrected(met, version, meter))
+                .then_some(Doubt::Uncorrected),
+            _ => (!taken.all(has_successor)).then_some(Doubt::Gone),
         };
-        changes.push(Change::new(Some(id.to_owned()), &changed, sign, doubt));
+        effects.push((
+            changed,
+            Effect {
+                sign,
+                is_kept: false,
+                doubt,
+            },
+        ));
     }
-    changes
+    effects
 }
 
 /// Takes the lines of the books, then the entries of the list.
 pub(crate) struct Diff<'a> {
-    by_id: Sorter<'a, Met>,
-    by_content: Sorter<'a, Change>,
-    turn: u64,
+    by_id: Sorter<'a>,
+    by_content: Sorter<'a>,
+    hasher: RandomState,
+    sequence: u64,
 }
 
 impl<'a> Diff<'a> {
@@ -161,79 +239,119 @@ impl<'a> Diff<'a> {
         Self {
             by_id: Sorter::new(scratch, bytes_max),
             by_content: Sorter::new(scratch, bytes_max),
-            turn: 0,
+            hasher: RandomState::new(),
+            sequence: 0,
         }
     }
 
-    pub(crate) fn add(&mut self, line: Line, origin: Origin) -> io::Result<()> {
-        self.turn += 1;
-        match line.id {
-            Some(id) => self.by_id.push(Met {
-                id,
-                turn: self.turn,
-                origin,
-                version: line.version.as_str().to_owned(),
-            }),
-            None => (self.by_content).push(Change::new(None, &line.version, origin.sign(), None)),
-        }
+    pub(crate) fn add(&mut self, line: &Line, origin: Origin) -> io::Result<()> {
+        let version = line.version.as_str();
+        let Some(id) = &line.id else {
+            let effect = Effect {
+                sign: origin.sign(),
+                is_kept: origin == Origin::Listed,
+                doubt: None,
+            };
+            return Change::push(&mut self.by_content, "", version, effect);
+        };
+        self.sequence += 1;
+        let [hash, sequence] = [self.hasher.hash_one(id), self.sequence].map(u64::to_be_bytes);
+        self.by_id.push(&[
+            &hash,
+            id.as_bytes(),
+            &[0],
+            &sequence,
+            &[origin as u8],
+            version.as_bytes(),
+        ])
     }
 
-    /// The changes, by time.
+    /// The changes and the kept entries, by time. [`matched_by_content`] makes lines of them.
     pub(crate) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<>> {
         let mut all = self.by_id.finish()?.peekable();
         while let Some(first) = all.next().transpose()? {
-            let mut met = vec![(first.origin, Version::trusted(&first.version))];
-            while let Some(Ok(it)) = all.next_if(|it| it.as_ref().is_ok_and(|it| it.id == first.id))
-            {
-                met.push((it.origin, Version::trusted(&it.version)));
-            }
-            match &met[..] {
+            let first = Met::read(&first).ok_or_else(unreadable)?;
+            let has_same_id = |next: &io::Result<Vec<u8>>| {
+                next.as_ref().is_ok_and(|next| next.starts_with(first.key))
+            };
+            let later = Vec::from_iter(std::iter::from_fn(|| all.next_if(has_same_id)?.ok()));
+            let later: Option<Vec<_>> = later.iter().map(|sorted| Met::read(sorted)).collect();
+            let mut push = |version: &str, effect| {
+                Change::push(&mut self.by_content, first.id, version, effect)
+            };
+            match (first.origin, &later.ok_or_else(unreadable)?[..]) {
                 // Nearly all entries are new, or billed and unchanged.
-                [(Origin::Listed, new)] => {
-                    (self.by_content).push(Change::new(Some(first.id), new, 1, None))?;
+                (Origin::Listed, []) => push(first.version, Effect::NEW)?,
+                (Origin::Billed, [now])
+                    if (now.origin, now.version) == (Origin::Listed, first.version) =>
+                {
+                    push(first.version, Effect::KEPT)?;
                 }
-                [(Origin::Billed, billed), (Origin::Listed, listed)] if billed == listed => {}
-                _ => (changes_of(&first.id, &met).into_iter())
-                    .try_for_each(|it| self.by_content.push(it))?,
+                (_, later) => {
+                    let met = [&first]
+                        .into_iter()
+                        .chain(later)
+                        .map(|met| (met.origin, Version::trusted(met.version)));
+                    for (version, effect) in effects_of(&Vec::from_iter(met)) {
+                        push(version.as_str(), effect)?;
+                    }
+                }
             }
         }
-        Ok(MatchedByContent {
-            changes: self.by_content.finish()?.peekable(),
-            unnamed: None,
-        })
+        Ok(self
+            .by_content
+            .finish()?
+            .map(|sorted| Change::read(&sorted?).ok_or_else(unreadable)))
     }
 }
 
-/// Cancels changes of equal content and opposite signs, if at least one has no id.
-struct MatchedByContent {
-    changes: std::iter::Peekable<Sorted<Change>>,
+/// The changes that need a line. Changes of equal content and opposite signs cancel, if at least
+/// one has no id.
+pub(crate) fn matched_by_content(
+    changes: impl Iterator<Item = io::Result<Change>>,
+) -> impl Iterator<Item = io::Result<Change>> {
+    let signed =
+        changes.filter(|change| !change.as_ref().is_ok_and(|change| change.effect.sign == 0));
+    MatchedByContent {
+        changes: signed.peekable(),
+        unnamed: None,
+    }
+}
+
+struct MatchedByContent<I: Iterator> {
+    changes: Peekable<I>,
     /// A change without an id, and the sum of the signs of all that are like it.
     unnamed: Option<(Change, i64)>,
 }
 
-impl Iterator for MatchedByContent {
+impl<I: Iterator<Item = io::Result<Change>>> Iterator for MatchedByContent<I> {
     type Item = io::Result<Change>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let sign = |change: &Change| i64::from(change.effect.sign);
         loop {
             let Some((unnamed, surplus)) = &mut self.unnamed else {
                 match self.changes.next()? {
-                    Ok(it) if it.id.is_none() => self.unnamed = Some((it.clone(), it.sign.into())),
+                    Ok(first) if first.id.is_none() => {
+                        self.unnamed = Some((first.clone(), sign(&first)))
+                    }
                     named => return Some(named),
                 }
                 continue;
             };
-            let is_alike =
-                |it: &io::Result<Change>| it.as_ref().is_ok_and(|it| it.version == unnamed.version);
+            let is_alike = |next: &io::Result<Change>| {
+                next.as_ref()
+                    .is_ok_and(|next| next.version == unnamed.version)
+            };
             match self.changes.next_if(is_alike) {
-                Some(Ok(it)) if it.id.is_none() || surplus.signum() == -i64::from(it.sign) => {
-                    *surplus += i64::from(it.sign);
+                Some(Ok(next)) if next.id.is_none() || surplus.signum() == -sign(&next) => {
+                    *surplus += sign(&next)
                 }
                 Some(named) => return Some(named),
                 None if *surplus == 0 => self.unnamed = None,
                 None => {
-                    unnamed.sign = surplus.signum() as i8;
-                    unnamed.doubt = (*surplus < 0).then_some(Doubt::Gone);
+                    unnamed.effect.sign = surplus.signum() as i8;
+                    unnamed.effect.doubt = (*surplus < 0).then_some(Doubt::Gone);
                     *surplus -= surplus.signum();
                     return Some(Ok(unnamed.clone()));
                 }
@@ -264,24 +382,26 @@ mod tests {
                         .unwrap(),
                     sign: 0,
                     voided: false,
+                    missing: false,
                 };
-                diff.add(line, *origin).unwrap();
+                diff.add(&line, *origin).unwrap();
             }
-            Vec::from_iter(diff.finish().unwrap().map(|it| shown(&it.unwrap())))
+            Vec::from_iter(matched_by_content(diff.finish().unwrap()).map(|it| shown(&it.unwrap())))
         };
         assert_eq!(run(200), run(1 << 20), "on disk and in memory");
         run(0)
     }
 
     fn shown(change: &Change) -> String {
-        let version = Version::trusted(&change.version);
+        let version = &change.version;
         let (parts, id) = (version.parts(), change.id.as_deref().unwrap_or("-"));
         let values = String::from_iter(parts.values().map(|it| format!(" {}={}", it.0, it.1)));
         let doubt = change
+            .effect
             .doubt
             .map(|it| format!(" {it:?}"))
             .unwrap_or_default();
-        let (sign, revision, time) = (change.sign, parts.revision, parts.time_ms);
+        let (sign, revision, time) = (change.effect.sign, parts.revision, parts.time_ms);
         format!("{sign:+} {id} {revision} {time}{values}{doubt}")
     }
 
@@ -295,7 +415,7 @@ mod tests {
             (Listed, "x 1 9 b=3"),
         ];
         assert_eq!(diff(&met), ["-1 x 0 5 b=2", "+1 x 1 9 b=3"]);
-        let later = [(Refunded, "x 0 5 b=2"), (Billed, "x 1 9 b=3")];
+        let later = [(Corrected, "x 0 5 b=2"), (Billed, "x 1 9 b=3")];
         assert_eq!(diff(&[&met[..2], &later, &met[2..]].concat()), [""; 0]);
     }
 
@@ -306,29 +426,32 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_successor_or_was_voided_is_in_doubt() {
+    fn what_has_no_successor_or_was_corrected_is_in_doubt() {
         let met = [
             (Billed, "lost 1 1 a=1"),
             (Billed, "later 0 2 a=1"),
             (Billed, "earlier 0 6 a=1"),
-            (Billed, "void 0 7 a=1"),
-            (Voided, "void 0 7 a=1"),
-            (VoidedElsewhere, "moved 0 0 a=1"),
-            (VoidedElsewhere, "accepted 0 0 b=1"),
-            (Elsewhere, "accepted 0 0 b=1"),
-            (Listed, "accepted 0 9 a=1"),
+            (Billed, "old 0 7 a=1"),
+            (Corrected, "old 0 7 a=1"),
+            (Billed, "found 0 8 a=1"),
+            (Refunded, "found 0 8 a=1"),
+            (Billed, "tie 0 9 a=1"),
+            (Corrected, "tie 0 9 a=1"),
+            (Billed, "tie 0 9 a=11"),
+            (Listed, "tie 0 9 a=1"),
             (Listed, "lost 0 3 a=1"),
             (Listed, "later 0 4 a=1"),
             (Listed, "earlier 0 5 a=1"),
-            (Listed, "void 0 7 a=1"),
-            (Listed, "moved 1 8 a=1"),
+            (Listed, "old 0 7 a=1"),
+            (Listed, "found 0 8 a=1"),
         ];
-        let doubts = diff(&met).into_iter().filter(|it| !it.ends_with("a=1"));
+        let doubts = diff(&met)
+            .into_iter()
+            .filter(|change| !change.ends_with('1'));
         let expected = [
             "-1 lost 1 1 a=1 Gone",
             "-1 later 0 2 a=1 Gone",
-            "+1 void 0 7 a=1 Unvoided",
-            "+1 moved 1 8 a=1 Unvoided",
+            "+1 old 0 7 a=1 Uncorrected",
         ];
         assert_eq!(Vec::from_iter(doubts), expected);
     }

@@ -1,144 +1,115 @@
 //! One tenant's part of a closing, until it is known to be kept.
 //!
-//! Invariant: its totals are the sums of its lines.
+//! Invariant: each block of entries has a record for the index, and no block spans two periods.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Seek, Write};
-use std::mem;
 use std::path::Path;
 
-use headcount_model::{Decimal, Labels};
+use headcount_model::ItemHash;
 use tempfile::SpooledTempFile;
 
-use crate::accounts::Checksums;
+use crate::accounts::Booked;
+use crate::diff::Doubt;
 use crate::entries::{BLOCK_BYTES, Header, Line};
-use crate::manifest::{Period, instant};
-use crate::totals::Total;
+use crate::index::Record;
+use crate::tally::Tally;
 
 /// Larger drafts wait on disk.
 const MEMORY_BYTES_MAX: usize = 256 << 10;
-/// Joins a meter and its dimensions to a key. None of them has this character.
-const JOINT: char = '\0';
-
-/// Takes lines in the order of their times.
-pub(crate) struct Drafter<'a> {
-    periods: &'a [Period],
-    /// The end of each, in Unix milliseconds.
-    ends_ms: Vec<u64>,
-    /// Of the open block.
-    header: Header<'a>,
-    lines: Vec<u8>,
-    /// The sums and counts of the open block's period.
-    sums: BTreeMap<String, (Decimal, i64)>,
-    key: String,
-    draft: Draft,
-}
 
 pub(crate) struct Draft {
     pub blocks: SpooledTempFile,
     /// As NDJSON.
     pub totals: SpooledTempFile,
-    /// Those that the books will have with it.
-    pub checksums: Checksums,
+    /// Their blocks are ranges of `blocks`.
+    pub records: Vec<Record>,
 }
 
-impl<'a> Drafter<'a> {
-    /// The last of the `periods` is the new one.
-    pub(crate) fn new(
-        tenant: &'a str,
-        periods: &'a [Period],
-        booked: &Checksums,
-        scratch: &Path,
-    ) -> Self {
-        let end_ms = |it: &Period| instant(&it.to).as_millisecond().max(0).cast_unsigned();
+impl Draft {
+    pub(crate) fn new(scratch: &Path) -> Self {
         Self {
-            periods,
-            ends_ms: periods.iter().map(end_ms).collect(),
-            header: Header {
-                tenant,
-                ..Header::default()
-            },
-            lines: Vec::new(),
-            sums: BTreeMap::new(),
-            key: String::new(),
-            draft: Draft {
-                blocks: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
-                totals: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
-                checksums: booked.clone(),
-            },
+            blocks: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
+            totals: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
+            records: Vec::new(),
         }
     }
 
-    pub(crate) fn add(&mut self, line: &Line) -> io::Result<()> {
-        let parts = line.version.parts();
-        let period = self.ends_ms.partition_point(|end| *end <= parts.time_ms);
-        let Some(Period { by, .. }) = self.periods.get(period) else {
-            return Err(io::Error::other("a listed reading is after the period"));
+    /// Begins a period of the tenant in the closing with the number `closing`.
+    pub(crate) fn period(
+        &mut self,
+        tenant: &str,
+        closing: usize,
+        period: usize,
+    ) -> PeriodDraft<'_> {
+        let blank = Record {
+            tenant: tenant.to_owned(),
+            closing,
+            period,
+            ..Record::default()
         };
-        if period != self.header.period {
-            self.end_period()?;
-            self.header.period = period;
-        } else if self.lines.len() >= BLOCK_BYTES {
+        PeriodDraft {
+            draft: self,
+            record: blank.clone(),
+            blank,
+            lines: Vec::new(),
+        }
+    }
+}
+
+/// Takes the lines of one period.
+pub(crate) struct PeriodDraft<'a> {
+    draft: &'a mut Draft,
+    blank: Record,
+    /// The record and the lines of the open block.
+    record: Record,
+    lines: Vec<u8>,
+}
+
+impl PeriodDraft<'_> {
+    /// Adds a line, with the loss that it accepts.
+    pub(crate) fn add(&mut self, line: &Line, loss: Option<Doubt>) -> io::Result<()> {
+        if self.lines.len() >= BLOCK_BYTES {
             self.end_block()?;
         }
-        line.encode(self.header.tenant, &mut self.lines);
-        self.header.has_voids |= line.voided;
-        let labels = Labels::of(parts.labels);
-        for (meter, value) in parts.values() {
-            meter.clone_into(&mut self.key);
-            for name in by {
-                self.key.push(JOINT);
-                self.key += labels.dimension(name);
-            }
-            let (sum, count) = match self.sums.get_mut(&self.key) {
-                Some(known) => known,
-                None => self.sums.entry(self.key.clone()).or_default(),
-            };
-            *sum = *sum + if line.sign < 0 { -value } else { value };
-            *count += i64::from(line.sign);
+        line.encode(&self.record.tenant, &mut self.lines);
+        let hash = || line.id.as_deref().map(ItemHash::of_id);
+        if line.voided {
+            self.record.voided.extend(hash());
+        } else if loss == Some(Doubt::Unvoided) {
+            self.record.unvoided.extend(hash());
         }
         Ok(())
     }
 
     fn end_block(&mut self) -> io::Result<()> {
+        let mut record = std::mem::replace(&mut self.record, self.blank.clone());
         if !self.lines.is_empty() {
-            (self.draft.blocks).write_all(&self.header.block(&self.lines)?)?;
+            let header = Header {
+                tenant: &record.tenant,
+                period: record.period,
+                has_voids: !record.voided.is_empty(),
+            };
+            let (block, start) = (
+                header.block(&self.lines)?,
+                self.draft.blocks.stream_position()?,
+            );
+            self.draft.blocks.write_all(&block)?;
+            record.block = start..start + block.len() as u64;
+            self.lines.clear();
         }
-        self.lines.clear();
-        self.header.has_voids = false;
+        self.draft
+            .records
+            .extend((record != self.blank).then_some(record));
         Ok(())
     }
 
-    fn end_period(&mut self) -> io::Result<()> {
-        let (number, period) = (self.header.period, &self.periods[self.header.period]);
-        let sums = mem::take(&mut self.sums).into_iter();
+    pub(crate) fn finish(mut self, tally: Tally<'_>, booked: &Booked) -> io::Result<()> {
         let mut totals = BufWriter::new(&mut self.draft.totals);
-        for (key, (value, count)) in sums.filter(|(_, sums)| *sums != (Decimal::ZERO, 0)) {
-            let mut texts = key.split(JOINT).map(str::to_owned);
-            let total = Total {
-                tenant: self.header.tenant.to_owned(),
-                meter: texts.next().unwrap_or_default(),
-                dimensions: (period.by.iter().cloned())
-                    .zip(texts.map(|it| Some(it).filter(|it| !it.is_empty())))
-                    .collect(),
-                from: period.from.clone(),
-                to: period.to.clone(),
-                value,
-                count,
-                adjustment: number + 1 < self.periods.len(),
-            };
-            self.draft.checksums.add(number, &total);
+        for total in tally.finish(booked, &mut self.record) {
             serde_json::to_writer(&mut totals, &total)?;
             totals.write_all(b"\n")?;
         }
         totals.into_inner()?;
         self.end_block()
-    }
-
-    pub(crate) fn finish(mut self) -> io::Result<Draft> {
-        self.end_period()?;
-        self.draft.blocks.rewind()?;
-        self.draft.totals.rewind()?;
-        Ok(self.draft)
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Line {
     /// 1 if it is billed, -1 if it is refunded, 0 in a list.
     pub sign: i8,
     pub voided: bool,
+    /// Whether it is refunded by `--refund-missing`, and so may be billed again.
+    pub missing: bool,
 }
 
 /// A string that is borrowed unless it has escapes.
@@ -62,6 +64,8 @@ struct Decoded<'a> {
     sign: i8,
     #[serde(default)]
     voided: bool,
+    #[serde(default)]
+    missing: bool,
 }
 
 #[derive(Serialize)]
@@ -78,6 +82,8 @@ struct Encoded<'a> {
     sign: i8,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     voided: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    missing: bool,
 }
 
 fn is_zero(sign: &i8) -> bool {
@@ -121,6 +127,7 @@ impl Line {
             id: line.id,
             sign: line.sign,
             voided: line.voided,
+            missing: line.missing,
         })
     }
 
@@ -135,6 +142,7 @@ impl Line {
             dimensions: parts,
             sign: self.sign,
             voided: self.voided,
+            missing: self.missing,
         };
         // Writing strings to memory can't fail.
         let _ = serde_json::to_writer(&mut *lines, &line);
@@ -234,6 +242,7 @@ mod tests {
                     .expect("valid"),
                 sign: if voided { -1 } else { 1 },
                 voided,
+                missing: value % 3 == 0,
             },
         )
     }

@@ -43,6 +43,12 @@ pub enum Error {
     /// A request about this tenant failed.
     #[error("the tenant {0:?} can't be read, so nothing was closed: {1}")]
     Tenant(String, ClientError),
+    /// This tenant kept changing, while periods were to become final.
+    #[error(
+        "the tenant {0:?} keeps changing, so no period can become final, and nothing was closed; \
+         run the command again later, or without --final-before"
+    )]
+    Busy(String),
     /// An answer was not exact.
     #[error("an answer is not exact; see `headcount status`, then run the command again")]
     NotExact,

@@ -4,7 +4,7 @@
 //! is locked. Until then its name begins with a dot.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
@@ -14,17 +14,21 @@ use tempfile::TempDir;
 use crate::draft::Draft;
 use crate::entries::Header;
 use crate::error::{At, Error};
+use crate::index;
 use crate::manifest::{Manifest, sha256};
 use crate::totals::{self, Total};
 
 pub(crate) const ENTRIES: &str = "entries.ndjson.gz";
 const TOTALS: &str = "totals.ndjson";
 const TOTALS_CSV: &str = "totals.csv";
+pub(crate) const INDEX: &str = "index.ndjson";
 const MANIFEST: &str = "closing.json";
 /// The files that the manifest has hashes of.
-const HASHED: [&str; 3] = [ENTRIES, TOTALS, TOTALS_CSV];
+const HASHED: [&str; 4] = [ENTRIES, TOTALS, TOTALS_CSV, INDEX];
 /// How the name of an unfinished closing begins.
 const UNFINISHED: &str = ".unfinished-";
+/// Keeps git from converting the line ends in closings, which would change their hashes.
+const GIT_ATTRIBUTES: (&str, &str) = (".gitattributes", "*Z/* -text");
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// A closing on disk.
@@ -36,7 +40,7 @@ pub struct Closing {
     pub manifest: Manifest,
     /// The SHA-256 of that file.
     pub(crate) hash: String,
-    /// Deletes that of a dry run.
+    /// Removes a dry run's directory on drop.
     _temporary: Option<TempDir>,
 }
 
@@ -70,9 +74,14 @@ impl Closing {
         Ok(totals::read(&path).at(&path)?.map(move |it| it.at(&path)))
     }
 
-    /// Compares its files with their hashes.
-    pub(crate) fn verify(&self) -> Result<(), Error> {
-        HASHED.into_iter().try_for_each(|name| {
+    /// Compares its files with their hashes. If its period is final, the entries may be missing.
+    pub(crate) fn verify(&self, is_final: bool) -> Result<(), Error> {
+        let is_needed = |name: &&str| match *name {
+            INDEX => self.manifest.has_index(),
+            ENTRIES => !is_final || self.dir.join(name).exists(),
+            _ => true,
+        };
+        HASHED.into_iter().filter(is_needed).try_for_each(|name| {
             let path = &self.dir.join(name);
             let hash = missing_is_damage(hash_file(path), path)?;
             let is_intact = self.manifest.files.get(name) == Some(&hash);
@@ -163,7 +172,9 @@ pub(crate) struct Unfinished {
     /// Where it belongs; `None` in a dry run.
     folder: Option<PathBuf>,
     entries: BufWriter<File>,
+    entries_bytes: u64,
     totals: BufWriter<File>,
+    index: BufWriter<File>,
 }
 
 fn create(dir: &Path, name: &str) -> Result<BufWriter<File>, Error> {
@@ -183,6 +194,8 @@ impl Unfinished {
         Ok(Self {
             entries: create(dir.path(), ENTRIES)?,
             totals: create(dir.path(), TOTALS)?,
+            entries_bytes: 0,
+            index: create(dir.path(), INDEX)?,
             folder: folder.map(Path::to_owned),
             dir,
         })
@@ -193,12 +206,45 @@ impl Unfinished {
         self.dir.path()
     }
 
+    /// The indexes of the earlier closings. If these have none, it begins its own with theirs.
+    pub(crate) fn earlier_indexes(&mut self, closings: &[Closing]) -> Result<Vec<PathBuf>, Error> {
+        if let Some(first) = closings
+            .iter()
+            .position(|closing| closing.manifest.has_index())
+        {
+            return Ok(closings[first..]
+                .iter()
+                .map(|closing| closing.dir.join(INDEX))
+                .collect());
+        }
+        let own = self.dir.path().join(INDEX);
+        for (number, closing) in closings.iter().enumerate() {
+            let path = &closing.dir.join(ENTRIES);
+            for record in index::of_version_1(number, path, &closing.manifest.missing).at(path)? {
+                record.at(path)?.write(&mut self.index).at(&own)?;
+            }
+        }
+        self.index.flush().at(&own)?;
+        Ok(vec![own])
+    }
+
     /// Adds the part of a tenant.
     pub(crate) fn add(&mut self, mut draft: Draft) -> Result<(), Error> {
         let dir = self.dir.path();
+        draft
+            .blocks
+            .rewind()
+            .and_then(|()| draft.totals.rewind())
+            .at(dir)?;
+        for mut record in draft.records {
+            record.block =
+                record.block.start + self.entries_bytes..record.block.end + self.entries_bytes;
+            record.write(&mut self.index).at(&dir.join(INDEX))?;
+        }
         // Nobody reads the entries of a dry run, and one that is killed would leave them behind.
         if self.folder.is_some() {
-            io::copy(&mut draft.blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
+            self.entries_bytes +=
+                io::copy(&mut draft.blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
         }
         io::copy(&mut draft.totals, &mut self.totals).at(&dir.join(TOTALS))?;
         Ok(())
@@ -211,6 +257,7 @@ impl Unfinished {
         let ended = self.entries.write_all(&last);
         (ended.and_then(|()| self.entries.flush())).at(&dir.join(ENTRIES))?;
         self.totals.flush().at(&dir.join(TOTALS))?;
+        self.index.flush().at(&dir.join(INDEX))?;
         let mut csv = create(dir, TOTALS_CSV)?;
         let written = totals::write_csv(&dir.join(TOTALS), &manifest.period.by, &mut csv);
         written
@@ -235,10 +282,40 @@ impl Unfinished {
     }
 }
 
-fn publish(dir: TempDir, folder: &Path, name: &str) -> Result<PathBuf, Error> {
-    for name in HASHED.into_iter().chain([MANIFEST, "."]) {
-        sync(&dir.path().join(name))?;
+fn keep_line_ends(folder: &Path) -> Result<(), Error> {
+    let (name, rule) = GIT_ATTRIBUTES;
+    let path = &folder.join(name);
+    let present = String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    if !present.lines().any(|line| line == rule) {
+        let mut file = File::options()
+            .append(true)
+            .create(true)
+            .open(path)
+            .at(path)?;
+        writeln!(file, "{}{rule}", if present.is_empty() { "" } else { "\n" }).at(path)?;
     }
+    Ok(())
+}
+
+/// A spreadsheet that saved `totals.csv` would block all later closings.
+fn make_read_only(path: &Path) -> io::Result<()> {
+    let mut permissions = path.metadata()?.permissions();
+    permissions.set_readonly(true);
+    fs::set_permissions(path, permissions)
+}
+
+fn publish(dir: TempDir, folder: &Path, name: &str) -> Result<PathBuf, Error> {
+    for path in HASHED
+        .into_iter()
+        .chain([MANIFEST])
+        .map(|name| dir.path().join(name))
+    {
+        // Some network file systems have no permissions.
+        let _ = make_read_only(&path);
+        sync(&path)?;
+    }
+    sync(dir.path())?;
+    keep_line_ends(folder)?;
     let closed = folder.join(name);
     fs::rename(dir.path(), &closed).at(&closed)?;
     let _ = dir.keep();

@@ -1,27 +1,37 @@
 //! Closes billing periods into a folder: the books (docs/closing.md).
 //!
-//! Invariant: a closing is the difference between what counts from the folder's start to its end,
-//! and what the earlier closings have. So all closings add up to the service's sums, and none is
+//! Invariant: a closing is the difference between what counts in the folder's open periods, and
+//! what the earlier closings have. So all closings add up to the service's answers, and none is
 //! ever rewritten.
 //!
-//! A `survey` compares the totals of each period with the `accounts`, and each `tenant` that
-//! differs is listed. `diff` matches the list with what is billed, and a `draft` takes the rest.
+//! A `survey` compares the service's digests with the `accounts`, which come from each closing's
+//! `index`. For each `tenant` that differs, a `search` finds the periods to list. `diff` matches
+//! the list with what is billed, a `tally` computes the totals, and a `draft` takes the rest.
 
 mod accounts;
+mod charge;
 mod close;
 mod diff;
 mod draft;
 mod entries;
 mod error;
 mod folder;
+mod index;
+mod losses;
 mod manifest;
+mod meter_checks;
+mod neighbours;
+mod periods;
 mod plan;
+mod search;
 mod service;
 mod sort;
 mod survey;
+mod tally;
 mod tenant;
 mod totals;
 
+pub use charge::Charge;
 pub use close::{Event, Options, close};
 pub use error::Error;
 pub use folder::Closing;
@@ -40,5 +50,11 @@ pub fn fuzz(bytes: &[u8]) {
         line.encode("t", &mut again);
         assert_eq!(entries::Line::decode(&again), Ok(line));
     }
+    if let Ok(record) = serde_json::from_slice::<index::Record>(bytes) {
+        let mut again = Vec::new();
+        let _ = record.write(&mut again);
+        assert_eq!(serde_json::from_slice(&again).ok(), Some(record));
+    }
+    let _ = accounts::Account::read(bytes.to_vec(), &(0..2));
     let _ = entries::index(std::io::Cursor::new(bytes), |_| {});
 }

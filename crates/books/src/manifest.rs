@@ -3,7 +3,7 @@
 //! Invariant: a changed byte is noticed. `checksum` is the SHA-256 of the file with that field's
 //! text left out, so that the last closing, which no other one hashes, is covered too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use data_encoding::HEXLOWER;
@@ -11,8 +11,11 @@ use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-/// The format that is written, and the latest that is read.
-pub(crate) const VERSION: u32 = 1;
+use crate::charge::Charge;
+
+/// The format that is written, and the latest that is read. Version 2 adds the index, measures and
+/// final periods.
+pub(crate) const VERSION: u32 = 2;
 
 /// The tenants of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +25,19 @@ pub enum Tenants {
     Tenant(String),
     /// Those whose names begin so; all if it is empty.
     Prefix(String),
+}
+
+impl Tenants {
+    /// Whether any name is in both selections.
+    pub(crate) fn overlap(&self, other: &Self) -> bool {
+        let contains = |outer: &Self, inner: &Self| match (outer, inner) {
+            (Self::Prefix(prefix), Self::Prefix(name) | Self::Tenant(name)) => {
+                name.starts_with(prefix)
+            }
+            (Self::Tenant(_), _) => outer == inner,
+        };
+        contains(self, other) || contains(other, self)
+    }
 }
 
 impl fmt::Display for Tenants {
@@ -42,7 +58,7 @@ pub struct Period {
     pub from: String,
     /// Its end, which is excluded.
     pub to: String,
-    /// The meters that are billed.
+    /// What is billed: the texts of [charges](Charge).
     pub meters: Vec<String>,
     /// The dimensions by which totals are grouped.
     pub by: Vec<String>,
@@ -54,6 +70,16 @@ pub(crate) fn instant(boundary: &str) -> Timestamp {
 }
 
 impl Period {
+    pub(crate) fn charges(&self) -> impl Iterator<Item = Charge<'_>> {
+        // They were checked with the flags or with the manifest.
+        self.meters.iter().flat_map(|text| Charge::parse(text))
+    }
+
+    /// The meters that it bills in any measure.
+    pub(crate) fn meter_names(&self) -> BTreeSet<&str> {
+        self.charges().map(|charge| charge.meter).collect()
+    }
+
     /// The name of its closing's folder, which sorts by time and is valid on Windows.
     pub(crate) fn name(&self) -> String {
         format!("{:.3}", instant(&self.to)).replace(':', "")
@@ -74,6 +100,12 @@ pub struct Manifest {
     /// The folder's tenants.
     #[serde(flatten)]
     pub tenants: Tenants,
+    /// The meters whose unbilled usage causes no warning.
+    #[serde(default)]
+    pub ignored_meters: Vec<String>,
+    /// The periods that end by this time are final after this closing.
+    #[serde(default)]
+    pub final_before: Option<String>,
     /// When it began, in RFC 3339.
     pub closed_at: String,
     /// Tenants that were found erased. Their periods up to this one are final.
@@ -107,6 +139,15 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
 }
 
 impl Manifest {
+    /// Whether a period that ends at `to` is final after this closing.
+    pub(crate) fn is_final(&self, to: &str) -> bool {
+        self.final_before.as_deref().map(instant) >= Some(instant(to))
+    }
+
+    pub(crate) fn has_index(&self) -> bool {
+        self.version > 1
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let with = |checksum: &str| {
             let sealed = Sealed {
@@ -123,7 +164,11 @@ impl Manifest {
         let changed = |why: &dyn fmt::Display| format!("it was changed ({why})");
         let text = str::from_utf8(bytes).map_err(|it| changed(&it))?;
         let Head { version, checksum } = serde_json::from_str(text).map_err(|it| changed(&it))?;
-        if sha256(text.replace(&checksum, "").as_bytes()) != checksum {
+        if text.contains('\r') {
+            return Err(changed(
+                &"its line ends became CRLF, as in a checkout without .gitattributes",
+            ));
+        } else if sha256(text.replace(&checksum, "").as_bytes()) != checksum {
             return Err(changed(&"its checksum differs"));
         } else if version > VERSION {
             return Err(format!(
@@ -131,8 +176,14 @@ impl Manifest {
             ));
         }
         let manifest: Self = serde_json::from_str(text).map_err(|it| changed(&it))?;
-        for boundary in [&manifest.period.from, &manifest.period.to] {
+        for boundary in [&manifest.period.from, &manifest.period.to]
+            .into_iter()
+            .chain(&manifest.final_before)
+        {
             boundary.parse::<Timestamp>().map_err(|it| changed(&it))?;
+        }
+        for text in &manifest.period.meters {
+            Charge::parse(text).map_err(|why| changed(&why))?;
         }
         Ok(manifest)
     }
@@ -155,6 +206,8 @@ pub(crate) mod tests {
             },
             tz: "Europe/Berlin".to_owned(),
             tenants: Tenants::Prefix("eu-".to_owned()),
+            ignored_meters: Vec::new(),
+            final_before: None,
             closed_at: to.to_owned(),
             erased: Vec::new(),
             busy: Vec::new(),

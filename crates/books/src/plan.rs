@@ -8,6 +8,7 @@ use headcount_model::DIMENSIONS_MAX;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::charge::Charge;
 use crate::manifest::{Manifest, Period, Tenants, VERSION, instant};
 
 /// The most meters of a folder: the limit of a list.
@@ -26,10 +27,14 @@ pub struct Request {
     pub tz: Option<TimeZone>,
     /// The tenants; all in a new folder.
     pub tenants: Option<Tenants>,
-    /// Further meters.
+    /// Further [charges](Charge).
     pub meters: Vec<String>,
     /// The dimensions to group by.
     pub by: Option<Vec<String>>,
+    /// Further meters whose unbilled usage causes no warning.
+    pub ignored_meters: Vec<String>,
+    /// The end of the last period that becomes final.
+    pub final_before: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +45,7 @@ pub(crate) enum Plan {
     New(Box<Manifest>),
 }
 
-/// Writes a flag's boundary as the service would. The other one is that of all time.
+/// Writes a flag's boundary as the service would. The omitted one defaults to [`ALL_TIME`].
 fn boundary(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<String, String> {
     let asked = Asked {
         from: from.unwrap_or(ALL_TIME[0]),
@@ -103,16 +108,26 @@ impl Request {
             (Some(due), _) => due.clone(),
             (None, given) => given.ok_or("the first closing of a folder needs --from")?,
         };
+        let (final_before, previous) = (self.newly_final(closings, &to, &zone)?, closings.last());
         if let Some(at) = repeated {
-            return Ok(Plan::Repeat(at));
+            let refusal = |date| {
+                format!(
+                    "the closing that ends at {to} exists already, and cannot make the periods before \
+                     {date} final; give --final-before to the next closing"
+                )
+            };
+            return final_before.map(refusal).map_or(Ok(Plan::Repeat(at)), Err);
         } else if instant(&to) <= instant(&from) {
             return Err(format!("--to is {to}, but must be after {from}"));
         } else if instant(&to) > now {
             return Err(format!("--to is {to}, which is not in the past yet"));
         }
+        let period = self.period(from, to, last)?;
         Ok(Plan::New(Box::new(Manifest {
             version: VERSION,
-            period: self.period(from, to, last)?,
+            ignored_meters: self.ignored(previous.copied(), &period),
+            final_before: final_before.or_else(|| previous?.final_before.clone()),
+            period,
             tz: zone.iana_name().unwrap_or("UTC").to_owned(),
             tenants,
             closed_at: format!("{now:.0}"),
@@ -124,7 +139,53 @@ impl Request {
         })))
     }
 
+    /// The boundary of `--final-before`, unless its periods are final already.
+    fn newly_final(
+        &self,
+        closings: &[&Manifest],
+        to: &str,
+        zone: &TimeZone,
+    ) -> Result<Option<String>, String> {
+        let Some(given) = &self.final_before else {
+            return Ok(None);
+        };
+        let date = boundary(None, Some(given), zone);
+        let date = date.map_err(|why| why.replacen("--to", "--final-before", 1))?;
+        let ends = closings
+            .iter()
+            .map(|closing| &*closing.period.to)
+            .chain([to]);
+        let mut ends = ends.filter(|end| instant(end) <= instant(to).min(instant(&date)));
+        let nearest = ends.next_back();
+        if nearest.map(instant) != Some(instant(&date)) {
+            let example = nearest.unwrap_or(to);
+            return Err(format!(
+                "--final-before is {date}, but must be the end of this or an earlier closing, such \
+                 as {example}"
+            ));
+        }
+        Ok(closings
+            .last()
+            .is_none_or(|last| !last.is_final(&date))
+            .then_some(date))
+    }
+
+    fn ignored(&self, previous: Option<&Manifest>, period: &Period) -> Vec<String> {
+        let (kept, billed) = (
+            previous.iter().flat_map(|last| &last.ignored_meters),
+            period.meter_names(),
+        );
+        each_once(
+            kept.chain(&self.ignored_meters)
+                .filter(|meter| !billed.contains(meter.as_str()))
+                .cloned(),
+        )
+    }
+
     fn period(&self, from: String, to: String, last: Option<&Period>) -> Result<Period, String> {
+        for text in &self.meters {
+            Charge::parse(text).map_err(|why| format!("--meter {text:?}: {why}"))?;
+        }
         let kept = last.iter().flat_map(|it| &it.meters);
         let meters = each_once(kept.chain(&self.meters).cloned());
         let by = self.by.as_ref().or(last.map(|it| &it.by));
@@ -143,11 +204,14 @@ impl Request {
         }
     }
 
-    /// Whether the flags ask for meters or groups that a closed period does not have.
-    pub(crate) fn asks_beyond(&self, closed: &Period) -> bool {
-        let by = self.by.clone().map(each_once);
-        self.meters.iter().any(|it| !closed.meters.contains(it))
-            || by.is_some_and(|it| it != closed.by)
+    /// Whether the flags ask for meters or groups that a closing does not have.
+    pub(crate) fn asks_beyond(&self, closed: &Manifest) -> bool {
+        let (by, period) = (self.by.clone().map(each_once), &closed.period);
+        self.meters
+            .iter()
+            .any(|meter| !period.meters.contains(meter))
+            || by.is_some_and(|by| by != period.by)
+            || self.ignored(Some(closed), period) != closed.ignored_meters
     }
 }
 
@@ -194,6 +258,22 @@ mod tests {
         refused(|it| it.to = "2025-05-20".into(), "--to is 2025-05-20");
         refused(|it| it.to = "2025-08-02".into(), "--to is 2025-08-02");
         refused(|it| it.tz = Some(TimeZone::UTC), "--tz differs");
+        refused(
+            |flags| flags.final_before = Some("May".into()),
+            "--final-before must be",
+        );
+        refused(
+            |flags| flags.final_before = Some("2025-05-01".into()),
+            "--final-before is",
+        );
+        refused(
+            |flags| flags.final_before = Some("2025-06-01T00:00:00Z".into()),
+            "--final-before is",
+        );
+        refused(
+            |flags| flags.final_before = Some("2025-08-01".into()),
+            "--final-before is",
+        );
         let one = |it: &mut Request| it.tenants = Some(Tenants::Tenant("eu-".into()));
         refused(one, "--tenant \"eu-\" differs");
     }

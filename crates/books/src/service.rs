@@ -2,86 +2,114 @@
 //!
 //! Invariant: each is strong, and fails unless it is exact.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_client::{
-    Client, ClientError, MeterGroup, MeterRequest, MeterTenants, PublicClient, ReadingLookup,
-    ReadingsPage, ReadingsRequest, Retries, UsageRequest,
+    Client, ClientError, MeterNames, MeterRequest, MeterTenants, PublicClient, ReadError,
+    ReadingLookup, ReadingsPage, ReadingsRequest, Retries, UsageRequest,
 };
-use headcount_model::Decimal;
+use headcount_model::{Aggregate, Decimal};
 
-use crate::accounts::{Checksum, Measure};
 use crate::error::Error;
-use crate::manifest::{Period, Tenants};
-use crate::totals::Group;
+use crate::manifest::Tenants;
 
 /// The tenants or totals that are read at once.
 pub(crate) const PARALLEL_MAX: usize = 4;
 const STRONG: &str = "strong";
+/// The most ids of one lookup, and their bytes in its URL. Proxies often refuse more than 8 KiB.
+const LOOKUP_IDS_MAX: usize = 256;
+const LOOKUP_BYTES_MAX: usize = 4 << 10;
 
 pub(crate) struct Service {
     client: Client,
-    /// For what comes in pages: the other client would collect a tenant's groups.
+    /// For what comes in pages: the other client would collect them.
     pages: PublicClient,
     retry_for: Duration,
 }
 
-/// One measure of one meter in a period, by the period's dimensions.
+/// One measure of one meter between two instants.
 #[derive(Clone, Copy)]
 pub(crate) struct Question<'a> {
-    pub period: &'a Period,
     pub meter: &'a str,
-    pub measure: Measure,
+    pub measure: Aggregate,
+    pub span: [&'a str; 2],
 }
 
-impl<'a> Question<'a> {
-    /// All questions about a period.
-    pub(crate) fn all(period: &'a Period) -> impl Iterator<Item = Self> {
-        period.meters.iter().flat_map(move |meter| {
-            Measure::ALL.map(|measure| Self {
-                period,
-                meter,
-                measure,
-            })
-        })
-    }
-
+impl Question<'_> {
     fn request(self) -> MeterRequest {
+        let [from, to] = self.span.map(str::to_owned);
         MeterRequest {
             meter: self.meter.to_owned(),
             period: UsageRequest {
-                from: self.period.from.clone(),
-                to: Some(self.period.to.clone()),
+                from,
+                to: Some(to),
                 measure: Some(self.measure.as_str().to_owned()),
                 consistency: Some(STRONG.to_owned()),
                 ..UsageRequest::default()
             },
-            by: self.period.by.clone(),
             ..MeterRequest::default()
         }
     }
+}
 
-    fn checksum(self, group: &Group, total: Option<&str>) -> Result<Checksum, Error> {
-        let amount = Decimal::sum(total.unwrap_or_default());
-        let amount = amount.map_err(|why| ClientError::Unexpected(format!("a total {why}")))?;
-        Ok(Checksum::of(self.meter, group, self.measure, amount))
-    }
+/// The meters that the tenants have, with their dimensions.
+#[derive(Default)]
+pub(crate) struct Names {
+    pub meters: BTreeMap<String, BTreeSet<String>>,
+    pub is_truncated: bool,
+}
 
-    fn checksum_of_groups(self, groups: &[MeterGroup]) -> Result<Checksum, Error> {
-        let mut sum = Checksum::default();
-        for group in groups {
-            sum += self.checksum(&group.dimensions, group.total.as_deref())?;
+impl Names {
+    fn add(
+        &mut self,
+        read: Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>>,
+    ) -> Result<(), Error> {
+        self.is_truncated |= read.is_err();
+        let meters = match read {
+            Ok(meters) | Err(ReadError::Inexact(meters)) => meters,
+            Err(error) => return Err(error.into()),
+        };
+        for names in meters {
+            self.meters
+                .entry(names.meter)
+                .or_default()
+                .extend(names.dimensions);
         }
-        Ok(sum)
+        Ok(())
     }
 }
 
-/// What one page of the answer to a [`Question`] has of a tenant.
-pub(crate) struct Answer {
-    pub tenant: String,
-    pub checksum: Checksum,
-    pub warnings: Vec<String>,
+/// Whether the error is how release 0.5, or a proxy in front of the service, refuses a newer read.
+pub(crate) fn is_unsupported(error: &ClientError) -> bool {
+    error.is_older_counter()
+        || matches!(
+            error,
+            ClientError::Refused {
+                status: 400 | 404 | 405 | 414,
+                ..
+            }
+        )
+}
+
+/// Splits ids into the batches of lookups.
+fn batches<'a>(mut ids: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
+    let encoded = |byte: u8| {
+        if byte.is_ascii_alphanumeric() {
+            1
+        } else {
+            "%00".len()
+        }
+    };
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = ids.iter().take(LOOKUP_IDS_MAX).take_while(|id| {
+            bytes += "&id=".len() + id.bytes().map(encoded).sum::<usize>();
+            bytes <= LOOKUP_BYTES_MAX
+        });
+        ids.split_off(..fitting.count().max(1))
+    })
 }
 
 impl Service {
@@ -99,12 +127,12 @@ impl Service {
         })
     }
 
-    /// Asks for one tenant, or for all that have the meter.
-    pub(crate) async fn ask(
+    /// Passes the total of one tenant, or of each that has the meter, to `each`.
+    pub(crate) async fn totals(
         &self,
         tenants: &Tenants,
         question: Question<'_>,
-        mut each: impl FnMut(Answer),
+        mut each: impl FnMut(String, Decimal),
     ) -> Result<(), Error> {
         let tenants = match tenants.clone() {
             Tenants::Tenant(name) => MeterTenants::One(name),
@@ -118,22 +146,12 @@ impl Service {
             let read = || (self.pages).meter_page(&tenants, &request, cursor.as_deref());
             let page = self.retried(read).await?;
             page.exact.then_some(()).ok_or(Error::NotExact)?;
-            if let Some((tenant, groups)) = page.continued {
-                each(Answer {
-                    tenant,
-                    checksum: question.checksum_of_groups(&groups)?,
-                    warnings: Vec::new(),
-                });
-            }
-            for usage in page.tenants {
-                each(Answer {
-                    checksum: match request.by.is_empty() {
-                        true => question.checksum(&Group::new(), usage.total.as_deref())?,
-                        false => question.checksum_of_groups(&usage.groups)?,
-                    },
-                    tenant: usage.tenant,
-                    warnings: usage.warnings,
-                });
+            for usage in page.tenants.into_iter().filter(|usage| !usage.erased) {
+                let total = Decimal::sum(&usage.total.unwrap_or_default());
+                each(
+                    usage.tenant,
+                    total.map_err(|why| ClientError::Unexpected(format!("a total {why}")))?,
+                );
             }
             let Some(next) = page.next_cursor else {
                 return Ok(());
@@ -149,37 +167,51 @@ impl Service {
         let mut retries = Retries::new(self.retry_for);
         loop {
             match read().await {
-                Err(error) => tokio::time::sleep(retries.after(error)?).await,
+                Err(error) if !error.is_older_counter() => {
+                    tokio::time::sleep(retries.after(error)?).await
+                }
                 answer => return answer,
             }
         }
     }
 
-    /// The checksum of a tenant's totals in these periods together.
-    pub(crate) async fn checksum(&self, tenant: &str, of: &[Period]) -> Result<Checksum, Error> {
-        let (tenant, mut sum) = (Tenants::Tenant(tenant.to_owned()), Checksum::default());
-        for question in of.iter().flat_map(Question::all) {
-            self.ask(&tenant, question, |it| sum += it.checksum).await?;
+    /// The names that the tenants have. Release 0.5 is asked for each of the `known` tenants.
+    pub(crate) async fn names(
+        &self,
+        tenants: &Tenants,
+        known: impl Iterator<Item = &String>,
+    ) -> Result<Names, Error> {
+        let mut names = Names::default();
+        if let Tenants::Prefix(prefix) = tenants {
+            let read = async || match self.pages.all_meters(prefix).await {
+                Err(ReadError::Request(error)) => Err(error),
+                answered => Ok(answered),
+            };
+            match self.retried(read).await {
+                Err(error) if is_unsupported(&error) => {}
+                read => return names.add(read?).map(|()| names),
+            }
         }
-        Ok(sum)
-    }
-
-    /// The names of a tenant's meters.
-    pub(crate) async fn meters(&self, tenant: &str) -> Result<Vec<String>, Error> {
-        let meters = self.client.meters(tenant).await?;
-        Ok(meters.into_iter().map(|it| it.meter).collect())
+        let mut reads = stream::iter(known)
+            .map(|tenant| self.client.meters(tenant))
+            .buffer_unordered(PARALLEL_MAX);
+        while let Some(read) = reads.next().await {
+            names.add(read)?;
+        }
+        Ok(names)
     }
 
     pub(crate) async fn page(
         &self,
         tenant: &str,
-        period: &Period,
+        meters: &BTreeSet<&str>,
+        [from, to]: [&str; 2],
         cursor: Option<&str>,
     ) -> Result<ReadingsPage, Error> {
         let request = ReadingsRequest {
-            from: Some(period.from.clone()),
-            to: Some(period.to.clone()),
-            meters: period.meters.clone(),
+            from: Some(from.to_owned()),
+            to: Some(to.to_owned()),
+            meters: meters.iter().copied().map(str::to_owned).collect(),
             consistency: Some(STRONG.to_owned()),
             ..ReadingsRequest::default()
         };
@@ -188,12 +220,27 @@ impl Service {
         page.exact.then_some(page).ok_or(Error::NotExact)
     }
 
-    /// Looks up ids, all at once.
+    /// Looks up ids, and returns an answer for each.
     pub(crate) async fn look_up(
         &self,
         tenant: &str,
-        ids: impl Iterator<Item = &str>,
+        ids: &[&str],
     ) -> Result<Vec<ReadingLookup>, Error> {
-        Ok(try_join_all(ids.map(|id| self.client.lookup_reading(tenant, id))).await?)
+        let reads = stream::iter(batches(ids)).map(|batch| self.look_up_batch(tenant, batch));
+        reads.buffered(PARALLEL_MAX).try_concat().await
+    }
+
+    async fn look_up_batch(&self, tenant: &str, ids: &[&str]) -> Result<Vec<ReadingLookup>, Error> {
+        if ids.len() > 1 {
+            match self
+                .retried(|| self.pages.lookup_readings(tenant, ids))
+                .await
+            {
+                Err(error) if is_unsupported(&error) => {}
+                found => return Ok(found?),
+            }
+        }
+        let reads = stream::iter(ids).map(|id| self.client.lookup_reading(tenant, id));
+        Ok(reads.buffered(PARALLEL_MAX).try_collect().await?)
     }
 }

@@ -1,10 +1,11 @@
-//! An external merge sort.
+//! An external merge sort of byte strings.
 //!
 //! Invariant: its memory is its limit, and a read buffer for each run. All runs share one temporary
 //! file, which has no name and so does not outlive the process.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::ops::Range;
@@ -12,88 +13,115 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
+/// The memory of a sort.
+pub(crate) const SORT_BYTES_MAX: usize = 8 << 20;
 /// The read buffer of a run. A terabyte of records has 500 MiB of them.
-const BUFFER_BYTES: usize = 4 << 10;
+const READ_BYTES: usize = 4 << 10;
+const WRITE_BYTES: usize = 128 << 10;
 
-pub(crate) trait Record: Ord + Serialize + DeserializeOwned + 'static {
-    /// Its memory outside of itself.
-    fn heap_bytes(&self) -> usize;
-}
+pub(crate) type Sorted = Box<dyn Iterator<Item = io::Result<Vec<u8>>>>;
 
-pub(crate) type Sorted<R> = Box<dyn Iterator<Item = io::Result<R>>>;
+/// The first bytes of a record, which decide most comparisons, and its place in the arena.
+type Slot = (u64, Range<usize>);
 
-pub(crate) struct Sorter<'a, R> {
+pub(crate) struct Sorter<'a> {
     scratch: &'a Path,
     bytes_max: usize,
-    bytes: usize,
-    records: Vec<R>,
+    arena: Vec<u8>,
+    slots: Vec<Slot>,
+    /// Each record in it follows its length.
     file: Option<File>,
     runs: Vec<Range<u64>>,
 }
 
-impl<'a, R: Record> Sorter<'a, R> {
+impl<'a> Sorter<'a> {
     /// Records beyond `bytes_max` spill into the folder `scratch`.
     pub(crate) fn new(scratch: &'a Path, bytes_max: usize) -> Self {
         Self {
             scratch,
             bytes_max,
-            bytes: 0,
-            records: Vec::new(),
+            arena: Vec::new(),
+            slots: Vec::new(),
             file: None,
             runs: Vec::new(),
         }
     }
 
-    pub(crate) fn push(&mut self, record: R) -> io::Result<()> {
-        self.bytes += size_of::<R>() + record.heap_bytes();
-        self.records.push(record);
-        match self.bytes > self.bytes_max {
-            true => self.spill(),
-            false => Ok(()),
+    /// Adds the record that consists of these fields.
+    pub(crate) fn push(&mut self, fields: &[&[u8]]) -> io::Result<()> {
+        let start = self.arena.len();
+        fields
+            .iter()
+            .for_each(|field| self.arena.extend_from_slice(field));
+        let head = std::array::from_fn(|at| self.arena.get(start + at).copied().unwrap_or(0));
+        self.slots
+            .push((u64::from_be_bytes(head), start..self.arena.len()));
+        if self.arena.len() + size_of_val(&*self.slots) > self.bytes_max {
+            self.spill()?;
         }
+        Ok(())
+    }
+
+    fn sort(&mut self) {
+        self.slots
+            .sort_unstable_by_key(|(head, bytes)| (*head, &self.arena[bytes.clone()]));
     }
 
     fn spill(&mut self) -> io::Result<()> {
+        self.sort();
         let file = match &mut self.file {
             Some(file) => file,
             None => self.file.insert(tempfile::tempfile_in(self.scratch)?),
         };
-        let mut run = BufWriter::new(file);
+        let mut run = BufWriter::with_capacity(WRITE_BYTES, file);
         let start = run.stream_position()?;
-        self.records.sort_unstable();
-        for record in self.records.drain(..) {
-            serde_json::to_writer(&mut run, &record)?;
-            run.write_all(b"\n")?;
+        for (_, bytes) in self.slots.drain(..) {
+            run.write_all(&bytes.len().to_ne_bytes())?;
+            run.write_all(&self.arena[bytes])?;
         }
         self.runs.push(start..run.stream_position()?);
-        self.bytes = 0;
+        self.arena.clear();
         Ok(())
     }
 
     /// All records, ascending.
-    pub(crate) fn finish(mut self) -> io::Result<Sorted<R>> {
+    pub(crate) fn finish(mut self) -> io::Result<Sorted> {
         if self.file.is_some() {
             self.spill()?;
         }
-        let Some(file) = self.file.map(Rc::new) else {
-            self.records.sort_unstable();
-            return Ok(Box::new(self.records.into_iter().map(Ok)));
+        let Some(file) = self.file.take().map(Rc::new) else {
+            self.sort();
+            let (arena, slots) = (self.arena, self.slots.into_iter());
+            return Ok(Box::new(
+                slots.map(move |(_, bytes)| Ok(arena[bytes].to_vec())),
+            ));
         };
-        let run = |range| BufReader::with_capacity(BUFFER_BYTES, Run(Rc::clone(&file), range));
-        let mut merge = Merge {
-            runs: self.runs.into_iter().map(run).collect(),
-            heads: BinaryHeap::new(),
-            line: String::new(),
-        };
-        (0..merge.runs.len()).try_for_each(|run| merge.advance(run))?;
+        let open = |range| BufReader::with_capacity(READ_BYTES, Run(Rc::clone(&file), range));
+        let (mut runs, mut heads) = (
+            Vec::from_iter(self.runs.into_iter().map(open)),
+            BinaryHeap::new(),
+        );
+        for (number, run) in runs.iter_mut().enumerate() {
+            heads.extend(next_in(run)?.map(|record| Reverse((record, number))));
+        }
         Ok(Box::new(std::iter::from_fn(move || {
-            let Reverse((record, run)) = merge.heads.pop()?;
-            Some(merge.advance(run).map(|()| record))
+            let mut least = heads.peek_mut()?;
+            Some(next_in(&mut runs[least.0.1]).map(|next| match next {
+                Some(next) => std::mem::replace(&mut least.0.0, next),
+                None => PeekMut::pop(least).0.0,
+            }))
         })))
     }
+}
+
+fn next_in(run: &mut BufReader<Run>) -> io::Result<Option<Vec<u8>>> {
+    if run.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut length = [0; size_of::<usize>()];
+    run.read_exact(&mut length)?;
+    let mut record = vec![0; usize::from_ne_bytes(length)];
+    run.read_exact(&mut record).map(|()| Some(record))
 }
 
 /// The unread part of a run.
@@ -106,23 +134,5 @@ impl Read for Run {
         let read = file.read_at(&mut into[..most], range.start)?;
         range.start += read as u64;
         Ok(read)
-    }
-}
-
-struct Merge<R> {
-    runs: Vec<BufReader<Run>>,
-    /// The next record of each run that has one.
-    heads: BinaryHeap<Reverse<(R, usize)>>,
-    line: String,
-}
-
-impl<R: Record> Merge<R> {
-    fn advance(&mut self, run: usize) -> io::Result<()> {
-        self.line.clear();
-        if self.runs[run].read_line(&mut self.line)? > 0 {
-            let record = serde_json::from_str(&self.line)?;
-            self.heads.push(Reverse((record, run)));
-        }
-        Ok(())
     }
 }

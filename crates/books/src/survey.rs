@@ -1,113 +1,129 @@
-//! Compares the service's totals with the books, to find what must be listed.
+//! Compares the service's digests with the books, to find the tenants that have changed.
 //!
-//! Invariant: a period of a tenant is listed only if a sum or a count differs in one of its groups,
-//! so a closing costs what is new or changed.
+//! Invariant: a meter takes at most two invoice runs, however many periods are open.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_model::Aggregate;
 
-use crate::accounts::{Accounts, Checksums, Measure};
+use crate::accounts::{Balance, Balances};
 use crate::error::Error;
-use crate::manifest::{Period, Tenants};
-use crate::service::{Answer, PARALLEL_MAX, Question, Service};
+use crate::index::Digests;
+use crate::manifest::Tenants;
+use crate::periods::Periods;
+use crate::service::{PARALLEL_MAX, Question, Service, is_unsupported};
 
-/// By tenant, the numbers of the periods to list.
-pub(crate) type Work = BTreeMap<String, BTreeSet<usize>>;
-
-/// What the service's totals say of all periods.
+/// What the service has of one tenant.
 #[derive(Default)]
+pub(crate) struct Found {
+    /// The digests of all open periods. Each is of one moment, so books that equal them have no
+    /// reading twice, even if it has moved between periods meanwhile.
+    pub open: Digests,
+    /// The digests of the new period, at another moment. They only guide what is listed.
+    pub newest: Digests,
+}
+
+/// A tenant that must be closed.
+pub(crate) struct Task {
+    pub balance: Balance,
+    /// `None` if the service has not named it: it is erased, hidden from the key, or empty.
+    pub found: Option<Found>,
+    /// The periods that are open for it.
+    pub open: Range<usize>,
+}
+
 pub(crate) struct Survey {
-    /// Each tenant that the service has named. Of the new period it has only the counts.
-    tenants: BTreeMap<String, Checksums>,
-    /// The meters that any of them has.
-    meters: BTreeSet<String>,
-    /// Those about the new period.
-    warnings: BTreeSet<String>,
+    /// Without digests in the service, the tenants are found by their counts.
+    pub measure: Aggregate,
+    pub tenants: BTreeMap<String, Found>,
 }
 
 impl Survey {
     pub(crate) async fn read(
         service: &Service,
         tenants: &Tenants,
-        periods: &[Period],
+        periods: &Periods,
     ) -> Result<Self, Error> {
-        let (survey, new) = (RefCell::new(Self::default()), periods.len() - 1);
-        let questions = periods.iter().enumerate().flat_map(|(number, period)| {
-            let is_needed = move |it: &Question<'_>| number < new || it.measure == Measure::Count;
-            Question::all(period)
-                .filter(is_needed)
-                .map(move |it| (number, it))
-        });
-        let answers = stream::iter(questions).map(|(number, question)| {
-            let survey = &survey;
-            service.ask(tenants, question, move |answer: Answer| {
-                let mut survey = survey.borrow_mut();
-                let periods = &mut survey.tenants.entry(answer.tenant).or_default().periods;
-                *periods.entry(number).or_default() += answer.checksum;
-                if number == new {
-                    survey.meters.insert(question.meter.to_owned());
-                    survey.warnings.extend(answer.warnings);
-                }
-            })
-        });
-        (answers.buffer_unordered(PARALLEL_MAX).try_collect::<()>()).await?;
-        Ok(survey.take())
+        match Self::read_by(Aggregate::Digest, service, tenants, periods).await {
+            Err(Error::Service(error)) if is_unsupported(&error) => {
+                Self::read_by(Aggregate::Count, service, tenants, periods).await
+            }
+            read => read,
+        }
     }
 
-    /// A mistyped meter would stay in the folder for ever, and bill nothing.
-    pub(crate) async fn check_meters(
-        &self,
+    async fn read_by(
+        measure: Aggregate,
         service: &Service,
         tenants: &Tenants,
-        periods: &[Period],
-        warn: impl Fn(&str),
-    ) -> Result<(), Error> {
-        let mut meters = periods.iter().rev().map(|it| &it.meters[..]);
-        let (all, old) = (meters.next().unwrap_or_default(), meters.next());
-        for meter in all
-            .iter()
-            .filter(|it| old.is_none_or(|old| !old.contains(it)))
-        {
-            let is_told = (self.warnings.iter()).any(|it| it.contains(&format!("meter {meter:?}")));
-            match tenants {
-                // A customer may begin without usage.
-                Tenants::Tenant(name)
-                    if !is_told && !service.meters(name).await?.contains(meter) =>
-                {
-                    let why = format!("the tenant has no meter {meter:?}; check --meter");
-                    warn(&why);
-                }
-                Tenants::Prefix(_) if !self.meters.contains(meter) => {
-                    let why = format!("no tenant has the meter {meter:?}; check --meter and --url");
-                    return Err(Error::Flags(why));
-                }
-                _ => {}
-            }
-        }
-        (self.warnings.iter()).for_each(|it| warn(it));
-        Ok(())
+        periods: &Periods,
+    ) -> Result<Self, Error> {
+        let survey = RefCell::new(Self {
+            measure,
+            tenants: BTreeMap::new(),
+        });
+        let newest = periods.newest();
+        let reads = periods
+            .meters_in(periods.open.clone())
+            .flat_map(|(meter, open)| {
+                BTreeSet::from([open.start, newest])
+                    .into_iter()
+                    .map(move |first| (meter, first, open.start))
+            });
+        let reads = stream::iter(reads).map(|(meter, first, first_open)| {
+            let (survey, span) = (&survey, periods.span(&(first..newest + 1)));
+            service.totals(
+                tenants,
+                Question {
+                    meter,
+                    measure,
+                    span,
+                },
+                move |tenant, total| {
+                    let mut survey = survey.borrow_mut();
+                    let found = survey.tenants.entry(tenant).or_default();
+                    if first == first_open {
+                        found.open.add(meter, total.into());
+                    }
+                    if first == newest {
+                        found.newest.add(meter, total.into());
+                    }
+                },
+            )
+        });
+        (reads.buffer_unordered(PARALLEL_MAX).try_collect::<()>()).await?;
+        Ok(survey.into_inner())
     }
 
-    /// What to list, if the folder has so many periods with the new one.
-    pub(crate) fn work(&self, accounts: &Accounts, periods: usize, recheck: bool) -> Work {
-        let (none, no_account) = (Checksums::default(), Default::default());
-        let names = BTreeSet::from_iter(self.tenants.keys().chain(accounts.keys()));
-        let work = names.into_iter().map(|name| {
-            let (found, account) = (self.tenants.get(name), accounts.get(name));
-            let (booked, account) = account.map_or((&none, &no_account), |it| (&it.checksums, it));
-            let differs = |it| found.unwrap_or(&none).of_period(it) != booked.of_period(it);
-            let is_listed = |it: &usize| {
-                differs(*it) || recheck && account.blocks.iter().any(|block| block.period == *it)
-            };
-            let mut listed =
-                BTreeSet::from_iter((account.final_periods..periods).filter(is_listed));
-            // It may be erased, or hidden from the key. Only a read by its name tells.
-            let is_unseen = found.is_none() && !account.blocks.is_empty();
-            listed.extend(is_unseen.then_some(periods - 1));
-            (name.clone(), listed)
+    /// The tenants that differ from the books, or all with `recheck`.
+    pub(crate) fn tasks(
+        mut self,
+        mut balances: Balances,
+        open: &Range<usize>,
+        recheck: bool,
+    ) -> BTreeMap<String, Task> {
+        for name in self.tenants.keys() {
+            balances.entry(name.clone()).or_default();
+        }
+        let tasks = balances.into_iter().filter_map(|(name, balance)| {
+            let found = self.tenants.remove(&name);
+            // Only a read by its name tells why a billed tenant is missing.
+            let is_due = found.as_ref().map_or(balance.is_billed, |found| {
+                recheck || found.open != balance.digests || !found.newest.is_empty()
+            });
+            let open = open.start.max(balance.erased_periods)..open.end;
+            is_due.then_some((
+                name,
+                Task {
+                    balance,
+                    found,
+                    open,
+                },
+            ))
         });
-        work.filter(|(_, listed)| !listed.is_empty()).collect()
+        tasks.collect()
     }
 }

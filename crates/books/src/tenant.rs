@@ -1,42 +1,50 @@
 //! Closes one tenant: lists the periods that differ, and drafts what has changed.
 //!
-//! Invariant: nothing is refunded without a void or a successor, and no void is undone, unless that
-//! is reported as a loss. It runs on a thread of its own, since it mostly computes.
+//! Invariant: unless the tenant is reported as busy, the books with its draft have the digests that
+//! the service had at some moment of this run. It runs on a thread of its own, since it mostly
+//! computes.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
-use std::slice;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use headcount_client::{ClientError, ReadingLookup};
-use headcount_model::Version;
+use headcount_client::{ClientError, ReadingsPage};
+use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
 
-use crate::accounts::{Account, Checksums};
-use crate::diff::{Change, Diff, Doubt, Origin, rank};
-use crate::draft::{Draft, Drafter};
-use crate::entries::{self, Line, time_ms};
+use crate::accounts::{Account, Booked};
+use crate::diff::{Change, Diff, Origin, matched_by_content};
+use crate::draft::{Draft, PeriodDraft};
+use crate::entries::{self, Line};
 use crate::error::{At, Error, LOSSES_MAX};
-use crate::manifest::Period;
-use crate::service::Service;
+use crate::folder::{Closing, ENTRIES};
+use crate::index::Digests;
+use crate::losses::{judge, remedy, sought};
+use crate::manifest::Tenants;
+use crate::periods::Periods;
+use crate::search::changed_periods;
+use crate::service::{Question, Service};
+use crate::sort::SORT_BYTES_MAX;
+use crate::survey::Task;
+use crate::tally::Tally;
 
 /// How often a tenant that keeps changing is read.
 const ATTEMPTS_MAX: usize = 3;
-/// The memory of each of a tenant's two sorts.
-const SORT_BYTES_MAX: usize = 8 << 20;
-/// The changes whose ids are looked up at once.
-const LOOKUPS_MAX: usize = 16;
+/// The changes whose ids are looked up together.
+const BATCH_CHANGES_MAX: usize = 1 << 10;
 
 /// What all tenants of a run share.
 pub(crate) struct Run {
     pub service: Service,
+    /// The digest, or the count if the service has no digests.
+    pub measure: Aggregate,
     pub runtime: Handle,
-    /// The earlier periods, then the new one.
-    pub periods: Vec<Period>,
-    /// The entries of each earlier closing.
-    pub entry_files: Vec<PathBuf>,
+    pub periods: Periods,
+    pub closings: Vec<Closing>,
     pub scratch: PathBuf,
+    pub recheck: bool,
     pub refund_missing: bool,
     /// Gets the number of entries of each page.
     pub on_page: Box<dyn Fn(usize) + Send + Sync>,
@@ -46,10 +54,12 @@ pub(crate) struct Run {
 pub(crate) enum Outcome {
     Drafted {
         draft: Box<Draft>,
-        /// Whether it differed from its totals also after the last attempt.
+        /// Whether it differed from the service also after the last attempt.
         is_busy: bool,
         /// Whether it accepts what the service has lost.
         has_losses: bool,
+        /// Whether it was reopened, and has usage in periods that its erasure made final.
+        has_unbilled: bool,
     },
     Erased,
     /// What to do about each loss.
@@ -73,6 +83,7 @@ impl From<Error> for Halt {
 pub(crate) struct Tenant<'a> {
     pub run: &'a Run,
     pub name: &'a str,
+    pub task: &'a Task,
     pub account: &'a Account,
 }
 
@@ -84,213 +95,284 @@ struct Losses {
     remedies: Vec<String>,
 }
 
-/// Whether each meter of a billed version counts with one that may displace it.
-fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
-    billed.meters().all(|meter| {
-        let now = found.meters.get(meter);
-        let now = now.and_then(|it| Some((Reverse(it.revision), time_ms(&it.time).ok()?)));
-        now.is_some_and(|it| it <= rank(billed))
-    })
-}
-
-/// It has the whole reading: posted again without its dimensions, that would win for ever.
-fn remedy(tenant: &str, line: &Line) -> String {
-    let what = match line.id {
-        Some(_) if line.sign > 0 => "void again",
-        Some(_) => "post again",
-        None => "without an id, so lost, corrected or voided",
-    };
-    let (mut as_posted, mut json) = (line.clone(), Vec::new());
-    as_posted.sign = 0;
-    as_posted.encode(tenant, &mut json);
-    format!("{what}: {}", String::from_utf8_lossy(&json).trim_end())
-}
-
-/// The ranges in which the meters are billed, from the first of these periods on, without groups.
-fn overall(periods: &[Period]) -> Vec<Period> {
-    let (mut ranges, mut known) = (Vec::new(), BTreeSet::new());
-    for period in periods {
-        let new = period.meters.iter().filter(|it| known.insert(*it));
-        ranges.push(Period {
-            from: period.from.clone(),
-            to: periods[periods.len() - 1].to.clone(),
-            meters: new.cloned().collect(),
-            by: Vec::new(),
-        });
-    }
-    ranges
-}
+/// The digests of each period.
+type ByPeriod = BTreeMap<usize, Digests>;
 
 impl Tenant<'_> {
-    /// Closes it, beginning with a list of these periods.
-    pub(crate) fn close(&self, periods: BTreeSet<usize>) -> Result<Outcome, Error> {
-        match self.attempts(periods) {
+    pub(crate) fn close(&self) -> Result<Outcome, Error> {
+        match self.attempts() {
             Ok(outcome) | Err(Halt::Ended(outcome)) => Ok(outcome),
             Err(Halt::Failed(Error::Service(error))) => Err(Error::Tenant(self.name.into(), error)),
             Err(Halt::Failed(error)) => Err(error),
         }
     }
 
-    fn attempts(&self, mut listed: BTreeSet<usize>) -> Result<Outcome, Halt> {
-        let mut attempt = 1;
+    fn has_digests(&self) -> bool {
+        self.run.measure == Aggregate::Digest
+    }
+
+    fn attempts(&self) -> Result<Outcome, Halt> {
+        let (open, mut attempt) = (&self.task.open, 1);
+        let (mut listed, mut expected) = self.first_plan()?;
         loop {
             let mut diff = Diff::new(&self.run.scratch, SORT_BYTES_MAX);
             self.read_books(&listed, &mut diff)?;
-            let paged = self.read_lists(&listed, &mut diff)?;
-            let (draft, has_losses) = self.draft(diff)?;
-            let is_busy = !self.agrees(&draft.checksums, &paged)?;
+            let pages = self.read_lists(&listed, &mut diff)?;
+            let (draft, has_losses) = self.draft(&listed, diff)?;
+            let (mut by_period, mut kept) = (self.booked(), self.task.balance.digests.clone());
+            for record in &draft.records {
+                by_period
+                    .entry(record.period)
+                    .or_default()
+                    .add_all(&record.digests);
+                kept.add_all(&record.digests);
+            }
+            let is_busy = if self.has_digests() {
+                if kept != expected {
+                    expected = self.read_digests(open.clone())?;
+                }
+                kept != expected
+            } else {
+                // One page is of one moment. Several must give the same entries twice.
+                pages > 1 && std::mem::replace(&mut expected, kept) != expected
+            };
             if !is_busy || attempt == ATTEMPTS_MAX {
+                let (draft, has_unbilled) = (Box::new(draft), self.has_unbilled()?);
                 return Ok(Outcome::Drafted {
-                    draft: Box::new(draft),
+                    draft,
                     is_busy,
                     has_losses,
+                    has_unbilled,
                 });
-            }
-            for period in self.account.final_periods..self.run.periods.len() {
-                if !listed.contains(&period) && !self.has(&self.account.checksums, period)? {
-                    listed.insert(period);
-                }
+            } else if listed.len() < open.len() {
+                listed.extend(self.changed(
+                    open.clone(),
+                    |meter| expected.get(meter),
+                    &by_period,
+                )?);
             }
             attempt += 1;
         }
     }
 
+    fn booked(&self) -> ByPeriod {
+        let periods = self.account.periods.iter();
+        periods
+            .map(|(number, booked)| (*number, booked.digests.clone()))
+            .collect()
+    }
+
+    /// The periods to list first, and the digests that the open periods should then have.
+    fn first_plan(&self) -> Result<(BTreeSet<usize>, Digests), Halt> {
+        let (open, newest) = (self.task.open.clone(), self.run.periods.newest());
+        let booked = self.account.periods.keys().copied();
+        let Some(found) = &self.task.found else {
+            // This ends with an erased or hidden tenant, before its books are read.
+            self.page(&(newest..open.end), None)?;
+            let billed = booked.filter(|number| !self.account.periods[number].digests.is_empty());
+            return Ok((billed.collect(), Digests::default()));
+        };
+        if !self.has_digests() {
+            return Ok((open.collect(), Digests::default()));
+        }
+        let is_reopened = open != self.run.periods.open;
+        let expected = if is_reopened {
+            self.read_digests(open.clone())?
+        } else {
+            found.open.clone()
+        };
+        if self.run.recheck {
+            return Ok((open.collect(), expected));
+        }
+        let earlier = |meter: &str| expected.get(meter) + -found.newest.get(meter);
+        let mut listed = self.changed(open.start..newest, earlier, &self.booked())?;
+        listed.extend((!found.newest.is_empty()).then_some(newest));
+        Ok((listed, expected))
+    }
+
+    /// Those of `periods` that differ from `booked`. `found` has the service's digests of them all.
+    fn changed(
+        &self,
+        periods: Range<usize>,
+        found: impl Fn(&str) -> Digest,
+        booked: &ByPeriod,
+    ) -> Result<BTreeSet<usize>, Error> {
+        let mut changed = BTreeSet::new();
+        for (meter, periods) in self.run.periods.meters_in(periods) {
+            let booked = |period| {
+                booked
+                    .get(&period)
+                    .map(|digests| digests.get(meter))
+                    .unwrap_or_default()
+            };
+            let read = |periods| self.read_digest(meter, &periods);
+            changed.extend(changed_periods(periods, found(meter), booked, read)?);
+        }
+        Ok(changed)
+    }
+
+    fn read_digest(&self, meter: &str, periods: &Range<usize>) -> Result<Digest, Error> {
+        let (run, tenant, mut digest) = (
+            self.run,
+            Tenants::Tenant(self.name.to_owned()),
+            Digest::default(),
+        );
+        let question = Question {
+            meter,
+            measure: run.measure,
+            span: run.periods.span(periods),
+        };
+        run.runtime.block_on(
+            run.service
+                .totals(&tenant, question, |_, total| digest = total.into()),
+        )?;
+        Ok(digest)
+    }
+
+    fn read_digests(&self, periods: Range<usize>) -> Result<Digests, Error> {
+        let mut digests = Digests::default();
+        for (meter, periods) in self.run.periods.meters_in(periods) {
+            digests.add(meter, self.read_digest(meter, &periods)?);
+        }
+        Ok(digests)
+    }
+
+    /// Whether the periods that its erasure made final have other readings than were billed.
+    fn has_unbilled(&self) -> Result<bool, Error> {
+        let found = self.read_digests(self.run.periods.open.start..self.task.open.start)?;
+        Ok(!found.is_empty() && found != self.task.balance.erased)
+    }
+
     fn read_books(&self, listed: &BTreeSet<usize>, diff: &mut Diff<'_>) -> Result<(), Error> {
-        let mut with_voids = BTreeSet::new();
-        for block in &self.account.blocks {
-            with_voids.extend(block.has_voids.then_some(block.period));
-            if !listed.contains(&block.period) && !with_voids.contains(&block.period) {
-                continue;
-            }
-            let path = &self.run.entry_files[block.closing];
-            for line in entries::read_block(path, &block.range).at(path)? {
+        let booked = listed
+            .iter()
+            .filter_map(|period| self.account.periods.get(period));
+        for (closing, block) in booked.flat_map(|booked| &booked.blocks) {
+            let Closing { dir, manifest, .. } = &self.run.closings[*closing];
+            let path = &dir.join(ENTRIES);
+            // Version 1 does not say which of a tenant's refunds were losses.
+            let may_be_lost =
+                !manifest.has_index() && manifest.missing.iter().any(|name| name == self.name);
+            for line in entries::read_block(path, block).at(path)? {
                 let line = line.at(path)?;
-                let origin = match (listed.contains(&block.period), line.voided) {
-                    (true, true) => Origin::Voided,
-                    (true, false) if line.sign < 0 => Origin::Refunded,
-                    (true, false) => Origin::Billed,
-                    (false, true) => Origin::VoidedElsewhere,
-                    (false, false) => Origin::Elsewhere,
+                let origin = match line.sign {
+                    1 => Origin::Billed,
+                    _ if line.voided || line.missing || may_be_lost => Origin::Refunded,
+                    _ => Origin::Corrected,
                 };
-                diff.add(line, origin).at(&self.run.scratch)?;
+                diff.add(&line, origin).at(&self.run.scratch)?;
             }
         }
         Ok(())
     }
 
-    /// Returns the periods that came in several pages, and so are not of one moment.
-    fn read_lists(
-        &self,
-        listed: &BTreeSet<usize>,
-        diff: &mut Diff<'_>,
-    ) -> Result<BTreeSet<usize>, Halt> {
-        let (run, mut paged) = (self.run, BTreeSet::new());
-        for &number in listed {
-            let mut cursor = None;
-            loop {
-                self.go_on()?;
-                let page = (run.service).page(self.name, &run.periods[number], cursor.as_deref());
-                let page = run.runtime.block_on(page)?;
-                if page.erased {
-                    return Err(Halt::Ended(Outcome::Erased));
-                }
-                for json in page.json() {
-                    let line = Line::decode(json.as_bytes()).map_err(ClientError::Unexpected);
-                    let line = line.map_err(Error::Service)?;
-                    diff.add(line, Origin::Listed).at(&run.scratch)?;
-                }
-                (run.on_page)(page.json().len());
-                let Some(next) = page.next_cursor else { break };
-                cursor = Some(next);
-                paged.insert(number);
-            }
-        }
-        Ok(paged)
+    fn page(&self, periods: &Range<usize>, cursor: Option<&str>) -> Result<ReadingsPage, Halt> {
+        self.stop_if_asked()?;
+        let (run, meters) = (self.run, self.run.periods[periods.start].meter_names());
+        let page = run.runtime.block_on(run.service.page(
+            self.name,
+            &meters,
+            run.periods.span(periods),
+            cursor,
+        ))?;
+        (!page.erased)
+            .then_some(page)
+            .ok_or(Halt::Ended(Outcome::Erased))
     }
 
-    fn go_on(&self) -> Result<(), Halt> {
-        match self.run.is_stopped.load(Ordering::Relaxed) {
-            true => Err(Halt::Ended(Outcome::Stopped)),
-            false => Ok(()),
+    /// Returns the number of pages.
+    fn read_lists(&self, listed: &BTreeSet<usize>, diff: &mut Diff<'_>) -> Result<usize, Halt> {
+        let mut pages = 0;
+        for periods in self.run.periods.joined(listed) {
+            let mut cursor = None;
+            loop {
+                let page = self.page(&periods, cursor.as_deref())?;
+                for json in page.json() {
+                    let line = Line::decode(json.as_bytes()).map_err(ClientError::Unexpected);
+                    diff.add(&line.map_err(Error::Service)?, Origin::Listed)
+                        .at(&self.run.scratch)?;
+                }
+                (self.run.on_page)(page.json().len());
+                pages += 1;
+                let Some(next) = page.next_cursor else { break };
+                cursor = Some(next);
+            }
         }
+        Ok(pages)
+    }
+
+    fn stop_if_asked(&self) -> Result<(), Halt> {
+        (!self.run.is_stopped.load(Ordering::Relaxed))
+            .then_some(())
+            .ok_or(Halt::Ended(Outcome::Stopped))
     }
 
     /// Returns the draft, and whether it accepts losses.
-    fn draft(&self, diff: Diff<'_>) -> Result<(Draft, bool), Halt> {
-        let (run, scratch) = (self.run, &self.run.scratch);
-        let mut drafter = Drafter::new(self.name, &run.periods, &self.account.checksums, scratch);
-        let (mut changes, mut losses) = (diff.finish().at(scratch)?, Losses::default());
+    fn draft(&self, listed: &BTreeSet<usize>, diff: Diff<'_>) -> Result<(Draft, bool), Halt> {
+        let Run {
+            periods, scratch, ..
+        } = self.run;
+        let (mut draft, mut losses, unbooked) =
+            (Draft::new(scratch), Losses::default(), Booked::default());
+        let mut changes = diff.finish().at(scratch)?.peekable();
+        for &number in listed {
+            let (times_ms, mut tally) = (periods.times_ms(number), Tally::new(&periods[number]));
+            let is_outside = |change: &Change| !times_ms.contains(&change.time_ms);
+            let within =
+                std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));
+            let tallied = within.map(|change| change.inspect(|change| tally.add(change)));
+            let mut lines = draft.period(self.name, periods.newest(), number);
+            self.enter(matched_by_content(tallied), &mut lines, &mut losses)?;
+            lines
+                .finish(
+                    tally,
+                    self.account.periods.get(&number).unwrap_or(&unbooked),
+                )
+                .at(scratch)?;
+        }
+        if changes.next().is_some() {
+            let why = "a listed reading is outside its period".to_owned();
+            return Err(Error::Service(ClientError::Unexpected(why)).into());
+        } else if !losses.remedies.is_empty() {
+            return Err(Halt::Ended(Outcome::Lost(losses.remedies)));
+        }
+        Ok((draft, losses.has_any))
+    }
+
+    /// Adds the lines of changes, and notes the losses among them.
+    fn enter(
+        &self,
+        mut changes: impl Iterator<Item = io::Result<Change>>,
+        lines: &mut PeriodDraft<'_>,
+        losses: &mut Losses,
+    ) -> Result<(), Halt> {
+        let run = self.run;
         while losses.remedies.len() < LOSSES_MAX {
-            self.go_on()?;
-            let some: Result<Vec<_>, _> = changes.by_ref().take(LOOKUPS_MAX).collect();
-            let some = some.at(scratch)?;
-            if some.is_empty() {
-                break;
+            self.stop_if_asked()?;
+            let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
+            let batch = batch.at(&run.scratch)?;
+            if batch.is_empty() {
+                return Ok(());
             }
-            for line in self.explained(some, &mut losses)? {
-                drafter.add(&line).at(scratch)?;
+            let ids = Vec::from_iter(batch.iter().filter_map(sought));
+            let lookups = run.runtime.block_on(run.service.look_up(self.name, &ids))?;
+            if lookups.iter().any(|found| found.erased) {
+                return Err(Halt::Ended(Outcome::Erased));
             }
-        }
-        match losses.remedies.is_empty() {
-            true => Ok((drafter.finish().at(scratch)?, losses.has_any)),
-            false => Err(Halt::Ended(Outcome::Lost(losses.remedies))),
-        }
-    }
-
-    /// The lines of changes. What has gone is looked up: it may be voided, or in another period.
-    fn explained(&self, changes: Vec<Change>, losses: &mut Losses) -> Result<Vec<Line>, Halt> {
-        let is_sought = |it: &Change| it.doubt == Some(Doubt::Gone) && it.id.is_some();
-        let mut found = Vec::new().into_iter();
-        if changes.iter().any(is_sought) {
-            let ids = changes.iter().filter(|it| is_sought(it));
-            let found_all =
-                (self.run.service).look_up(self.name, ids.flat_map(|it| it.id.as_deref()));
-            found = self.run.runtime.block_on(found_all)?.into_iter();
-        }
-        let lines = changes.into_iter().map(|change| {
-            let found = is_sought(&change).then(|| found.next()).flatten();
-            let line = Line {
-                id: change.id,
-                version: Version::trusted(&change.version),
-                sign: change.sign,
-                voided: found.as_ref().is_some_and(|it| it.voided),
-            };
-            let is_explained = match found {
-                Some(found) if found.erased => return Err(Halt::Ended(Outcome::Erased)),
-                Some(found) => found.voided || has_successor(&line.version, &found),
-                None => change.doubt.is_none(),
-            };
-            if !is_explained {
-                losses.has_any = true;
-                let is_refused = !self.run.refund_missing;
-                (losses.remedies).extend(is_refused.then(|| remedy(self.name, &line)));
-            }
-            Ok(line)
-        });
-        lines.collect()
-    }
-
-    /// Whether the service has these totals in a period.
-    fn has(&self, checksums: &Checksums, period: usize) -> Result<bool, Error> {
-        let read =
-            (self.run.service).checksum(self.name, slice::from_ref(&self.run.periods[period]));
-        Ok(self.run.runtime.block_on(read)? == checksums.of_period(period))
-    }
-
-    /// Whether the service still has what was read. The overall totals show a reading that has
-    /// moved between periods meanwhile, and would be billed twice.
-    fn agrees(&self, checksums: &Checksums, paged: &BTreeSet<usize>) -> Result<bool, Error> {
-        for &period in paged {
-            if !self.has(checksums, period)? {
-                return Ok(false);
+            let mut lookups = lookups.iter();
+            for change in batch {
+                let found = sought(&change).and_then(|_| lookups.next());
+                let (line, loss) = judge(change, found, &self.account.voided);
+                losses.has_any |= loss.is_some();
+                let refused = loss.filter(|_| !run.refund_missing);
+                losses
+                    .remedies
+                    .extend(refused.map(|loss| remedy(self.name, &line, loss)));
+                lines.add(&line, loss).at(&run.scratch)?;
             }
         }
-        let open = &self.run.periods[self.account.final_periods..];
-        if open.len() == 1 {
-            return Ok(true);
-        }
-        let ranges = overall(open);
-        let read = self.run.service.checksum(self.name, &ranges);
-        Ok(self.run.runtime.block_on(read)? == checksums.overall)
+        Err(Halt::Ended(Outcome::Lost(std::mem::take(
+            &mut losses.remedies,
+        ))))
     }
 }

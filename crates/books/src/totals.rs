@@ -1,4 +1,4 @@
-//! `totals.ndjson` and `totals.csv`: the sums of a closing's entries.
+//! `totals.ndjson` and `totals.csv`: what a closing bills.
 //!
 //! Invariant: the CSV is made from the NDJSON, so the two have the same rows.
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The columns of CSV before those of the dimensions, and after them.
 const LEADING: [&str; 2] = ["tenant", "meter"];
-const TRAILING: [&str; 5] = ["from", "to", "value", "count", "adjustment"];
+const TRAILING: [&str; 6] = ["from", "to", "value", "count", "adjustment", "period_total"];
 
 /// The dimensions of a group by name, with `None` for a missing one.
 pub(crate) type Group = BTreeMap<String, Option<String>>;
@@ -23,25 +23,23 @@ pub(crate) type Group = BTreeMap<String, Option<String>>;
 pub struct Total {
     /// The tenant.
     pub tenant: String,
-    /// The meter.
+    /// The meter, with its measure unless that is the sum: `gb:max`.
     pub meter: String,
-    /// The dimensions of the period's `by`, with `None` for a missing one.
+    /// The dimensions of the period's `by`, with `None` for a missing one. Only sums have any.
     pub dimensions: Group,
     /// The beginning of the period.
     pub from: String,
     /// Its end.
     pub to: String,
-    /// The sum of the values, each with its sign.
-    #[serde(deserialize_with = "sum")]
+    /// The period's measure now, minus what earlier closings have billed for it.
     pub value: Decimal,
     /// The sum of the signs.
     pub count: i64,
     /// Whether it changes a period that an earlier closing has closed.
     pub adjustment: bool,
-}
-
-fn sum<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Decimal, D::Error> {
-    Decimal::sum(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+    /// The group's value for the period after this closing; `None` in closings of version 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period_total: Option<Decimal>,
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<Total>> + use<>> {
@@ -74,7 +72,12 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
             write!(csv, "{},", csv_field(text))?;
         }
         let (from, to, value) = (it.from, it.to, it.value);
-        writeln!(csv, "{from},{to},{value},{},{}", it.count, it.adjustment)?;
+        let period_total = it.period_total.unwrap_or_default();
+        writeln!(
+            csv,
+            "{from},{to},{value},{},{},{period_total}",
+            it.count, it.adjustment
+        )?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use headcount_books::{Options, Request, Tenants};
+use headcount_books::{Charge, Options, Request, Tenants};
 use headcount_calendar::zone;
 use headcount_model::TenantName;
 use jiff::tz::TimeZone;
@@ -28,17 +28,27 @@ pub struct CloseArgs {
     /// it reveals a deleted one.
     #[arg(long, value_name = "DATE")]
     pub from: Option<String>,
-    /// Meter to bill from this period on, besides those of the previous closing. Repeatable.
-    #[arg(long = "meter", value_name = "NAME", value_parser = name)]
+    /// Meter to bill from this period on, besides those of the previous closing. NAME bills the
+    /// sum, NAME:max the peak, NAME:latest the last value, and NAME:distinct:user the number of
+    /// different values of the dimension user. Repeatable.
+    #[arg(long = "meter", value_name = "NAME", value_parser = charge)]
     pub meters: Vec<String>,
-    /// Dimensions to group by from this period on, with commas between them; '' for none. By
+    /// Meter that is not billed on purpose, so that its usage causes no warning. Later closings
+    /// remember it. Repeatable.
+    #[arg(long = "ignore-meter", value_name = "NAME", value_parser = name)]
+    pub ignored_meters: Vec<String>,
+    /// After this closing, never adjust the periods that end by DATE. It must be the end of this
+    /// or an earlier closing. This cannot be undone.
+    #[arg(long, value_name = "DATE")]
+    pub final_before: Option<String>,
+    /// Dimensions to group sums by from this period on, with commas between them; '' for none. By
     /// default those of the previous closing.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = name_or_none)]
     pub by: Option<Vec<String>>,
-    /// List all earlier periods again, also those whose totals are as billed.
+    /// List all open periods again, also those whose digests show no change.
     #[arg(long)]
     pub recheck: bool,
-    /// Go on if the service has lost billed readings or voids, and bill what it has now.
+    /// Go on if the service has lost readings, corrections or voids, and bill what it has now.
     #[arg(long)]
     pub refund_missing: bool,
     /// Print the totals, and write nothing into the folder.
@@ -68,6 +78,10 @@ pub struct CloseArgs {
     pub prefix: Option<String>,
 }
 
+fn charge(text: &str) -> Result<String, String> {
+    Charge::parse(text).map(|_| text.to_owned())
+}
+
 fn name_or_none(text: &str) -> Result<String, String> {
     match text {
         "" => Ok(String::new()),
@@ -92,6 +106,8 @@ impl CloseArgs {
                 tenants: (one.map(Tenants::Tenant)).or(self.prefix.clone().map(Tenants::Prefix)),
                 meters: self.meters.clone(),
                 by: self.by.as_ref().map(named),
+                ignored_meters: self.ignored_meters.clone(),
+                final_before: self.final_before.clone(),
             },
             recheck: self.recheck,
             refund_missing: self.refund_missing,

@@ -164,8 +164,15 @@ pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, 
         closing.dir.display(),
         first.unwrap_or("")
     );
-    let heading = format!("Totals of {} ({tz})", span(&period.from, &period.to));
+    let heading = format!(
+        "Totals of {} (excluded), {tz}",
+        span(&period.from, &period.to)
+    );
+    let final_before = closing.manifest.final_before.as_deref();
+    let footer =
+        final_before.map(|end| format!("Periods before {} are final.\n", date(end).unwrap_or(end)));
     Ok((is_dry_run || print(&place))
         && print_table(closing, &heading, false)?
-        && print_table(closing, "Adjustments", true)?)
+        && print_table(closing, "Adjustments", true)?
+        && print(&footer.unwrap_or_default()))
 }

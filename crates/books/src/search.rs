@@ -1,0 +1,74 @@
+//! Finds the periods in which a meter's digest differs from the books.
+//!
+//! Invariant: digests add up, so one read splits a range in two. The search gallops back from the
+//! newest period, where most changes are. Its cost depends on the age of a change, not on the
+//! number of periods.
+
+use std::ops::Range;
+
+use headcount_model::Digest;
+
+/// `found` is the service's digest of all `periods`, and `read` asks it for a part of them.
+pub(crate) fn changed_periods<E>(
+    periods: Range<usize>,
+    found: Digest,
+    booked: impl Fn(usize) -> Digest,
+    mut read: impl FnMut(Range<usize>) -> Result<Digest, E>,
+) -> Result<Vec<usize>, E> {
+    let nothing = Digest::default();
+    let (mut changed, mut pending) = (Vec::new(), vec![(periods, found, 1)]);
+    while let Some((periods, found, step)) = pending.pop() {
+        if found
+            == periods
+                .clone()
+                .fold(nothing, |sum, period| sum + booked(period))
+        {
+            continue;
+        } else if periods.len() <= 1 || found == nothing {
+            changed.extend(periods.filter(|period| booked(*period) != found));
+            continue;
+        }
+        let split = periods.end - (periods.len() / 2).min(step);
+        let later = read(split..periods.end)?;
+        pending.push((periods.start..split, found + -later, 2 * step));
+        pending.push((split..periods.end, later, step));
+    }
+    Ok(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use headcount_model::Decimal;
+
+    use super::*;
+
+    /// The periods that are found among 365, and the number of reads.
+    fn search(changed: &[usize]) -> (Vec<usize>, usize) {
+        let digest = |number: usize| Digest::from(Decimal::from(number as i64));
+        let now = |periods: Range<usize>| {
+            digest(
+                periods
+                    .map(|period| period % 3 + usize::from(changed.contains(&period)))
+                    .sum(),
+            )
+        };
+        let mut reads = 0;
+        let read = |periods| {
+            reads += 1;
+            Ok::<_, ()>(now(periods))
+        };
+        let found = changed_periods(0..365, now(0..365), |period| digest(period % 3), read);
+        (found.expect("read"), reads)
+    }
+
+    #[test]
+    fn a_recent_change_takes_one_read_and_an_old_one_few() {
+        assert_eq!(search(&[]), (vec![], 0));
+        assert_eq!(search(&[364]), (vec![364], 1));
+        for period in 0..363 {
+            let (found, reads) = search(&[period, 363]);
+            assert_eq!(found, [363, period]);
+            assert!(reads <= 17, "{reads} for {period}");
+        }
+    }
+}

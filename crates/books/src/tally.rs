@@ -1,0 +1,205 @@
+//! Computes what a closing bills for one period of one tenant.
+//!
+//! Invariant: everything is computed from entries, never taken from the service's totals. Memory
+//! grows with the period's groups and distinct values, but not with its entries.
+
+use std::collections::{BTreeMap, HashSet};
+
+use headcount_model::{Decimal, Digest, EntryHasher, ItemHash, Labels};
+
+use crate::accounts::Booked;
+use crate::charge::Measure;
+use crate::diff::{Change, Effect};
+use crate::index::Record;
+use crate::manifest::Period;
+use crate::totals::{Group, Total};
+
+/// Ends each dimension in the key of a group. No dimension has this character.
+const END: char = '\0';
+
+/// The amounts of a row.
+#[derive(Default, Clone, Copy)]
+struct Amounts {
+    value: Decimal,
+    count: i64,
+    period_total: Decimal,
+}
+
+/// The state of one charge.
+enum State<'a> {
+    /// By group.
+    Sum(BTreeMap<String, Amounts>),
+    Max(Option<Decimal>),
+    Latest(Option<(u64, Decimal)>),
+    Distinct(&'a str, HashSet<ItemHash>),
+}
+
+#[derive(Default)]
+struct Meter<'a> {
+    /// The digest of the kept entries.
+    digest: Digest,
+    /// The signed number of this closing's entries.
+    count: i64,
+    charges: BTreeMap<&'a str, State<'a>>,
+}
+
+pub(crate) struct Tally<'a> {
+    period: &'a Period,
+    meters: BTreeMap<&'a str, Meter<'a>>,
+    hasher: EntryHasher,
+    group: String,
+}
+
+impl Amounts {
+    fn add(&mut self, value: Decimal, Effect { sign, is_kept, .. }: Effect) {
+        self.count += i64::from(sign);
+        if sign != 0 {
+            self.value = self.value + if sign < 0 { -value } else { value };
+        }
+        if is_kept {
+            self.period_total = self.period_total + value;
+        }
+    }
+}
+
+impl<'a> Tally<'a> {
+    pub(crate) fn new(period: &'a Period) -> Self {
+        let mut meters = BTreeMap::<_, Meter<'_>>::new();
+        for charge in period.charges() {
+            let state = match charge.measure {
+                Measure::Sum => State::Sum(BTreeMap::new()),
+                Measure::Max => State::Max(None),
+                Measure::Latest => State::Latest(None),
+                Measure::Distinct(name) => State::Distinct(name, HashSet::new()),
+            };
+            meters
+                .entry(charge.meter)
+                .or_default()
+                .charges
+                .insert(charge.text, state);
+        }
+        Self {
+            period,
+            meters,
+            hasher: EntryHasher::default(),
+            group: String::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, change: &Change) {
+        let (parts, effect) = (change.version.parts(), change.effect);
+        let (labels, id) = (
+            Labels::of(parts.labels),
+            change.id.as_deref().unwrap_or_default(),
+        );
+        self.hasher
+            .start(id, (parts.revision, parts.time_ms), parts.dimensions());
+        self.group.clear();
+        for name in &self.period.by {
+            self.group += labels.dimension(name);
+            self.group.push(END);
+        }
+        for (name, value) in parts.values() {
+            let Some(meter) = self.meters.get_mut(name) else {
+                continue;
+            };
+            meter.count += i64::from(effect.sign);
+            if effect.is_kept {
+                meter.digest += self.hasher.digest(value);
+            }
+            for state in meter.charges.values_mut() {
+                match state {
+                    State::Sum(groups) => match groups.get_mut(&self.group) {
+                        Some(amounts) => amounts.add(value, effect),
+                        None => groups
+                            .entry(self.group.clone())
+                            .or_default()
+                            .add(value, effect),
+                    },
+                    _ if !effect.is_kept => {}
+                    State::Max(max) => *max = Some(value).max(*max),
+                    State::Latest(latest) => *latest = Some((parts.time_ms, value)).max(*latest),
+                    State::Distinct(name, seen) => {
+                        let text = Some(labels.dimension(name)).filter(|text| !text.is_empty());
+                        seen.extend(text.map(ItemHash::of_id));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the period's rows, and adds the changes of digests and measures to its last record.
+    pub(crate) fn finish(
+        self,
+        booked: &Booked,
+        record: &mut Record,
+    ) -> impl Iterator<Item = Total> + use<'a> {
+        let mut rows = BTreeMap::new();
+        for (
+            name,
+            Meter {
+                digest,
+                count,
+                charges,
+            },
+        ) in self.meters
+        {
+            record.digests.add(name, digest + -booked.digests.get(name));
+            for (charge, state) in charges {
+                let period_total = match state {
+                    State::Sum(groups) => {
+                        rows.insert(charge, groups);
+                        continue;
+                    }
+                    State::Max(max) => max.unwrap_or_default(),
+                    State::Latest(latest) => latest.unwrap_or_default().1,
+                    State::Distinct(_, seen) => (seen.len() as i64).into(),
+                };
+                let value =
+                    period_total + -booked.measures.get(charge).copied().unwrap_or_default();
+                record
+                    .measures
+                    .extend((value != Decimal::ZERO).then(|| (charge.to_owned(), value)));
+                rows.insert(
+                    charge,
+                    [(
+                        String::new(),
+                        Amounts {
+                            value,
+                            count,
+                            period_total,
+                        },
+                    )]
+                    .into(),
+                );
+            }
+        }
+        let (tenant, period, adjustment) = (
+            record.tenant.clone(),
+            self.period,
+            record.period < record.closing,
+        );
+        let rows = rows
+            .into_iter()
+            .flat_map(|(charge, groups)| std::iter::repeat(charge).zip(groups));
+        rows.filter(|(_, (_, row))| (row.value, row.count) != (Decimal::ZERO, 0))
+            .map(move |(charge, (key, row))| Total {
+                tenant: tenant.clone(),
+                meter: charge.to_owned(),
+                dimensions: group_of(&period.by, &key),
+                from: period.from.clone(),
+                to: period.to.clone(),
+                value: row.value,
+                count: row.count,
+                adjustment,
+                period_total: Some(row.period_total),
+            })
+    }
+}
+
+fn group_of(names: &[String], key: &str) -> Group {
+    let texts = key
+        .split_terminator(END)
+        .map(|text| (!text.is_empty()).then(|| text.to_owned()));
+    names.iter().cloned().zip(texts).collect()
+}
